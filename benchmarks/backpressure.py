@@ -203,14 +203,14 @@ def measure(cluster, directory: Path, seconds: float, warm_up: float) -> list[st
             problems.append(f"{process_name} ({pid}) grew by {grown / 2**20:.1f} MiB")
     print(f"slow sinks: {slow:.0f} records/s, other channel: {trickle:.0f} records/s")
     if slow <= 0 or trickle < TRICKLE_PART_MIN * TRICKLE_PER_S:
-        problems.append("records of the slow sink or of the other channel do not pass")
+        problems.append("the slow sink or the other channel received too few records")
     if not ended:
         running.kill()
     if not ended or running.returncode != 0 or other_s > OTHER_LIMIT_S:
         output = running.communicate()[0]
         problems.append(f"the other job did not end within {OTHER_LIMIT_S:.0f} s:\n{output}")
     else:
-        print(f"other job: {OTHER_RECORDS:,} records in {other_s:.1f} s with submission")
+        print(f"other job: {OTHER_RECORDS:,} records in {other_s:.1f} s including submission")
     return problems
 
 

@@ -234,7 +234,7 @@ class Job(ABC):
 def await_condition(condition: Callable[[], Any], timeout_s: float = 600) -> None:
     deadline = time.monotonic() + timeout_s
     while not condition():
-        assert time.monotonic() < deadline, "it takes too long"
+        assert time.monotonic() < deadline, "timed out waiting for the condition"
         time.sleep(0.02)
 
 
@@ -376,7 +376,7 @@ def throughput(
                 )
     without, *others = (item for name, item in figures.items() if "us/record" in name)
     for name, cpu_us in zip(("10 s", "60 s"), others, strict=True):
-        figures[f"{system}, {backend}, every {name}: throughput to that without"] = without / cpu_us
+        figures[f"{system}, {backend}, every {name}: relative throughput"] = without / cpu_us
     return figures
 
 
@@ -395,7 +395,7 @@ def cost(system: str, backend: str, keys: int, seconds: float, cluster: run.Clus
             count = job.statistics()["counts"]["completed"] - count
     name = f"{system}, {backend}"
     return {
-        f"{name}: CPU s a checkpoint": (used[1] - used[0]) / count,
+        f"{name}: CPU s per checkpoint": (used[1] - used[0]) / count,
         f"{name}: duration, s": median(
             [checkpoint["end_to_end_duration"] / 1000 for checkpoint in done]
         ),
@@ -441,7 +441,11 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--seconds", type=float, default=30)
-    parser.add_argument("--only", nargs="*", help="such as flowyarn/hashmap")
+    parser.add_argument(
+        "--only",
+        nargs="*",
+        help="Run only these system/backend pairs, for example flowyarn/hashmap.",
+    )
     arguments = parser.parse_args()
     contenders = arguments.only or [
         "flowyarn/hashmap",

@@ -139,7 +139,7 @@ class Job:
                     return
             except FlowyarnError:
                 pass  # no JobManager is the leader at the moment
-            assert time.monotonic() < deadline, "that takes too long"
+            assert time.monotonic() < deadline, "timed out waiting for the job"
             time.sleep(0.005)
 
 

@@ -71,13 +71,13 @@ def cpu(directory: Path, keys: int, checkpoints: int) -> None:
             other.backend.restore(piece)
         value = other.open()
         other.backend.key = keys - 1
-        assert value.value() is not None, "it has the state"
+        assert value.value() is not None, "state was not restored"
         other.backend.close()
 
     for _ in range(3):
         for name, as_files in (("files", True), ("entries", False)):
             state.put(rng.sample(range(keys), keys // 20), int)
-            pieces = timed(f"taken as {name}", lambda: list(state.backend.snapshot(as_files)))  # noqa: B023
+            pieces = timed(f"snapshot as {name}", lambda: list(state.backend.snapshot(as_files)))  # noqa: B023
             timed(f"restored from {name}", lambda: restored(pieces))  # noqa: B023
             pieces.clear()
     state.backend.close()
@@ -101,7 +101,7 @@ def stored(directory: Path, keys: int, checkpoints: int) -> None:
         time.sleep(PAUSE_S)
     ratio = sum(new_bytes[1:]) / (state_bytes / 100 * checkpoints)
     print(f"| state | {state_bytes / 1e6:.0f} MB |")
-    print(f"| stored by {checkpoints} checkpoints, to what had changed | {ratio:.2f} |")
+    print(f"| size of {checkpoints} checkpoints / changed data | {ratio:.2f} |")
     state.backend.close()
 
 

@@ -111,7 +111,7 @@ def contend(kafka: Any, name: str, topic: str, parallelism: int) -> tuple[float,
     target = kafka.new_topic(2)
     command = [sys.executable, __file__, "--run", name, kafka.address, topic, target]
     measured = measure.run([*command, "--parallelism", str(parallelism)])
-    assert count(kafka, target) == count(kafka, topic), f"{name} lost or doubled records"
+    assert count(kafka, target) == count(kafka, topic), f"{name} lost or duplicated records"
     kafka.admin.delete_topics([target])
     return measured.cpu_s, measured.wall_s
 
@@ -158,7 +158,7 @@ def compare_copies(kafka: Any, records: int, rounds: int, parallelisms: list[int
                 ]
                 print(
                     f"p{parallelism} {name:14} {metric:4} {measure.spread(spread_of(spent))} "
-                    f"us/record; speed / that of {against}: {measure.spread(ratios)}",
+                    f"us/record; speed relative to {against}: {measure.spread(ratios)}",
                     flush=True,
                 )
 
@@ -210,7 +210,7 @@ def latencies(kafka: Any, name: str, rate: int, seconds: float) -> list[float]:
         consumer = Consumer({"bootstrap.servers": kafka.address, **CONSUMER})
         consumer.assign([TopicPartition(target, 0, 0)])
         kafka.write(source, ["0"])
-        assert consumer.poll(60) is not None, "the job copies nothing"
+        assert consumer.poll(60) is not None, "the job did not copy any record"
         writer = multiprocessing.Process(
             target=write_paced, args=(kafka.address, source, rate, seconds)
         )
@@ -218,7 +218,7 @@ def latencies(kafka: Any, name: str, rate: int, seconds: float) -> list[float]:
         latencies_ms: list[float] = []
         while len(latencies_ms) < int(rate * seconds):
             message = consumer.poll(20)
-            assert message is not None, f"{len(latencies_ms)} records only"
+            assert message is not None, f"received only {len(latencies_ms)} records"
             latencies_ms.append((time.perf_counter_ns() - int(message.value())) / 1e6)
         writer.join()
         consumer.close()
@@ -279,7 +279,9 @@ def main() -> None:
     parser.add_argument("--records", type=int, default=2_000_000)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--parallelism", type=int, nargs="+", default=[1, 2])
-    parser.add_argument("--seconds", type=float, default=20, help="of a run for latency")
+    parser.add_argument(
+        "--seconds", type=float, default=20, help="duration of a latency run in seconds"
+    )
     parser.add_argument("--only", choices=["copy", "latency", "window"])
     parser.add_argument("--run", nargs=4, help=argparse.SUPPRESS)
     options = parser.parse_args()

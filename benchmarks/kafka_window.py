@@ -99,7 +99,9 @@ def compare_windows(kafka: Any, records: int, rounds: int, parallelisms: list[in
                     )
                 )
                 results = results or actual
-                assert actual == results, f"{name}: {len(actual)} results, not {len(results)}"
+                assert actual == results, (
+                    f"{name}: expected {len(results)} matching results, got {len(actual)}"
+                )
         ours = runs_by_name["flowyarn, fields"]
         for name, runs in runs_by_name.items():
             for metric, index in (("CPU", 0), ("wall", 1)):
@@ -109,6 +111,6 @@ def compare_windows(kafka: Any, records: int, rounds: int, parallelisms: list[in
                 ]
                 print(
                     f"p{parallelism} {name:20} {metric:4} {measure.spread(spent)} us/record; "
-                    f"as many times as ours: {measure.spread(ratios)}",
+                    f"relative to flowyarn with fields: {measure.spread(ratios)}",
                     flush=True,
                 )

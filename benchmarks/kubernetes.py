@@ -57,10 +57,10 @@ def main() -> None:
         running.append(max(starts) - max(map(started_s, json.loads(workers)["items"])))
         memory.append(int(used) / 1e6)
         cluster.delete()
-    print(f"session up {measure.spread(up)} s")
-    print(f"first job, from `flow run` to its end {measure.spread(submitted)} s")
-    print(f"from its TaskManager's start to the deployment of tasks {measure.spread(running)} s")
-    print(f"the JobManager's pod uses {measure.spread(memory)} MB")
+    print(f"session cluster startup {measure.spread(up)} s")
+    print(f"first job, from `flow run` to completion {measure.spread(submitted)} s")
+    print(f"from TaskManager start to task deployment {measure.spread(running)} s")
+    print(f"JobManager pod memory {measure.spread(memory)} MB")
 
 
 if __name__ == "__main__":

@@ -105,7 +105,7 @@ def compare_reading(directory: Path, millions: float, rounds: int) -> None:
         turns = [partial(read, partial(plain_files, location)), partial(read, build)]
         times = [[cpu_s(item) for item in turns] for _ in range(rounds + 1)][1:]
         print(f"{name:8} FileSource {spread([item for item, _ in times], 3)} CPU s")
-        print(f"{name:8} the table  {spread([item for _, item in times], 3)} CPU s")
+        print(f"{name:8} table      {spread([item for _, item in times], 3)} CPU s")
         print(f"{name:8} ratio      {spread([table / plain for plain, table in times])}")
 
 
@@ -177,10 +177,16 @@ def main() -> None:
             compare_reading(directory, options.millions, options.rounds)
         if options.snapshots:
             for name, new in (
-                ("Iceberg, all snapshots stay", partial(new_iceberg, directory, SMALL)),
-                ("Iceberg, the last 10 stay", partial(new_iceberg, directory, SMALL | EXPIRING)),
-                ("Delta, summed up after 10", partial(new_delta, directory, {})),
-                ("Delta, after 100", partial(new_delta, directory, {CHECKPOINT_INTERVAL: "100"})),
+                ("Iceberg, all snapshots retained", partial(new_iceberg, directory, SMALL)),
+                (
+                    "Iceberg, last 10 snapshots retained",
+                    partial(new_iceberg, directory, SMALL | EXPIRING),
+                ),
+                ("Delta, checkpoint every 10 commits", partial(new_delta, directory, {})),
+                (
+                    "Delta, checkpoint every 100 commits",
+                    partial(new_delta, directory, {CHECKPOINT_INTERVAL: "100"}),
+                ),
             ):
                 compare_commits(name, new, directory, options.snapshots)
 

@@ -116,12 +116,12 @@ def measured(directory: Path, gigabytes: float, value_bytes: int, cluster: run.C
         size_gb = (
             sum(entry.stat().st_size for entry in directory.rglob("checkpoints/*/shared/*")) / 1e9
         )
-        print(f"{what}: {time.monotonic() - start_s:.1f} s; checkpoints have {size_gb:.2f} GB")
+        print(f"{what}: {time.monotonic() - start_s:.1f} s; checkpoint size {size_gb:.2f} GB")
         history = client._rest.get(f"/jobs/{client.get_job_id()}/checkpoints")["history"]
         completed = [entry for entry in reversed(history) if entry["status"] == "COMPLETED"][-4:]
         sizes = [round(entry["checkpointed_size"] / 1e6, 1) for entry in completed]
         durations = [entry["end_to_end_duration"] / 1e3 for entry in completed]
-        print(f"  the last ones stored {sizes} MB, in {durations} s", flush=True)
+        print(f"  the latest checkpoints stored {sizes} MB in {durations} s", flush=True)
         start_s = time.monotonic()
 
     def await_checkpoints(count: int) -> None:
@@ -135,7 +135,7 @@ def measured(directory: Path, gigabytes: float, value_bytes: int, cluster: run.C
     told("four checkpoints")
     os.kill(int(next(log.iterdir()).name.partition("-")[0]), signal.SIGKILL)
     await_tasks(2)
-    told("a slot was killed, and all tasks go on")
+    told("recovery after killing a slot process")
     await_checkpoints(2)
     start_s = time.monotonic()
     client._rest.patch(f"/jobs/{client.get_job_id()}/rescaling?parallelism=3")
@@ -154,7 +154,7 @@ def main() -> None:
     )
     parser.add_argument("--gigabytes", type=float, default=10)
     parser.add_argument("--value-bytes", type=int, default=100_000)
-    parser.add_argument("--directory", help="where state and checkpoints are")
+    parser.add_argument("--directory", help="parent directory for state and checkpoints")
     arguments = parser.parse_args()
     directory = Path(tempfile.mkdtemp(prefix="fy-large-", dir=arguments.directory))
     try:

@@ -112,7 +112,9 @@ def main() -> None:
     pairs = [(batch_us(False), batch_us(True)) for _ in range(arguments.rounds)]
     print("| | CPU us |\n|---|---|")
     print(f"| a batch without clocks | {measure.spread([bare for bare, _ in pairs], 1)} |")
-    print(f"| what clocks add to it | {measure.spread([full - bare for bare, full in pairs], 1)} |")
+    print(
+        f"| clock overhead per batch | {measure.spread([full - bare for bare, full in pairs], 1)} |"
+    )
     print(
         f"| a task's report | {measure.spread([report_us() for _ in range(arguments.rounds)], 0)} |"
     )

@@ -347,10 +347,12 @@ def main() -> None:
     if arguments.check:
         for name in arguments.only:
             ours, theirs = results(name, path)
-            verdict = "the same" if ours == theirs else f"NOT THE SAME: {ours[:3]} {theirs[:3]}"
+            verdict = "identical" if ours == theirs else f"MISMATCH: {ours[:3]} {theirs[:3]}"
             print(f"{name}: {len(ours)} results, {verdict}", flush=True)
         return
-    print("| | flowyarn CPU us/event | Flink Java 1.20, warm | its CPU / ours |\n|---|---|---|---|")
+    print(
+        "| | flowyarn CPU us/event | Flink Java 1.20, warm | Flink / flowyarn |\n|---|---|---|---|"
+    )
     for name in arguments.only:
         both = contenders(name, path, arguments.millions * 1e6)
         rounds = [

@@ -838,7 +838,9 @@ def _work(name: str, count: int) -> None:
 def _beside(directory: Path, names: list[str], count: int, rounds: int) -> None:
     """Print the CPU time of each job in this checkout relative to another checkout."""
     here = Path(__file__).resolve().parent.parent
-    print("| job | CPU s there | here | here / there |\n|---|---|---|---|")
+    print(
+        "| job | other checkout (CPU s) | this checkout (CPU s) | this / other |\n|---|---|---|---|"
+    )
     for name in names:
         sides = {home: _worker(home, name, count) for home in (directory, here)}
         pairs = []
@@ -846,7 +848,9 @@ def _beside(directory: Path, names: list[str], count: int, rounds: int) -> None:
             used = {}
             for home in (directory, here) if turn % 2 else (here, directory):
                 worker = sides[home]
-                assert worker.stdin is not None and worker.stdout is not None, "they are pipes"
+                assert worker.stdin is not None and worker.stdout is not None, (
+                    "the worker's stdin and stdout must be pipes"
+                )
                 worker.stdin.write("\n")
                 worker.stdin.flush()
                 used[home] = float(worker.stdout.readline())
@@ -875,11 +879,11 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--records", type=int, default=100_000)
     parser.add_argument("--only", nargs="+", choices=JOBS)
-    parser.add_argument("--check", action="store_true", help="compare the answers instead")
-    parser.add_argument("--guard", action="store_true", help="fail where a job is much slower")
-    parser.add_argument("--beside", type=Path, help="another checkout, to run in turns with")
+    parser.add_argument("--check", action="store_true", help="compare results instead of timing")
+    parser.add_argument("--guard", action="store_true", help="fail if a job has become much slower")
+    parser.add_argument("--beside", type=Path, help="another checkout to compare against")
     parser.add_argument(
-        "--job", choices=JOBS, help="print the CPU seconds of one job for each line of input"
+        "--job", choices=JOBS, help="run one job per line of stdin and print its CPU seconds"
     )
     arguments = parser.parse_args()
     arguments.only = arguments.only or list(KNOWN if arguments.guard else JOBS)
@@ -892,9 +896,9 @@ def main() -> None:
         return
     if arguments.check:
         wrong = [name for name in arguments.only if len(set(map(tuple, answers(name, count)))) > 1]
-        sys.exit(f"other answers than the loop's: {', '.join(wrong)}" if wrong else 0)
+        sys.exit(f"results differ from the baseline loop: {', '.join(wrong)}" if wrong else 0)
     slower = []
-    print("| job | thousand records a CPU second | CPU / the loop's |\n|---|---|---|")
+    print("| job | thousand records per CPU second | job CPU / loop CPU |\n|---|---|---|")
     for name in arguments.only:
         job, loop = JOBS[name]
         _run(job, 10)
@@ -908,9 +912,9 @@ def main() -> None:
         speed = statistics.median(speeds)
         print(f"| {name} | {speed:.0f} | {measure.spread(ratios)} |", flush=True)
         if min(ratios) > _SLOWER * KNOWN.get(name, float("inf")):
-            slower.append(f"{name}: {min(ratios):.1f} times its loop, not {KNOWN[name]}")
+            slower.append(f"{name}: {min(ratios):.1f} times the loop's CPU, expected {KNOWN[name]}")
     if arguments.guard and slower:
-        sys.exit("\n".join(["slower by half and more:", *slower]))
+        sys.exit("\n".join(["jobs that became more than 50% slower:", *slower]))
 
 
 if __name__ == "__main__":

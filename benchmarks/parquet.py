@@ -66,7 +66,7 @@ def main() -> None:
     ratios = [pyarrow / flowyarn for pyarrow, flowyarn, _ in rounds]
     for index, name in enumerate(["pyarrow", "flowyarn", "a small job"]):
         print(f"{name:12} {spread([times[index] for times in rounds], 3)} CPU s")
-    print(f"as fast as pyarrow: {spread(ratios, 2)}")
+    print(f"speed relative to pyarrow: {spread(ratios, 2)}")
 
 
 def spread(values: Sequence[float], digits: int) -> str:

@@ -368,7 +368,7 @@ def report(contenders: list[Contender], rounds: dict[str, list[tuple[float, floa
     """Print the results as a Markdown table, with ratios relative to the first contender."""
     first = contenders[0]
     unit, scale = ("s", 1.0) if first.records == 1 else ("us/record", 1e6)
-    print(f"\n| | CPU {unit} | wall {unit} | its CPU / ours | its wall / ours |")
+    print(f"\n| | CPU {unit} | wall {unit} | CPU / first row | wall / first row |")
     print("|---|---|---|---|---|")
 
     def each(one: Contender, figure: int) -> list[float]:
@@ -389,8 +389,8 @@ def main() -> None:
     )
     parser.add_argument("suite", choices=SUITES)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--millions", type=float, help="records, in millions")
-    parser.add_argument("--only", nargs="*", help="contenders whose name contains one of these")
+    parser.add_argument("--millions", type=float, help="number of records, in millions")
+    parser.add_argument("--only", nargs="*", help="run only contenders matching these substrings")
     arguments = parser.parse_args()
     suite, millions = SUITES[arguments.suite]
     with cluster() as one_cluster:
@@ -409,7 +409,7 @@ def main() -> None:
                     f"round {number + 1}: {contender.name}: {wall_s:.2f} s, {cpu_s:.2f} CPU-s",
                     flush=True,
                 )
-    print(f"\nload {os.getloadavg()}, {time.perf_counter() - start_time:.0f} s in all")
+    print(f"\nload {os.getloadavg()}, {time.perf_counter() - start_time:.0f} s in total")
     report(contenders, rounds)
 
 

@@ -86,7 +86,7 @@ def main() -> int:
         times = " | ".join(f"{1000 * seconds:,.0f} ms" for seconds in (*spent, silent))
         print(f"| {subtasks:,} | {times} | {sent_mb:,.1f} MB | {memory_mb:,.0f} MB |", flush=True)
         if silent > SILENT_S_MAX:
-            problems.append(f"silent for {silent:.1f} s with {subtasks:,} subtasks")
+            problems.append(f"JobManager blocked for {silent:.1f} s with {subtasks:,} subtasks")
         if before is not None:
             growth = subtasks / before[0]
             for now_s, then_s in zip(spent, before[1], strict=True):

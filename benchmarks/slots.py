@@ -117,7 +117,7 @@ class Jobs:
             if len(ids) == number and all(self._runs(job_id) for job_id in ids):
                 return ids
             time.sleep(0.5)
-        raise SystemExit(f"the jobs do not run after {STARTED_WITHIN_S:.0f} s")
+        raise SystemExit(f"the jobs did not start within {STARTED_WITHIN_S:.0f} s")
 
     def _runs(self, job_id: str) -> bool:
         vertices = self.ask(f"/jobs/{job_id}")["vertices"]
@@ -149,9 +149,7 @@ def with_slots(slots: int, seconds: float) -> None:
         if durations_s
         else "none"
     )
-    print(
-        f"| {slots} slots | checkpoints {summary} | a slot {slot_mib:.0f} MiB | {read:,} records |"
-    )
+    print(f"| {slots} slots | checkpoints {summary} | {slot_mib:.0f} MiB/slot | {read:,} records |")
 
 
 def with_jobs(number: int) -> int:

@@ -121,7 +121,7 @@ def main() -> None:
     )
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--records", type=int, default=1_000_000)
-    parser.add_argument("--only", nargs="*", default=[], help="queries whose name has one of these")
+    parser.add_argument("--only", nargs="*", default=[], help="filter queries by name substring")
     parser.add_argument("--beside", type=Path, help="another checkout of flowyarn")
     parser.add_argument("--job", nargs=2, metavar=("STATEMENTS", "FILE"), help=argparse.SUPPRESS)
     arguments = parser.parse_args()
@@ -137,7 +137,7 @@ def main() -> None:
         command = (sys.executable, __file__, "--job", script)
         contenders = [_flowyarn(run.HERE.parent, "flowyarn", count, command)]
         if arguments.beside:
-            there = _flowyarn(arguments.beside.resolve(), "flowyarn there", count, command)
+            there = _flowyarn(arguments.beside.resolve(), "other checkout", count, command)
             contenders.append(there)
         else:
             flink = run.flink(script, path, tiny, 1, count, "Sql")

@@ -277,7 +277,7 @@ def main() -> None:
         print(globals()[arguments.case](arguments.keys))
         return
     start_s = time.perf_counter()
-    print("| | ours | bare | ours / bare |\n|---|---|---|---|")
+    print("| | flowyarn | baseline | flowyarn / baseline |\n|---|---|---|---|")
     for suite in arguments.suites or SUITES:
         ours, bare, keys, unit = SUITES[suite]
         keys = arguments.keys or keys
@@ -287,7 +287,7 @@ def main() -> None:
         cells = [measure.spread([result[i] for result in rounds]) for i in (0, 1)]
         ratio = measure.spread([result / other for result, other in rounds])
         print(f"| {suite}, {keys} keys, {unit} | {' | '.join(cells)} | {ratio} |", flush=True)
-    print(f"\nload {os.getloadavg()}, {time.perf_counter() - start_s:.0f} s in all")
+    print(f"\nload {os.getloadavg()}, {time.perf_counter() - start_s:.0f} s in total")
 
 
 if __name__ == "__main__":

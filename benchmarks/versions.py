@@ -51,7 +51,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
-    parser.add_argument("other", type=Path, help="a checkout with its .venv")
+    parser.add_argument("other", type=Path, help="another checkout that has its own .venv")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--only", nargs="*", default=["w1_fields", "w3_lambdas", "latency"])
     arguments = parser.parse_args()
@@ -67,7 +67,7 @@ def main() -> None:
                 for unit, value in result.items():
                     figures.setdefault(f"{name}, {unit}", ([], []))[checkout_index].append(value)
     print(f"{time.strftime('%H:%M')}, load {os.getloadavg()}\n")
-    print("| | this | the other | this / the other |\n|---|---|---|---|")
+    print("| | this checkout | other checkout | this / other |\n|---|---|---|---|")
     for name, (ours, theirs) in figures.items():
         ratios = [result / other for result, other in zip(ours, theirs, strict=True)]
         print(f"| {name} | {' | '.join(map(measure.spread, (ours, theirs, ratios)))} |")

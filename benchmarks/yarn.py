@@ -175,7 +175,7 @@ def memory(cluster: YarnCluster, module: str) -> float:
                 return sum(member.memory_info().rss for member in tree) / 1e6
         except psutil.Error:
             continue
-    raise AssertionError(f"no {module} runs on this machine")
+    raise AssertionError(f"no {module} process is running on this machine")
 
 
 def timed(work: Callable[[], Any]) -> float:
@@ -193,7 +193,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--rounds", type=int, default=5)
     rounds = parser.parse_args().rounds
-    assert os.environ.get("HADOOP_CONF_DIR"), 'first: eval "$(scripts/hadoop env)"'
+    assert os.environ.get("HADOOP_CONF_DIR"), (
+        'HADOOP_CONF_DIR is not set; run: eval "$(scripts/hadoop env)"'
+    )
     with tempfile.TemporaryDirectory() as directory:
         program = Path(directory, "job.py")
         program.write_text(JOB)
@@ -208,9 +210,7 @@ def main() -> None:
     print("| | median [min..max] |\n|---|---|")
     print(row("skein alone: application and one container (s)", alone))
     print(row("`flow run -m yarn-cluster`: all tasks RUNNING (s)", ours))
-    print(
-        row("the difference, round by round (s)", (b - a for a, b in zip(alone, ours, strict=True)))
-    )
+    print(row("difference per round (s)", (b - a for a, b in zip(alone, ours, strict=True))))
     print(row("uploaded by a warm submission (MB)", uploads))
     for label, values in figures.items():
         print(row(label, values))

@@ -45,7 +45,7 @@ def word_count(input_path, output_path):
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--input", default=str(HELLO), help="a text file or a directory of them")
-    parser.add_argument("--output", help="where to write all counts (default: print the highest)")
+    parser.add_argument("--input", default=str(HELLO), help="input text file or directory")
+    parser.add_argument("--output", help="output path for all counts (default: print the top ten)")
     arguments = parser.parse_args()
     word_count(arguments.input, arguments.output)

@@ -25,23 +25,23 @@ _ABSENT_CONNECTORS: Final = {
 
 #: Maps patterns of qualified names, without the `flowyarn.` prefix, to suggested alternatives.
 _INSTEAD: Final = {
-    r"datastream\.connectors\.(?i:mongo).*": "MongoDB is in the package flowyarn-mongodb",
-    r"datastream\.data_stream\._get_\w+_operator": "call map, flat_map or process of the stream",
-    r"datastream\.functions\.Internal\w+": "a window function gets ProcessWindowFunction.Context",
-    r"datastream\.window\.WindowOperationDescriptor": "call window(...) of a keyed stream",
-    r"datastream\.window\.mod_inverse": "Python has pow(x, -1, modulus)",
+    r"datastream\.connectors\.(?i:mongo).*": "the MongoDB connector is in the package flowyarn-mongodb",
+    r"datastream\.data_stream\._get_\w+_operator": "call map, flat_map or process on the stream",
+    r"datastream\.functions\.Internal\w+": "window functions receive a ProcessWindowFunction.Context",
+    r"datastream\.window\.WindowOperationDescriptor": "call window(...) on a keyed stream",
+    r"datastream\.window\.mod_inverse": "use Python's pow(x, -1, modulus)",
     r"table\.(col|lit|call)": "import it from table.expressions",
     r"table\.catalog\.Catalog(BaseTable|Database|Function|Partition|PartitionSpec)": (
-        "catalogs are read and changed in SQL, by SHOW, DESCRIBE, CREATE and ALTER"
+        "use the SQL statements SHOW, DESCRIBE, CREATE and ALTER to read and modify catalogs"
     ),
-    r"table\.descriptors\.Avro": "write CREATE TABLE with 'format' = 'avro'",
-    r"table\.descriptors\.Elasticsearch": "write CREATE TABLE with 'connector' = 'elasticsearch-7'",
-    r"table\.descriptors\.HBase": "flowyarn has no connector to HBase yet",
+    r"table\.descriptors\.Avro": "use CREATE TABLE with 'format' = 'avro'",
+    r"table\.descriptors\.Elasticsearch": "use CREATE TABLE with 'connector' = 'elasticsearch-7'",
+    r"table\.descriptors\.HBase": "flowyarn has no connector for HBase yet",
     r"table\.functions\.(Scalar|Table|Aggregate|TableAggregate)Function": "import it from table",
-    r"table\.types\.UserDefinedType": "declare the ARRAY or ROW that such a value is stored as",
-    r"table\.types\.[A-Z]\w+Type": "DataTypes makes all types, and `name` of one says which it is",
-    r"table\.types\.\w*arrow\w+": "from_pandas and to_pandas convert types themselves",
-    r"table\.types\._\w+java\w+": "there is no JVM: pass the DataType itself",
+    r"table\.types\.UserDefinedType": "declare the underlying ARRAY or ROW type instead",
+    r"table\.types\.[A-Z]\w+Type": "create types with DataTypes and identify them by `name`",
+    r"table\.types\.\w*arrow\w+": "from_pandas and to_pandas convert types automatically",
+    r"table\.types\._\w+java\w+": "there is no JVM, so pass the DataType directly",
 }
 
 
@@ -50,7 +50,7 @@ def _instead(name: str) -> str | None:
     suggestions = [
         advice for pattern, advice in _INSTEAD.items() if re.fullmatch(pattern, relative_name)
     ]
-    return f"{name} is not there: {suggestions[0]}" if suggestions else None
+    return f"{name} is not available: {suggestions[0]}" if suggestions else None
 
 
 def no_attribute(module: str, name: str) -> NoReturn:
@@ -74,11 +74,11 @@ def explanation(name: str) -> str | None:
     if name.startswith(_CONNECTORS):
         connector_name = name.removeprefix(_CONNECTORS).lower()
         systems = (peer for word, peer in _ABSENT_CONNECTORS.items() if word in connector_name)
-        return next((f"flowyarn has no connector to {peer} yet" for peer in systems), None)
+        return next((f"flowyarn has no connector for {peer} yet" for peer in systems), None)
     if name.startswith("flowyarn.table."):
         return (
-            f"{name} is not there: of PyFlink's Table API flowyarn has the environments, tables, "
-            "expressions, windows and functions, not what stands for Java's objects"
+            f"{name} is not available: flowyarn provides the environments, tables, expressions, "
+            "windows and functions of PyFlink's Table API, but not its wrappers for Java objects"
         )
     return None
 

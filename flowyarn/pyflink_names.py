@@ -53,7 +53,7 @@ class PyFlinkNames(MetaPathFinder, Loader):
             raise ModuleNotFoundError(f"flowyarn has no module {spec.name}") from None
         if self._announces:
             self._announces = False
-            say("The program imports pyflink: flowyarn takes its place.")
+            say("The program imports pyflink; using flowyarn instead.")
         self._specs[spec.name] = module.__spec__
         return module
 
@@ -62,7 +62,7 @@ class PyFlinkNames(MetaPathFinder, Loader):
 
         The module is not executed again.
         """
-        assert module.__spec__ is not None, "the import system has just set it"
+        assert module.__spec__ is not None, "the import system must have set __spec__"
         module.__spec__ = self._specs.pop(module.__spec__.name)
 
 

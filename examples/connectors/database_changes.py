@@ -29,7 +29,7 @@ def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--host", default="127.0.0.1")
     parser.add_argument("--port", type=int, default=15432)
-    parser.add_argument("--once", action="store_true", help="follow no changes")
+    parser.add_argument("--once", action="store_true", help="print the totals and exit")
     options = parser.parse_args()
     password = os.environ.get("POSTGRESQL_PASSWORD", "")
     with psycopg.connect(

@@ -24,7 +24,7 @@ SENSORS = Path(__file__).parent.parent / "data" / "sensor.txt"
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("--host", default="127.0.0.1:19200", help="a node of the cluster")
+    parser.add_argument("--host", default="127.0.0.1:19200", help="Elasticsearch node address")
     options = parser.parse_args()
 
     env = StreamExecutionEnvironment.get_execution_environment()

@@ -41,7 +41,7 @@ def parse(line):
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument(
-        "--output", required=True, help="the directory, which is made: a path or URL"
+        "--output", required=True, help="path or URL of the output directory to create"
     )
     options = parser.parse_args()
 

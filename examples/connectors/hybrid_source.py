@@ -27,9 +27,9 @@ TOPIC = "sensor-lines"
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("--servers", default="127.0.0.1:19092", help="where the broker is")
+    parser.add_argument("--servers", default="127.0.0.1:19092", help="Kafka bootstrap servers")
     parser.add_argument("--fill", action="store_true", help="write new readings first")
-    parser.add_argument("--follow", action="store_true", help="wait for further readings")
+    parser.add_argument("--follow", action="store_true", help="wait for more readings")
     options = parser.parse_args()
     if options.fill:
         fill(options.servers)

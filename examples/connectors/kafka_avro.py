@@ -45,8 +45,8 @@ NEW = """{"type": "record", "name": "Reading", "fields": [
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("--servers", default="127.0.0.1:19092", help="where the broker is")
-    parser.add_argument("--registry", default=REGISTRY, help="where it is")
+    parser.add_argument("--servers", default="127.0.0.1:19092", help="Kafka bootstrap servers")
+    parser.add_argument("--registry", default=REGISTRY, help="schema registry URL")
     options = parser.parse_args()
     make_topic(options.servers)
     write(options.servers, options.registry)

@@ -33,8 +33,8 @@ class Sensor(SimpleStringSchema):
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("--servers", default="127.0.0.1:19092", help="where the broker is")
-    parser.add_argument("--above", type=float, default=30, help="the lowest temperature written")
+    parser.add_argument("--servers", default="127.0.0.1:19092", help="Kafka bootstrap servers")
+    parser.add_argument("--above", type=float, default=30, help="temperature threshold (exclusive)")
     options = parser.parse_args()
     make_topic(options.servers)
 

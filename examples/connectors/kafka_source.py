@@ -26,9 +26,9 @@ SENSORS = Path(__file__).parent.parent / "data" / "sensor.txt"
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("--servers", default="127.0.0.1:19092", help="where the broker is")
+    parser.add_argument("--servers", default="127.0.0.1:19092", help="Kafka bootstrap servers")
     parser.add_argument("--fill", action="store_true", help="write the readings first")
-    parser.add_argument("--follow", action="store_true", help="wait for further readings")
+    parser.add_argument("--follow", action="store_true", help="wait for more readings")
     options = parser.parse_args()
     if options.fill:
         fill(options.servers)

@@ -26,7 +26,7 @@ SENSORS = Path(__file__).parent.parent / "data" / "sensor.txt"
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("--servers", default="127.0.0.1:19092", help="where the broker is")
+    parser.add_argument("--servers", default="127.0.0.1:19092", help="Kafka bootstrap servers")
     servers = parser.parse_args().servers
     topic = f"readings-{uuid.uuid4().hex[:8]}"
     fill(servers, topic)

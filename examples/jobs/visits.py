@@ -13,7 +13,7 @@ from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--per-second", type=float, default=10)
-    parser.add_argument("--page", help="count this one alone")
+    parser.add_argument("--page", help="count only visits to this page")
     options = parser.parse_args()
 
     def visit(number):

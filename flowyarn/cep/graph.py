@@ -40,17 +40,17 @@ def always(look: ConditionContext) -> bool:
 class Action(Enum):
     """The effect of an edge on the current event."""
 
-    TAKE = "it is part of the match"
-    IGNORE = "it is not"
-    PROCEED = "the target decides"
+    TAKE = "add the event to the match"
+    IGNORE = "skip the event"
+    PROCEED = "evaluate the event at the target node"
 
 
 class NodeKind(Enum):
     """The role of a node in the graph."""
 
-    WAITING = "for an event"
-    PENDING = "for the time to pass without one"
-    STOP = "a `not` pattern was met: there is no match"
+    WAITING = "waiting for an event"
+    PENDING = "waiting for the time limit to pass without a forbidden event"
+    STOP = "a NOT pattern matched, so the partial match is discarded"
     END = "the match is complete"
 
 
@@ -91,14 +91,14 @@ class Graph:
         for node in self.nodes:
             if self.within_ms is not None and (node.gap_ms or 0) > self.within_ms:
                 raise ProgramError(
-                    f"the time from event to event of {node.name!r} is longer than that of the "
-                    "match"
+                    f"the time limit between events of {node.name!r} exceeds the time limit of "
+                    "the whole match"
                 )
         last = stages[-1]
         if last.kind is StageKind.NOT_FOLLOWED_BY and not (last.previous_ms or self.within_ms):
             raise ProgramError(
                 "not_followed_by() is not supported without within() at the end of a pattern",
-                detail=f"{last.name!r} could come at any later time",
+                detail=f"{last.name!r} could occur at any later time",
             )
 
 
@@ -122,8 +122,8 @@ def _check_rounds(nodes: list[Node]) -> None:
             path = path[path.index(node) :]
             name = next(member.name for member in path if member.name != GROUP_NAME)
             raise ProgramError(
-                "a group that may have no event at all cannot occur several times",
-                hint=f"make a pattern of the group mandatory, such as {name!r}",
+                "a group that can match zero events cannot be repeated",
+                hint=f"make at least one pattern in the group mandatory, such as {name!r}",
             )
         if node not in done:
             for edge in node.edges:

@@ -139,8 +139,8 @@ class NFA:
         names = [stage.name for stage in self._stages if stage.group is None]
         if self._skip.pattern_name is not None and self._skip.pattern_name not in names:
             raise ProgramError(
-                f"the skip strategy names {self._skip.pattern_name!r}, which the pattern has not",
-                detail=f"it can name {', '.join(names)} (no pattern in a group)",
+                f"the skip strategy refers to unknown pattern {self._skip.pattern_name!r}",
+                detail=f"valid names: {', '.join(names)} (patterns inside groups are not allowed)",
             )
 
     @property
@@ -281,8 +281,9 @@ class NFA:
             first_id = event_ids[0] if skip.kind is SkipKind.TO_FIRST else event_ids[-1]
         if skip.throws and first_id <= run.start:
             raise ProgramError(
-                f"a match has no event of {skip.pattern_name!r} behind its first, to skip to",
-                detail=f"the match: {short(_match(run))}",
+                f"cannot skip to {skip.pattern_name!r}: its event is missing or is the first "
+                "event of the match",
+                detail=f"match: {short(_match(run))}",
             )
         return first_id
 

@@ -384,7 +384,7 @@ class Pattern:
                 raise ProgramError(f"the pattern has two stages named {name!r}")
         if stage.kind is not StageKind.TAKE and self._stage.optional:
             raise ProgramError(
-                f"not pattern {stage.name!r} is preceded by the optional pattern "
+                f"NOT pattern {stage.name!r} cannot follow the optional pattern "
                 f"{self._stage.name!r}"
             )
         return Pattern(stage, self, self._skip)
@@ -444,7 +444,8 @@ class Pattern:
     def _join(self, condition: Any, *, alternative: bool) -> Pattern:
         if self._stage.group is not None:
             raise ProgramError(
-                "a group of patterns has no condition", hint="say it of the patterns in the group"
+                "a group of patterns cannot have a condition",
+                hint="add the condition to the patterns inside the group",
             )
         parts = self._stage.condition.parts
         part = _part(condition)._replace(alternative=alternative and bool(parts))
@@ -504,8 +505,8 @@ class Pattern:
         self._once("until()", self._stage.until is not None)
         if self._stage.at_most is not None:
             raise ProgramError(
-                "until() is for patterns without an upper limit",
-                hint="call one_or_more() or times_or_more() before",
+                "until() requires a pattern without an upper limit",
+                hint="call one_or_more() or times_or_more() first",
             )
         self._stage.until = Condition((_part(condition),))
         return self
@@ -639,7 +640,7 @@ class Pattern:
         self._takes("a quantifier")
         self._once("a quantifier", self._stage.quantified)
         if at_least < 1 or (at_most is not None and at_most < at_least):
-            raise ArgumentValueError(f"cannot occur from {at_least} to {at_most} times")
+            raise ArgumentValueError(f"invalid number of occurrences: from {at_least} to {at_most}")
         if window_time is not None:
             self._stage.between_ms = _above_0(window_time)
         self._stage.at_least, self._stage.at_most = at_least, at_most
@@ -672,7 +673,7 @@ class Pattern:
         self._once("optional()", self._stage.optional)
         if self._previous is not None and self._previous._stage.greedy:
             raise ProgramError(
-                f"the optional pattern {self._stage.name!r} is preceded by the greedy pattern "
+                f"optional pattern {self._stage.name!r} cannot follow the greedy pattern "
                 f"{self._previous._stage.name!r}"
             )
         self._stage.optional = True
@@ -757,23 +758,23 @@ class Pattern:
 
     def _takes(self, what: str) -> None:
         if self._stage.kind is not StageKind.TAKE:
-            raise ProgramError(f"{what} cannot be applied to the not pattern {self._stage.name!r}")
+            raise ProgramError(f"{what} cannot be applied to the NOT pattern {self._stage.name!r}")
 
     def _loops(self, what: str) -> None:
         self._takes(what)
         if not self._stage.quantified:
             raise ProgramError(
-                f"{what} is for patterns that take several events",
-                hint="call one_or_more() or times() before",
+                f"{what} requires a pattern with a quantifier",
+                hint="call one_or_more() or times() first",
             )
 
     def _exclusive(self, what: str, other: str, inner: Contiguity) -> None:
         if self._stage.inner is inner:
-            raise ProgramError(f"{what} and {other} exclude each other")
+            raise ProgramError(f"{what} and {other} are mutually exclusive")
 
     def _once(self, what: str, before: bool) -> None:
         if before:
-            raise ProgramError(f"the pattern {self._stage.name!r} has {what} already")
+            raise ProgramError(f"the pattern {self._stage.name!r} already has {what}")
 
     # ----------------------------------------------------------------------------------- accessors
 
@@ -804,7 +805,7 @@ class Pattern:
 def _above_0(time: Any) -> int:
     millis = milliseconds(time)
     if millis <= 0:
-        raise ArgumentValueError(f"the time of a pattern must be above 0, not {millis} ms")
+        raise ArgumentValueError(f"pattern time limit must be positive, got {millis} ms")
     return millis
 
 
@@ -824,7 +825,7 @@ def _names(stages: Iterable[Stage]) -> Iterator[str]:
 
 def _checked_name(name: Any) -> str:
     if not isinstance(name, str) or not name:
-        raise ArgumentTypeError(f"a pattern's name is a text that is not empty, not {name!r}")
+        raise ArgumentTypeError(f"pattern name must be a non-empty string, got {name!r}")
     return name
 
 

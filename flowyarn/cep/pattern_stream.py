@@ -80,11 +80,13 @@ class CEP:
         """
         if not isinstance(stream, DataStream) or not isinstance(pattern, Pattern):
             raise ArgumentTypeError(
-                "CEP.pattern takes a DataStream and a Pattern", detail=f"{stream!r}, {pattern!r}"
+                "CEP.pattern requires a DataStream and a Pattern", detail=f"{stream!r}, {pattern!r}"
             )
         compare = getattr(comparator, "compare", comparator)
         if compare is not None and not callable(compare):
-            raise ArgumentTypeError(f"not a comparator of events: {comparator!r}")
+            raise ArgumentTypeError(
+                f"comparator must be callable or have a compare method, got {comparator!r}"
+            )
         return PatternStream(stream, NFA(pattern), compare)
 
 
@@ -132,7 +134,7 @@ class PatternStream:
             ArgumentTypeError: If `late_data_output_tag` is not an `OutputTag`.
         """
         if not isinstance(late_data_output_tag, OutputTag):
-            raise ArgumentTypeError(f"not an OutputTag: {late_data_output_tag!r}")
+            raise ArgumentTypeError(f"expected an OutputTag, got {late_data_output_tag!r}")
         self._late_tag = late_data_output_tag
         return self
 
@@ -198,10 +200,10 @@ class PatternStream:
 
     def _select(self, made: _Made, output_type: Any, tag: Any, timeout_function: Any) -> DataStream:
         if (tag is None) != (timeout_function is None):
-            raise ArgumentTypeError("timeout_tag and timeout_function go together")
+            raise ArgumentTypeError("timeout_tag and timeout_function must be specified together")
         if tag is not None:
             if not isinstance(tag, OutputTag):
-                raise ArgumentTypeError(f"not an OutputTag: {tag!r}")
+                raise ArgumentTypeError(f"expected an OutputTag, got {tag!r}")
             check_function(timeout_function, PatternTimeoutFunction)
             made = _MadeInTimeOrNot(made, tag, timeout_function)
         return self._apply(made, output_type, made.function, made.method, made.many)
@@ -223,7 +225,7 @@ class PatternStream:
             ArgumentTypeError: If `function` is not a `PatternProcessFunction`.
         """
         if not isinstance(function, PatternProcessFunction):
-            raise ArgumentTypeError(f"not a PatternProcessFunction: {function!r}")
+            raise ArgumentTypeError(f"expected a PatternProcessFunction, got {function!r}")
         return self._apply(function, output_type, function, "process_match", many=True)
 
     def _apply(
@@ -365,8 +367,8 @@ class _CepFunction(KeyedProcessFunction):
         time = ctx.timestamp()
         if time is None:
             raise ProgramError(
-                f"an event without timestamp came to a pattern: {value!r}",
-                hint="call assign_timestamps_and_watermarks(), or in_processing_time()",
+                f"pattern received an event without a timestamp: {value!r}",
+                hint="call assign_timestamps_and_watermarks() or in_processing_time()",
             )
         if time <= timers.current_watermark():
             if self._late_tag is None:

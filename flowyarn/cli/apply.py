@@ -33,12 +33,13 @@ if TYPE_CHECKING:
 @click.option(
     "--rehearse",
     is_flag=True,
-    help="Show the rows of changed jobs that would differ (`flow rehearse`), and change no job.",
+    help="Rehearse changed jobs (`flow rehearse`) and show the rows that would differ. No job is "
+    "changed.",
 )
 @click.option(
     "--prune",
     is_flag=True,
-    help="Stop jobs that are not in the directory any more, with a savepoint.",
+    help="Stop jobs that are no longer in the directory, with a savepoint.",
 )
 @allow_option
 @timeout_option
@@ -54,10 +55,10 @@ def apply(
     cluster: ClusterOptions,
     yarn: YarnOptions,
 ) -> int:
-    """Has a cluster run the jobs of DIRECTORY, which its jobs.yaml names.
+    """Deploys the jobs that are listed in DIRECTORY/jobs.yaml to a cluster.
 
-    New ones are started. Changed ones are stopped with a savepoint, and go on from it; if the new
-    version does not come up, the old one does. What has not changed runs on.
+    New jobs are started. Changed jobs are stopped with a savepoint and restored from it. If the new
+    version fails to start, the job is rolled back to the old version. Unchanged jobs keep running.
     """
     from flowyarn.system.error_text import describe as describe_error
     from flowyarn.system.standard_streams import say
@@ -210,7 +211,7 @@ def _rehearse(
     differ = 0
     for change in changes:
         if change.action is Action.UPGRADE:
-            assert change.job is not None, "it runs"
+            assert change.job is not None, "an upgrade has a running job"
             click.echo(f"\n{change.name}:")
             spec = specs[change.name]
             options = replace(cluster, properties=spec.configuration)
@@ -227,13 +228,13 @@ def _carry_out(
     from flowyarn.tools.apply.plan import Action
 
     if change.action is Action.STOP:
-        assert change.job is not None, "it runs"
+        assert change.job is not None, "a stop has a running job"
         upgrades.stop(change.name, change.job.job_id)
         return
     desired, submission = built[change.name]
     if change.action is Action.START:
         upgrades.start(change.name, submission, change.begins_from)
     else:
-        assert change.job is not None, "it runs"
+        assert change.job is not None, "an upgrade has a running job"
         stateless = desired.spec.upgrade_mode == STATELESS
         upgrades.upgrade(change.name, submission, change.job.job_id, stateless=stateless)

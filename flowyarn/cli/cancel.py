@@ -22,14 +22,14 @@ if TYPE_CHECKING:
 @optional_directory(
     "-s",
     "--withSavepoint",
-    help="Take a savepoint first, in that directory; `flow stop` does better.",
+    help="Take a savepoint in this directory before canceling. Prefer `flow stop`.",
 )
 @cluster_options
 @application_options
 def cancel(
     job_id: str | None, directory: str | None, cluster: ClusterOptions, yarn: YarnOptions
 ) -> None:
-    """Cancels a running job: its tasks end at once."""
+    """Cancels a running job and stops its tasks immediately."""
     with_savepoint = directory is not None
     directory, job_id = directory_and_job(directory, job_id, "cancel a job")
     client = cluster_client(cluster, yarn)
@@ -42,7 +42,9 @@ def cancel(
     click.echo(f"Cancelled job {job_id}.")
     directory = _kept_checkpoints(client, f"/jobs/{job_id}/checkpoints")
     if directory:
-        click.echo(f"Its last checkpoint stays in {directory}: `flow run -s` starts from it.")
+        click.echo(
+            f"The latest checkpoint is retained in {directory}. Restore it with `flow run -s`."
+        )
 
 
 def _with_savepoint(client: RestClient, job_id: str, directory: str | None) -> None:

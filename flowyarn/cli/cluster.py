@@ -11,7 +11,7 @@ from flowyarn.cli.options import FlowCommand, configuration_options
 
 @click.group("cluster")
 def cluster() -> None:
-    """Starts, shows and stops a standalone cluster."""
+    """Starts, stops and shows the status of a standalone cluster."""
 
 
 @cluster.command("start", cls=FlowCommand)
@@ -52,7 +52,7 @@ def status(**_: Any) -> int:
     for pid in workers:
         click.echo(f"TaskManager: process {pid}")
     if not masters and not workers:
-        click.echo("no cluster runs here; `flow cluster start` starts one")
+        click.echo("no cluster is running on this machine; start one with `flow cluster start`")
         return 1
     return 0
 

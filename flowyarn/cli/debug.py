@@ -71,19 +71,31 @@ class _DebugCommand(FlowCommand):
     context_settings={"allow_interspersed_args": False},
     options_metavar="[OPTIONS] [JOB]",
 )
-@click.option("--list", "lists", is_flag=True, help="Only list the calls that are kept of the job.")
+@click.option(
+    "--list",
+    "lists",
+    is_flag=True,
+    help="List the failed calls that are stored for the job and exit.",
+)
 @click.option(
     "--number",
     type=click.IntRange(1),
     default=1,
     metavar="N",
-    help="Which call of that list; else the last one.",
+    help="Number of the failed call in the --list output. Default: the latest call.",
 )
-@click.option("--case", metavar="FILE", help="A call that --output has written, in place of JOB.")
 @click.option(
-    "--output", "output_file", metavar="FILE", help="Write the call into a file, and open nothing."
+    "--case", metavar="FILE", help="Use a failed call that was saved with --output instead of JOB."
 )
-@click.option("--test", metavar="FILE", help="Write a test that makes the call with PROGRAM.")
+@click.option(
+    "--output",
+    "output_file",
+    metavar="FILE",
+    help="Save the failed call to a file instead of opening the debugger.",
+)
+@click.option(
+    "--test", metavar="FILE", help="Write a test that reproduces the failed call with PROGRAM."
+)
 @click.option(
     "--mask",
     "masked",
@@ -95,22 +107,30 @@ class _DebugCommand(FlowCommand):
     "--replay",
     "replays",
     is_flag=True,
-    help="Run JOB from its last checkpoint, muted, until a function fails.",
+    help="Replay JOB from its latest checkpoint, with sinks disabled, until a function fails.",
 )
 @allow_option
 @click.option(
     "--operator",
     metavar="NAME",
-    help="Give the step of that uid or name a --record, with the state of JOB.",
+    help="Send --record to the operator with this UID or name, using the state of JOB.",
 )
-@click.option("--record", metavar="JSON", help="That record: JSON, a literal of Python's, or text.")
-@click.option("--key", metavar="JSON", help="Its key; else the program finds that in the record.")
+@click.option(
+    "--record",
+    metavar="JSON",
+    help="The record for --operator: JSON, a Python literal or a plain string.",
+)
+@click.option(
+    "--key",
+    metavar="JSON",
+    help="The record's key. By default, the program extracts it from the record.",
+)
 @click.option(
     "--timestamp",
     "timestamp_ms",
     type=click.IntRange(-(2**62), 2**62),
     metavar="MS",
-    help="Its event time; else the first moment that is not late.",
+    help="The record's event time in milliseconds. Default: the earliest time that is not late.",
 )
 @click.option(
     "--input",
@@ -118,22 +138,27 @@ class _DebugCommand(FlowCommand):
     type=click.IntRange(1, 2),
     default=1,
     metavar="1|2",
-    help="Its input, if the step has two.",
+    help="The input that receives the record, if the operator has two inputs.",
 )
 @click.option(
     "-s",
     "--fromSavepoint",
     "from_savepoint",
     metavar="PATH",
-    help="With --operator or --replay: that savepoint or checkpoint.",
+    help="The savepoint or checkpoint to use with --operator or --replay.",
 )
 @click.option(
     "--listen",
     type=click.IntRange(0, 65535),
     metavar="PORT",
-    help="Wait for VS Code on that port (it suggests 5678), in place of pdb.",
+    help="Wait for VS Code to attach on this port instead of opening pdb. VS Code suggests 5678.",
 )
-@click.option("--result", metavar="FILE", hidden=True, help="Where `FailedCall.run` reads it.")
+@click.option(
+    "--result",
+    metavar="FILE",
+    hidden=True,
+    help="The file from which `FailedCall.run` reads the result.",
+)
 @program_options
 @cluster_options
 @run_options
@@ -159,11 +184,11 @@ def debug(
     cluster: ClusterOptions,
     yarn: YarnOptions,
 ) -> int:
-    """Opens pdb where a function of a job has failed, with that record and its key's state.
+    """Opens pdb where a job's function failed, with the record and the state of its key.
 
-    JOB is a job's id or name, or the directory of its checkpoints; without it, the job that failed
-    last on this machine. With a PROGRAM behind it, the function is called as the program has it
-    now, and pdb opens if it still fails.
+    JOB is a job ID, a job name or a job's checkpoint directory. It defaults to the job that failed
+    most recently on this machine. If a PROGRAM follows JOB, the program's current version of the
+    function is called, and pdb opens if it still fails.
     """
     from flowyarn.client.failed_calls import calls_of
     from flowyarn.records.failed_call import FailedCall
@@ -171,9 +196,12 @@ def debug(
 
     _check_options(click.get_current_context())
     if job is not None and Path(job).is_file():
-        raise UsageError(f"{job} stands where the job is named", hint=f"write flow debug JOB {job}")
+        raise UsageError(
+            f"expected a job, got the file {job}",
+            hint=f"specify the job first: flow debug JOB {job}",
+        )
     if test is not None and program.program is None:
-        raise UsageError("a test needs the program", hint=f"flow debug --test {test} JOB job.py")
+        raise UsageError("--test needs a program", hint=f"flow debug --test {test} JOB job.py")
     if listen is not None:
         _check_listens(listen)
         os.environ[LISTEN_VARIABLE] = str(listen)
@@ -194,11 +222,11 @@ def debug(
             if (directory := debugged.replay(version, from_savepoint, allowed)) is None:
                 if output_file or test:
                     raise FlowyarnError(
-                        "no function fails, so there is no call to write down",
-                        hint="replay the deployed program with --output FILE, then go on with "
+                        "no function failed, so there is no failed call to save",
+                        hint="replay the deployed program with --output FILE, then continue with "
                         "--case",
                     )
-                click.echo("No function fails.")
+                click.echo("No function failed.")
                 return 0
         elif case is None:
             directory = directory_of(job, cluster, yarn, Path(temporary))
@@ -208,14 +236,16 @@ def debug(
                 click.echo(printable(f"{index:>4}  {FailedCall.of_file(call_path).summary()}"))
             return 0
         if number > len(calls):
-            raise UsageError(f"the job has {len(calls)} calls", hint="--list shows them")
+            raise UsageError(
+                f"the job has only {len(calls)} failed calls", hint="list them with --list"
+            )
         call = FailedCall.of_file(calls[number - 1])
         original, call = call, call.masked(masked) if masked else call
         if output_file is not None:
             _write(Path(output_file), call.text + "\n")
             click.echo(
-                f"The call is in {output_file}: flow debug --case {output_file} PROGRAM makes it "
-                "again."
+                f"Saved the failed call to {output_file}. Reproduce it with: flow debug --case "
+                f"{output_file} PROGRAM"
             )
             return 0
         for line in call.describe():
@@ -252,7 +282,7 @@ def _check_options(context: click.Context) -> None:
     for name, excluded in _EXCLUDES.items():
         if name in specified and (conflicts := specified.intersection(excluded)):
             raise UsageError(
-                f"{name} does not go with {min(conflicts)}", hint="leave one of them out"
+                f"{name} cannot be combined with {min(conflicts)}", hint="remove one of the options"
             )
 
 
@@ -268,15 +298,15 @@ def _check_listens(port: int) -> None:
         from debugpy import trigger_exception_handler  # noqa: F401
     except ImportError as error:
         raise FlowyarnError(
-            "--listen needs the package debugpy, 1.8.23 or newer",
+            "--listen requires debugpy 1.8.23 or newer",
             hint="pip install 'flowyarn[debug]'",
         ) from error
     try:
         socket.create_server(("127.0.0.1", port)).close()
     except OSError as error:
         raise FlowyarnError(
-            f"--listen: port {port} cannot be had: {os.strerror(error.errno or 0)}",
-            hint="name another one; with 0 a free one is taken",
+            f"--listen: cannot bind to port {port}: {os.strerror(error.errno or 0)}",
+            hint="choose another port, or pass 0 to use any free port",
         ) from error
 
 
@@ -291,8 +321,9 @@ def _version(program: ProgramOptions, directory: Path | None) -> ProgramOptions 
     if directory is None:
         raise UsageError(
             "the program is missing",
-            detail="a case has none, nor has a job that ended without a failure of a function",
-            hint="name it at the end of the command: flow debug ... job.py",
+            detail="no program is stored with a --case file, or for a job that ended without a "
+            "failed call",
+            hint="add the program at the end of the command: flow debug ... job.py",
         )
     return directory
 
@@ -332,10 +363,10 @@ def _write_test(path: Path, call: FailedCall, program: ProgramOptions, given: st
     """Write a test that reproduces a call and, if it succeeded, expects its output."""
     from flowyarn.tools.debug.reproducer import test_of
 
-    assert program.program is not None, "looked at before"
+    assert program.program is not None, "checked by the caller"
     _write(path, test_of(call, path, Path(program.program), program.arguments, given))
     click.echo(
-        f"The test is in {path}" + ("." if given else ": it fails until the program does not.")
+        f"Wrote the test to {path}" + ("." if given else ". It fails until the program is fixed.")
     )
 
 
@@ -351,4 +382,4 @@ def _write(path: Path, text: str) -> None:
                 os.fchmod(file.fileno(), 0o600)  # the file may have existed with other permissions
             file.write(text)
     except OSError as error:
-        raise FlowyarnError(f"{path} cannot be written: {error.strerror}") from error
+        raise FlowyarnError(f"cannot write {path}: {error.strerror}") from error

@@ -29,9 +29,9 @@ def act(name: str, action: str, properties: dict[str, str]) -> None:
 @click.argument("action", type=click.Choice(ACTIONS), default="start-foreground")
 @configuration_options
 def history_server(action: str, properties: dict[str, str], **_: Any) -> None:
-    """Shows the jobs that clusters have archived, at port 8082.
+    """Serves archived jobs, on port 8082 by default.
 
-    Clusters archive jobs that have ended where `jobmanager.archive.fs.dir` says. Without an action
-    it runs until Ctrl-C.
+    Clusters archive terminated jobs in `jobmanager.archive.fs.dir`. Without an action, the server
+    runs in the foreground until you press Ctrl-C.
     """
     act("historyserver", action, properties)

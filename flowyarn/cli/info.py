@@ -59,12 +59,12 @@ def info(
     as_json: bool,
     allowed: tuple[str, ...],
 ) -> int:
-    """Shows the plan of a program's job: drawn, and as JSON.
+    """Shows the execution plan of a program as a diagram and as JSON.
 
     The program runs in read-only mode, so it does not change catalogs or other systems.
 
-    With the id of a job, or its beginning, in place of a program: how that job is, what is wrong
-    with it, its last errors.
+    With a job ID or ID prefix instead of a program, shows the job's status, diagnosed problems and
+    recent errors.
     """
     program_or_job = program.program
     if program_or_job is not None and _is_job(program_or_job):

@@ -41,7 +41,7 @@ def show_job(job_id: str, cluster: ClusterOptions, yarn: YarnOptions, *, as_json
         f"{job['name']} ({job['jid']})",
         f"{job['state']}, started {moment(job['start-time'])}",
         *filter(None, [news_of(summary) for summary in summaries if summary["jid"] == job["jid"]]),
-        *([f"waits for: {job['waiting']}"] if job["waiting"] else ()),
+        *([f"waiting for: {job['waiting']}"] if job["waiting"] else ()),
     ]
     click.echo(printable("\n    ".join(lines), lines=True))
     print_diagnosis(job)
@@ -58,7 +58,7 @@ def show_job(job_id: str, cluster: ClusterOptions, yarn: YarnOptions, *, as_json
         checkpoint = client.get(f"{path}/checkpoints").get("latest", {}).get("completed")
         if checkpoint and checkpoint.get("external_path") and not checkpoint.get("discarded"):
             command = f"flow run -s {checkpoint['external_path']} ..."
-            click.echo(printable(f"\nIt can go on from its last checkpoint:\n    {command}"))
+            click.echo(printable(f"\nTo resume the job from its latest checkpoint:\n    {command}"))
 
 
 def _table(vertices: Iterable[Mapping[str, Any]]) -> str:

@@ -15,13 +15,13 @@ from flowyarn.errors import UsageError
     "kubernetes-session",
     cls=FlowCommand,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
-    epilog="Options are keys of the configuration: -Dkubernetes.cluster-id=NAME, "
-    "-Dkubernetes.namespace=..., -Dkubernetes.container.image.ref=...; all of them are in "
-    "docs/reference/configuration.md.",
+    epilog="Set options as configuration keys: -Dkubernetes.cluster-id=NAME, "
+    "-Dkubernetes.namespace=..., -Dkubernetes.container.image.ref=... See "
+    "docs/reference/configuration.md for all keys.",
 )
 @configuration_options
 def cli(properties: Mapping[str, str], config_dir: str | None, verbose: bool) -> int:
-    """Starts a cluster on Kubernetes, and returns when it is up."""
+    """Starts a session cluster on Kubernetes and waits until it is ready."""
     from flowyarn.config.file import load_configuration
     from flowyarn.deployment.kubernetes.cluster import KubernetesCluster
     from flowyarn.deployment.program.interrupts import interruptible
@@ -29,17 +29,16 @@ def cli(properties: Mapping[str, str], config_dir: str | None, verbose: bool) ->
     values = load_configuration(config_dir, properties).to_dict()
     if values.get("execution.attached", "false").lower() == "true":
         raise UsageError(
-            "execution.attached: a session on Kubernetes needs nobody to attend it",
-            hint="`kubectl delete deployment NAME` ends it",
+            "execution.attached is not supported for a Kubernetes session",
+            hint="the session runs detached; stop it with `kubectl delete deployment NAME`",
         )
     with interruptible():
         cluster = KubernetesCluster(values)
         cluster.deploy()
     click.echo(
-        f"The session {cluster.id} is up.\n"
-        f"JobManager Web Interface: {cluster.web_interface}\n"
-        f"To run a program there:\n$ flow run {cluster.options} job.py\n"
-        f"To end it:\n$ kubectl delete deployment -n {cluster.namespace} {cluster.id}"
+        f"The session {cluster.id} is up.\nJobManager Web Interface: {cluster.web_interface}\nTo "
+        f"submit a program:\n$ flow run {cluster.options} job.py\nTo stop the session:\n$ kubectl "
+        f"delete deployment -n {cluster.namespace} {cluster.id}"
     )
     return 0
 

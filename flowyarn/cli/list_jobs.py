@@ -22,9 +22,9 @@ _DASHES = "-" * 62
 
 
 @click.command("list", cls=FlowCommand)
-@click.option("-r", "--running", is_flag=True, help="Only jobs that run or are restarted.")
-@click.option("-s", "--scheduled", is_flag=True, help="Only jobs that wait to run.")
-@click.option("-a", "--all", "everything", is_flag=True, help="Jobs that have ended, too.")
+@click.option("-r", "--running", is_flag=True, help="Show only running and restarting jobs.")
+@click.option("-s", "--scheduled", is_flag=True, help="Show only scheduled jobs.")
+@click.option("-a", "--all", "everything", is_flag=True, help="Also show terminated jobs.")
 @json_option
 @cluster_options
 @application_options
@@ -36,9 +36,9 @@ def list_jobs(
     cluster: ClusterOptions,
     yarn: YarnOptions,
 ) -> None:
-    """Shows the jobs of a cluster.
+    """Lists the jobs of a cluster.
 
-    Without -r, -s or -a: those that run and those that are scheduled.
+    Without -r, -s or -a, lists running and scheduled jobs.
     """
     archived = _archived(cluster.properties, cluster.config_dir) if everything else {}
     if not (running or scheduled):

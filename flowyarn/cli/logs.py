@@ -39,24 +39,46 @@ _COLOURS = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright
 
 @click.command("logs", cls=FlowCommand)
 @click.argument("whose", required=False, metavar="[ID]", shell_complete=jobs_of_cluster)
-@click.option("-f", "--follow", is_flag=True, help="Go on with what comes, until the cluster ends.")
-@click.option("--jobmanager", "only_jobmanager", is_flag=True, help="Only the JobManager's.")
-@click.option("--taskmanager", metavar="ID", help="Only that TaskManager's.")
-@click.option("--container", metavar="ID", help="Only that container's, e.g. 000003 or tm-3.")
 @click.option(
-    "--file", metavar="NAME", help='Only files like that: taskmanager.out, .out, "jobm*".'
+    "-f", "--follow", is_flag=True, help="Keep printing new lines until the cluster shuts down."
 )
 @click.option(
-    "-n", "--lines", "last", type=click.IntRange(min=0), metavar="LINES", help="Only the last ones."
+    "--jobmanager", "only_jobmanager", is_flag=True, help="Show only the JobManager's logs."
 )
-@click.option("--since", metavar="WHEN", help="Only younger ones: 10m, 2h, 2026-11-23T10:00.")
-@click.option("--grep", metavar="REGEX", help="Only messages in which the expression is found.")
+@click.option("--taskmanager", metavar="ID", help="Show only this TaskManager's logs.")
+@click.option(
+    "--container", metavar="ID", help="Show only this container's logs, e.g. 000003 or tm-3."
+)
+@click.option(
+    "--file",
+    metavar="NAME",
+    help='Show only matching files, e.g. taskmanager.out, .out or "jobm*".',
+)
+@click.option(
+    "-n",
+    "--lines",
+    "last",
+    type=click.IntRange(min=0),
+    metavar="LINES",
+    help="Show only the last LINES lines.",
+)
+@click.option(
+    "--since", metavar="WHEN", help="Show only newer messages, e.g. 10m, 2h or 2026-11-23T10:00."
+)
+@click.option(
+    "--grep", metavar="REGEX", help="Show only messages that match this regular expression."
+)
 @json_option
 @click.option(
-    "-m", "jobmanager", metavar="HOST:PORT", help="The JobManager: its REST or its rpc port."
+    "-m",
+    "jobmanager",
+    metavar="HOST:PORT",
+    help="The JobManager's address, with its REST or RPC port.",
 )
-@click.option("-t", "--target", metavar="TARGET", help='Where: "remote" or "yarn-session".')
-@click.option("-e", "--executor", hidden=True, help="The old name of -t.")
+@click.option(
+    "-t", "--target", metavar="TARGET", help='The deployment target: "remote" or "yarn-session".'
+)
+@click.option("-e", "--executor", hidden=True, help="Legacy alias of -t.")
 @application_options
 @configuration_options
 def logs(
@@ -75,8 +97,8 @@ def logs(
 ) -> None:
     """Shows the logs of a cluster's JobManager and TaskManagers, merged by time.
 
-    What jobs have printed is among them (--file .out shows nothing else). ID is a job's, for its
-    messages only, or that of an application on YARN, which may have ended.
+    The output that jobs print is included. Use --file .out to show only that output. ID is either a
+    job ID, to show only that job's messages, or the ID of a running or terminated YARN application.
     """
     from flowyarn.client.logs.lines import parse_since
     from flowyarn.client.logs.processes import Processes, process_of_task_manager
@@ -84,12 +106,12 @@ def logs(
     from flowyarn.system.clock import SystemClock
 
     if sum((only_jobmanager, taskmanager is not None, container is not None)) > 1:
-        raise UsageError("--jobmanager, --taskmanager and --container exclude each other")
+        raise UsageError("--jobmanager, --taskmanager and --container are mutually exclusive")
     # Log messages may refer to a job by a prefix of its ID.
     job = whose[:SHORT_ID_HEX_DIGITS].lower() if whose and begins_id(whose) else None
     if whose and not job:
         if yarn.application_id:
-            raise UsageError("an application is named twice: by its id and with -yid")
+            raise UsageError("the application is specified twice, as an argument and with -yid")
         yarn = replace(yarn, application_id=whose)
     cluster = ClusterOptions(**of_cluster)
     now = SystemClock().now_ms() / 1000
@@ -118,7 +140,7 @@ def _source(
 ) -> LogSource:
     """Return the log source, which is a YARN application or a cluster's REST server."""
     if cluster.jobmanager not in (None, YARN_CLUSTER) and yarn.application_id:
-        raise UsageError("-m names a cluster and -yid another one")
+        raise UsageError("-m and -yid specify different clusters")
     application_id = yarn.application_id or _application_id(cluster)
     if application_id is None:
         from flowyarn.client.logs.rest_source import RestLogs
@@ -162,8 +184,9 @@ def _application_id(cluster: ClusterOptions) -> str | None:
         return session.application_id
     if chosen is not None:
         raise ClusterError(
-            "no application on YARN is named, and no session was started here",
-            hint="name one with -yid ID; `yarn application -list` shows what runs",
+            "no YARN application is specified, and no session was started from this machine",
+            hint="specify one with -yid ID; `yarn application -list` shows the running "
+            "applications",
         )
     return None
 
@@ -220,7 +243,7 @@ def _pattern(text: str) -> re.Pattern[str]:
     try:
         return re.compile(text)
     except re.error as error:
-        raise UsageError(f"--grep {text}: not a regular expression", detail=str(error)) from error
+        raise UsageError(f"--grep {text}: invalid regular expression", detail=str(error)) from error
 
 
 def _warn(text: str) -> None:

@@ -50,8 +50,10 @@ class FlowGroup(click.Group):
             commands = sorted(self.commands)
             near = difflib.get_close_matches(name, commands, n=1)
             raise UsageError(
-                f"there is no command {name!r}",
-                hint=f"did you mean `flow {near[0]}`?" if near else f"known: {', '.join(commands)}",
+                f"unknown command {name!r}",
+                hint=f"did you mean `flow {near[0]}`?"
+                if near
+                else f"available commands: {', '.join(commands)}",
             )
         return super().resolve_command(ctx, args)
 
@@ -60,13 +62,14 @@ class FlowGroup(click.Group):
     cls=FlowGroup,
     invoke_without_command=True,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
-    epilog="Without -m or -t a command goes to the cluster of the configuration, else to the "
-    "standalone cluster of this machine; with neither, `flow run` runs the job in its own process.",
+    epilog="Without -m or -t, commands use the configured cluster, or else the standalone "
+    "cluster on this machine. If there is neither, `flow run` runs the job in its own "
+    "process.",
 )
 @click.version_option(__version__, "-v", "--version", message="Version: %(version)s")
 @click.pass_context
 def cli(ctx: click.Context) -> int:
-    """Runs stream processing jobs written in Python, and manages those that run."""
+    """Runs and manages stream processing jobs written in Python."""
     if ctx.invoked_subcommand is None:
         click.echo(ctx.get_help())
         return EXIT_USAGE
@@ -121,15 +124,15 @@ def _surroundings(error: OSError) -> FlowyarnError | None:
     """Return an error for a full disk or a deleted working directory, otherwise `None`."""
     if error.errno == errno.ENOSPC:
         return FlowyarnError(
-            f"{error.filename or 'the output, or a temporary file,'} cannot be written: "
-            "the disk is full",
-            hint="make room, or have temporary files elsewhere with TMPDIR",
+            f"{error.filename or 'the output, or a temporary file,'} cannot be written: the disk "
+            "is full",
+            hint="free up disk space, or set TMPDIR to another location for temporary files",
         )
     try:
         os.getcwd()
     except OSError:
         return FlowyarnError(
-            "the working directory does not exist any more", hint="`cd` to another"
+            "the working directory no longer exists", hint="`cd` to an existing directory"
         )
     return None
 
@@ -152,7 +155,7 @@ def _drop_output() -> None:
 def _usage_error(error: click.UsageError, name: str) -> UsageError:
     """Convert a click usage error, suggesting the closest match for an unknown option."""
     path = error.ctx.command_path if error.ctx else name
-    hint = f"`{path} --help` shows what it takes"
+    hint = f"run `{path} --help` for usage"
     if isinstance(error, click.NoSuchOption):
         options = [
             option
@@ -163,7 +166,7 @@ def _usage_error(error: click.UsageError, name: str) -> UsageError:
         near = difflib.get_close_matches(error.option_name, options, n=1, cutoff=0.5)
         if near:
             hint = f"did you mean {near[0]}? {hint}"
-        return UsageError(f"there is no option {error.option_name}", hint=hint)
+        return UsageError(f"unknown option {error.option_name}", hint=hint)
     message = error.format_message().rstrip(".")
     return UsageError(message[:1].lower() + message[1:], hint=hint)
 

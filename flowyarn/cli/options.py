@@ -87,7 +87,7 @@ def _as_one(function: F, argument: str, options_type: type) -> F:
 
 def cluster_options(function: F) -> F:
     """Add `where_options` and -e, the legacy alias of -t."""
-    executor = click.option("-e", "--executor", hidden=True, help="The old name of -t.")
+    executor = click.option("-e", "--executor", hidden=True, help="Legacy alias of -t.")
     return executor(where_options(function))
 
 
@@ -100,15 +100,16 @@ def where_options(function: F) -> F:
                 "-m",
                 "--jobmanager",
                 metavar="HOST:PORT",
-                help="The JobManager: its REST (8081) or rpc (6123) port; or yarn-cluster.",
+                help="The JobManager's REST (8081) or RPC (6123) address, or yarn-cluster.",
             ),
             click.option(
                 "-t",
                 "--target",
                 metavar="TARGET",
-                help='Where: "local" (in this process), "remote" (a running cluster), '
-                '"yarn-session" (the application yarn.application.id), "yarn-per-job", '
-                '"kubernetes-session" (the cluster kubernetes.cluster-id).',
+                help='The deployment target: "local" (in this process), "remote" (a running '
+                'cluster), "yarn-session" (the application in yarn.application.id), '
+                '"yarn-per-job" or "kubernetes-session" (the cluster in '
+                "kubernetes.cluster-id).",
             ),
         )
     ):
@@ -126,14 +127,15 @@ def configuration_options(function: F) -> F:
                 multiple=True,
                 metavar="KEY=VALUE",
                 callback=_parse_properties,
-                help="Set a configuration key; may be given several times.",
+                help="Set a configuration option. Can be repeated.",
             ),
             click.option(
                 "--configDir",
                 "config_dir",
                 metavar="DIR",
                 callback=_use_directory,
-                help="The directory of flow-conf.yaml (else $FLOW_CONF_DIR, $FLOW_HOME/conf ...).",
+                help="The directory of flow-conf.yaml (default: $FLOW_CONF_DIR, $FLOW_HOME/conf, "
+                "...).",
             ),
             click.option("-v", "--verbose", is_flag=True, help="Show tracebacks of errors."),
         )
@@ -159,7 +161,7 @@ def program_options(function: F) -> F:
                 "--class",
                 "entry",
                 metavar="ENTRY",
-                help="Where the program begins: module:function, or module.Class with a main().",
+                help="The program's entry point: module:function, or module.Class with a main().",
             ),
             click.option("-py", "--python", metavar="FILE", help="The program, a .py file."),
             click.option(
@@ -167,7 +169,7 @@ def program_options(function: F) -> F:
                 "--pyModule",
                 "module",
                 metavar="MODULE",
-                help="A module to run as the program; it comes from -pyfs.",
+                help="A module from -pyfs to run as the program.",
             ),
             click.option(
                 "-pyfs",
@@ -183,8 +185,8 @@ def program_options(function: F) -> F:
                 "--pyRequirements",
                 "requirements",
                 metavar="FILE[#DIR]",
-                help="A requirements.txt to install for the job, and a directory of packages for "
-                "it.",
+                help="A requirements.txt to install for the job, and an optional directory of "
+                "packages to install from.",
             ),
             click.option(
                 "-pyarch",
@@ -192,14 +194,14 @@ def program_options(function: F) -> F:
                 "archives",
                 metavar="FILES",
                 multiple=True,
-                help="Archives to unpack beside the tasks: FILE[#DIRECTORY], separated by commas.",
+                help="Archives to extract for the tasks: FILE[#DIRECTORY], separated by commas.",
             ),
             click.option(
                 "-pyexec",
                 "--pyExecutable",
                 "executable",
                 metavar="PATH",
-                help="The Python interpreter of the tasks, a path on all nodes.",
+                help="The Python interpreter for the tasks. The path must exist on all nodes.",
             ),
             click.option(
                 "-pyclientexec",
@@ -213,14 +215,15 @@ def program_options(function: F) -> F:
                 "--pyPythonPath",
                 "python_path",
                 metavar="PATHS",
-                help="Directories on all nodes that the tasks import from, separated by colons.",
+                help="Directories to add to the tasks' import path, separated by colons. They "
+                "must exist on all nodes.",
             ),
             click.option(
                 "-p",
                 "--parallelism",
                 type=click.IntRange(min=1),
                 metavar="N",
-                help="The parallelism of what sets none itself.",
+                help="The default parallelism for operators that do not set their own.",
             ),
             click.option(
                 "-a",
@@ -248,8 +251,8 @@ def _of_java(short: str, long: str) -> Callable[[F], F]:
     def warn(ctx: click.Context, parameter: click.Parameter, values: tuple[str, ...]) -> None:
         if values:
             click.echo(
-                f"warning: {short} {' '.join(values)} has no effect: there is no JVM; what needs a "
-                "jar is refused where it is used",
+                f"warning: {short} {' '.join(values)} has no effect: there is no JVM; features "
+                "that require a JAR are rejected when used",
                 err=True,
             )
 
@@ -286,13 +289,13 @@ def directory_and_job(
         job_id, directory = directory, None
     if job_id is None:
         raise UsageError(
-            f"Missing JobID. Specify a JobID to {purpose}.", hint="`flow list` shows the ids"
+            f"Missing JobID. Specify a JobID to {purpose}.", hint="`flow list` shows the job IDs"
         )
     if not begins_id(job_id):
         raise UsageError(
             f'Cannot parse JobID from "{job_id}". The expected format is [0-9a-fA-F]{{32}}, '
             "e.g. fd72014d4c864993a2e5a9287b4a9c5d.",
-            hint="`flow list` shows the ids; their first 8 digits are enough",
+            hint="`flow list` shows the job IDs; the first 8 digits are enough",
         )
     if directory:
         from flowyarn.io.filesystems import absolute
@@ -349,7 +352,7 @@ def parse_properties(values: Iterable[str], option: str) -> dict[str, str]:
         key, equals, value = text.partition("=")
         if not key.strip() or not equals:
             raise UsageError(
-                f"{option} {text}: not a key and a value", hint=f"write {option} key=value"
+                f"{option} {text}: not a key-value pair", hint=f"use {option} key=value"
             )
         properties[key.strip()] = value.strip()
     return properties

@@ -23,13 +23,17 @@ _PICTURE, _STACKS = (".svg",), (".txt", ".folded")
 
 @click.command("profile", cls=FlowCommand)
 @job_argument
-@click.option("--vertex", metavar="NAME", help="Only that vertex: its id, or a part of its name.")
+@click.option(
+    "--vertex",
+    metavar="NAME",
+    help="Profile only this vertex, specified by its ID or a part of its name.",
+)
 @click.option(
     "--seconds",
     type=click.IntRange(1, 600),
     default=30,
     show_default=True,
-    help="For how long it is looked.",
+    help="Sampling duration in seconds.",
 )
 @click.option(
     "-o",
@@ -51,7 +55,7 @@ def profile(
 ) -> None:
     """Shows in which functions a running job spends its time.
 
-    Its tasks are looked at a hundred times a second meanwhile, which takes about 1 % of theirs.
+    The job's tasks are sampled 100 times per second, which adds about 1% overhead.
     """
     from flowyarn.client.operations import carry_out
     from flowyarn.tools import flame_graph
@@ -77,7 +81,7 @@ def profile(
         try:
             Path(output).write_text(text, encoding="utf-8")
         except OSError as error:
-            raise FlowyarnError(f"{output} cannot be written: {error.strerror}") from error
+            raise FlowyarnError(f"cannot write {output}: {error.strerror}") from error
         click.echo(f"{'Flame graph' if picture else 'Stacks'} stored in {output}.")
 
 
@@ -89,14 +93,14 @@ def _check(output: str, as_json: bool) -> None:
             exist.
     """
     if as_json:
-        raise UsageError("--json prints the profile, and -o writes it into a file: take one")
+        raise UsageError("--json and -o are mutually exclusive")
     if not output.endswith((*_PICTURE, *_STACKS)):
         raise UsageError(
-            f"{output!r} does not say what to write",
-            hint=f"its name ends with {', '.join((*_PICTURE, *_STACKS))}",
+            f"cannot infer the output format from {output!r}",
+            hint=f"use one of the extensions {', '.join((*_PICTURE, *_STACKS))}",
         )
     if not Path(output).absolute().parent.is_dir():
-        raise UsageError(f"there is no directory for {output}")
+        raise UsageError(f"the parent directory of {output} does not exist")
 
 
 def _vertex_id(client: RestClient, job_id: str, wanted: str) -> str:

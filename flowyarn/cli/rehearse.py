@@ -45,40 +45,45 @@ class _RehearseCommand(FlowCommand):
     "--against",
     required=True,
     metavar="JOB|FILE",
-    help="The old version: a running job, by id or name, or a program.",
+    help="The old version: the ID or name of a running job, or a program file.",
 )
 @click.option(
     "-s",
     "--fromSavepoint",
     "from_savepoint",
     metavar="PATH",
-    help="The savepoint or checkpoint that both versions start from. Without it one is taken of "
-    "JOB; with FILE both begin anew.",
+    help="The savepoint or checkpoint that both versions start from. By default, a savepoint of "
+    "JOB is taken; with FILE, both versions start with empty state.",
 )
 @click.option(
     "--duration",
     metavar="DURATION",
-    help="How long to wait for input behind a savepoint that was just taken; default: 1 min.",
+    help="Time to wait for new input after taking the savepoint; default: 1 min.",
 )
 @click.option(
-    "--key", metavar="FIELDS", default="", help="The fields that say what a row is about: shop,day."
+    "--key",
+    metavar="FIELDS",
+    default="",
+    help="Comma-separated fields that identify a row, such as shop,day.",
 )
 @allow_option
 @click.option(
-    "--output-dir", metavar="DIR", help="Keep the rows of both versions there, a file a sink."
+    "--output-dir",
+    metavar="DIR",
+    help="Save the rows of both versions in this directory, one file per sink.",
 )
 @click.option(
     "--on-cluster",
     is_flag=True,
-    help="Run the versions as jobs of the cluster, for state that is too large for this machine.",
+    help="Run both versions on the cluster. Use this if the state is too large for this machine.",
 )
 @click.option(
     "--promote",
     is_flag=True,
-    help="Then stop JOB with a savepoint, and have PROGRAM go on from it; if that does not come "
-    "up, JOB goes on. Where rows differ, you are asked.",
+    help="After the rehearsal, stop JOB with a savepoint and start PROGRAM from it. If PROGRAM "
+    "fails to start, JOB is restored. Asks for confirmation if rows differ.",
 )
-@click.option("--yes", "agreed", is_flag=True, help="With --promote: without asking.")
+@click.option("--yes", "agreed", is_flag=True, help="With --promote, do not ask for confirmation.")
 @timeout_option
 @program_options
 @cluster_options
@@ -98,19 +103,19 @@ def rehearse(
     cluster: ClusterOptions,
     yarn: YarnOptions,
 ) -> int:
-    """Shows how a job's results would change if PROGRAM ran in its place.
+    """Shows how a job's results would change if PROGRAM replaced it.
 
-    Both versions read the same input from the same state; nothing reaches their sinks. The exit
-    code is 1 where rows differ, and PROGRAM was not promoted.
+    Both versions start from the same state and read the same input, with their sinks disabled. The
+    exit code is 1 if rows differ and PROGRAM was not promoted.
     """
     if duration is not None and (from_savepoint is not None or Path(against).is_file()):
         raise UsageError(
-            "--duration waits for input behind a savepoint that is taken of a job",
-            detail="with --fromSavepoint, or against a program, all input is read that there is",
-            hint="leave --duration out",
+            "--duration applies only when the rehearsal takes a new savepoint of a running job",
+            detail="with --fromSavepoint, or against a program file, all available input is read",
+            hint="remove --duration",
         )
     if agreed and not promote:
-        raise UsageError("--yes belongs to --promote")
+        raise UsageError("--yes requires --promote")
     return rehearse_program(
         program,
         cluster,
@@ -200,7 +205,7 @@ def rehearse_program(
             outcomes[name] = runner.run(version, directory / name)
             if (failure := outcomes[name].failure) is not None:
                 which = "new" if name == "new" else "old"
-                raise ProgramError(f"the {which} version fails", detail=failure)
+                raise ProgramError(f"the {which} version failed", detail=failure)
         report.show_costs(outcomes)
         differs = report.show_rows(directory, tuple(filter(None, map(str.strip, by.split(",")))))
         if savepoint:
@@ -221,7 +226,9 @@ def _check_program(program: ProgramOptions) -> None:
 
     program_path = program.python or program.program
     if program_path == "-":
-        raise UsageError("the program has to be a file", detail="it may be read more than once")
+        raise UsageError(
+            "the program must be a file", detail="the program may be read more than once"
+        )
     if program.module is None:
         find_program(program_path, entry=program.entry)
 
@@ -242,9 +249,10 @@ def _shared_directory(savepoint: str, cluster: ClusterOptions, yarn: YarnOptions
     if configured_directory := find_target(cluster, yarn).configuration.get(SAVEPOINT_DIR.key):
         return absolute(configured_directory)
     raise UsageError(
-        "--on-cluster needs a directory for the rows that the cluster and this machine reach",
-        hint=f"name one with -D {SAVEPOINT_DIR.key}=DIR, or a savepoint in one with "
-        "--fromSavepoint",
+        "--on-cluster requires an output directory that both the cluster and this machine can "
+        "access",
+        hint=f"set one with -D {SAVEPOINT_DIR.key}=DIR, or pass a savepoint in a shared directory "
+        "with --fromSavepoint",
     )
 
 
@@ -274,7 +282,7 @@ def _with_program(new: ProgramOptions, path: str) -> ProgramOptions:
     """
     if new.program is None or new.python or new.module:
         raise UsageError(
-            "the program is missing", hint="write flow rehearse --against FILE PROGRAM [ARGUMENTS]"
+            "the program is missing", hint="usage: flow rehearse --against FILE PROGRAM [ARGUMENTS]"
         )
     return replace(new, program=path)
 
@@ -314,7 +322,7 @@ def _savepoint(job_id: str, span: str, cluster: ClusterOptions, yarn: YarnOption
     client = cluster_client(cluster, yarn)
     path = str(carry_out(client, f"/jobs/{job_id}/savepoints", {})["location"])
     expire_rehearsal_savepoints(path, SystemClock().now_ms())
-    click.echo(f"Savepoint: {path}\nWaiting {format_duration(wait)} for input behind it ...")
+    click.echo(f"Savepoint: {path}\nWaiting {format_duration(wait)} for new input ...")
     time.sleep(wait.to_seconds())
     return path
 
@@ -326,7 +334,7 @@ def _check_promotes(against: str, cluster: ClusterOptions, yarn: YarnOptions) ->
         UsageError: If either condition is not met.
     """
     if Path(against).is_file():
-        raise UsageError("--promote needs a job that runs", detail=f"{against} is a program")
+        raise UsageError("--promote requires a running job", detail=f"{against} is a program")
     refuse_clusters_of_one_job(cluster, yarn, "--promote")
 
 
@@ -342,7 +350,7 @@ def _refuse_applied(deployed: Path) -> None:
     if applied_json := DeployedProgram(deployed).graph.configuration.get(APPLIED):
         raise UsageError(
             f"--promote: the job belongs to the directory {json.loads(applied_json)['directory']}",
-            hint="rehearse without --promote; then `flow apply` upgrades the job",
+            hint="rehearse without --promote, then upgrade the job with `flow apply`",
         )
 
 
@@ -351,7 +359,7 @@ def _agrees() -> bool:
     if sys.stdin.isatty():
         click.echo()
         return click.confirm("Rows differ. Promote the new version?")
-    click.echo("\nNot promoted, since rows differ: --yes does it all the same.")
+    click.echo("\nNot promoted because rows differ. Use --yes to promote anyway.")
     return False
 
 

@@ -16,8 +16,8 @@ from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, Yar
     "run",
     cls=FlowCommand,
     context_settings={"allow_interspersed_args": False},
-    epilog="What follows PROGRAM belongs to the program. Attached (without -d), Ctrl-C leaves a "
-    "job that runs on a cluster as it is; with -sae it cancels the job.",
+    epilog="Arguments after PROGRAM are passed to the program. In attached mode (without -d), "
+    "Ctrl-C leaves a job on a cluster running; with -sae it cancels the job.",
 )
 @program_options
 @click.option("-d", "--detached", is_flag=True, help="Return as soon as the job is submitted.")
@@ -35,14 +35,15 @@ from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, Yar
     "--fromSavepoint",
     "from_savepoint",
     metavar="PATH",
-    help="Start from a savepoint, or a checkpoint: its directory, or its job's for the newest.",
+    help="Start from a savepoint or checkpoint directory. Pass a job's checkpoint directory to "
+    "use its latest checkpoint.",
 )
 @click.option(
     "-n",
     "--allowNonRestoredState",
     "allow_non_restored_state",
     is_flag=True,
-    help="Start without the state of operators that the program does not have any more.",
+    help="Skip the state of operators that were removed from the program.",
 )
 @click.option(
     "-cm",
@@ -51,12 +52,12 @@ from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, Yar
     "--restoreMode",
     "claim_mode",
     metavar="MODE",
-    help="NO_CLAIM, the default: the job leaves the checkpoint of -s as it is.",
+    help="NO_CLAIM (the default): the job does not modify the checkpoint passed to -s.",
 )
 @click.option(
     "--reprocess-dead-letters",
     metavar="JOB",
-    help="Begin with the records that JOB, of which -s is a savepoint, has put aside.",
+    help="Process the dead letters of JOB first. Requires -s with a savepoint of JOB.",
 )
 def run(
     program: ProgramOptions,
@@ -71,8 +72,8 @@ def run(
 ) -> int:
     """Runs a program.
 
-    PROGRAM is a .py or .sql file, a directory or .zip of a package, or a wheel; - is the standard
-    input.
+    PROGRAM is a .py or .sql file, a package directory or .zip file, or a wheel. Use - to read the
+    program from standard input.
     """
     from flowyarn.tools.launch import launch
 

@@ -13,20 +13,28 @@ from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, Yar
     "run-application",
     cls=FlowCommand,
     context_settings={"allow_interspersed_args": False},
-    epilog="What follows PROGRAM belongs to the program. The command returns when the cluster is "
-    "up; the application ends with the program, as its jobs did.",
+    epilog="Arguments after PROGRAM are passed to the program. The command returns once the "
+    "cluster is running. The application ends with the program, and its final status "
+    "reflects the outcome of its jobs.",
 )
 @program_options
-@click.option("-d", "--detached", is_flag=True, hidden=True, help="It always returns.")
+@click.option(
+    "-d",
+    "--detached",
+    is_flag=True,
+    hidden=True,
+    help="Has no effect; the command always runs detached.",
+)
 @cluster_options
 @run_options
 def run_application(
     program: ProgramOptions, cluster: ClusterOptions, yarn: YarnOptions, detached: bool
 ) -> int:
-    """Runs a program on a cluster of its own, main() included.
+    """Runs a program, including main(), on a dedicated cluster.
 
-    PROGRAM is a .py file, a directory or .zip of a package, or a wheel; local:///path/job.py is
-    there already. The target is "yarn-application" (the default) or "kubernetes-application".
+    PROGRAM is a .py file, a package directory or .zip file, or a wheel. Use local:///path/job.py
+    for a file that is already on the cluster. The target is "yarn-application" (the default) or
+    "kubernetes-application".
     """
     from flowyarn.tools.launch import launch
 

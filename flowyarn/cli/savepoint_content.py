@@ -32,7 +32,7 @@ def show(
             exist.
     """
     if path is None:
-        raise UsageError("which savepoint?", hint="flow savepoint inspect PATH")
+        raise UsageError("the savepoint path is missing", hint="flow savepoint inspect PATH")
     from flowyarn.state import SavepointReader
 
     savepoint = SavepointReader.read(path)
@@ -65,11 +65,11 @@ def _lines(content: dict[str, Any]) -> Iterator[str]:
         uid_label = f"uid {operator['uid']}" if operator["uid"] else "no uid"
         yield ""
         yield (
-            f"{operator['name']}: {uid_label}, parallelism {operator['parallelism']} "
-            f"of {operator['max-parallelism']} at most"
+            f"{operator['name']}: {uid_label}, parallelism {operator['parallelism']} (max "
+            f"{operator['max-parallelism']})"
         )
         if operator["coordinator-bytes"]:
-            yield f"    of its coordinator: {operator['coordinator-bytes']:,} bytes"
+            yield f"    coordinator state: {operator['coordinator-bytes']:,} bytes"
         if operator["uncommitted"]:
             yield f"    results to be committed: {operator['uncommitted']}"
         for state in operator["states"]:

@@ -20,15 +20,15 @@ from flowyarn.tools.targets import cluster_client, whole_id
 _RESUME = "You can resume your program from this {} with the run command."
 
 _detached = click.option(
-    "-detached", "detached", is_flag=True, help="Do not wait for it; print the id of its trigger."
+    "-detached", "detached", is_flag=True, help="Print the trigger ID and return without waiting."
 )
 
 
 def _check_format(ctx: click.Context, parameter: click.Parameter, value: str | None) -> None:
     if value and value.lower() != "canonical":
         raise UsageError(
-            f"there are no savepoints of type {value!r}",
-            hint="all are canonical: any state backend reads them",
+            f"unsupported savepoint type {value!r}",
+            hint="all savepoints are canonical and can be read by any state backend",
         )
 
 
@@ -45,15 +45,21 @@ _format = click.option(
 @click.command("savepoint", cls=FlowCommand)
 @job_argument
 @click.argument("directory", required=False, metavar="[DIR]")
-@click.option("-d", "--dispose", "disposed", metavar="PATH", help="Delete that savepoint instead.")
+@click.option(
+    "-d",
+    "--dispose",
+    "disposed",
+    metavar="PATH",
+    help="Delete the savepoint at PATH instead of taking one.",
+)
 @_detached
-@click.option("--operator", metavar="UID", help="With inspect: print state of that operator.")
-@click.option("--state", metavar="NAME", help="With inspect: print that state, a row a key.")
+@click.option("--operator", metavar="UID", help="With inspect, print the state of this operator.")
+@click.option("--state", metavar="NAME", help="With inspect, print this state, one row per key.")
 @click.option(
     "-o",
     "--output",
     metavar="FILE",
-    help="With inspect: write the state into a file, .parquet, .csv or .json.",
+    help="With inspect, write the state to a .parquet, .csv or .json file.",
 )
 @_format
 @json_option
@@ -73,10 +79,10 @@ def savepoint(
 ) -> None:
     """Takes a savepoint of a running job.
 
-    That is a copy of all that the job knows, for you to keep. It goes into a new directory in DIR,
-    or in that of execution.checkpointing.savepoint-dir.
+    A savepoint is a snapshot of the job's state that you own. It is written to a new subdirectory
+    of DIR, which defaults to execution.checkpointing.savepoint-dir.
 
-    `flow savepoint inspect PATH` shows what a savepoint or checkpoint holds, and its state.
+    `flow savepoint inspect PATH` shows the contents and state of a savepoint or checkpoint.
     """
     if job_id == "inspect":
         from flowyarn.cli.savepoint_content import show
@@ -114,10 +120,9 @@ def savepoint(
 @optional_directory(
     "-p",
     "--savepointPath",
-    help="The directory in which the savepoint gets its own; default: "
-    "execution.checkpointing.savepoint-dir.",
+    help="The parent directory of the savepoint; default: execution.checkpointing.savepoint-dir.",
 )
-@click.option("-d", "--drain", is_flag=True, help="Let all windows and timers fire before.")
+@click.option("-d", "--drain", is_flag=True, help="Fire all windows and timers before stopping.")
 @_detached
 @_format
 @cluster_options
@@ -130,10 +135,10 @@ def stop(
     cluster: ClusterOptions,
     yarn: YarnOptions,
 ) -> None:
-    """Ends a running job with a savepoint.
+    """Stops a running job with a savepoint.
 
-    It can go on from there: `flow run -s`. All that it has computed until then can be seen; behind
-    the savepoint it emits nothing.
+    Resume the job with `flow run -s`. All results up to the savepoint are committed, and the job
+    emits nothing after the savepoint.
     """
     from flowyarn.client.operations import begin, carry_out
 
@@ -180,17 +185,17 @@ def checkpoint(job_id: str | None, cluster: ClusterOptions, yarn: YarnOptions) -
     type=click.IntRange(min=1),
     metavar="N",
     required=True,
-    help="The parallelism of what sets none itself.",
+    help="The new parallelism of operators that do not set their own.",
 )
 @cluster_options
 @application_options
 def rescale(
     job_id: str | None, parallelism: int, cluster: ClusterOptions, yarn: YarnOptions
 ) -> None:
-    """Gives a running job another parallelism.
+    """Changes the parallelism of a running job.
 
-    It takes a checkpoint and begins again from there, with the same id, while its client waits on.
-    If it cannot have that parallelism, it goes on as it was.
+    The job takes a checkpoint and restarts from it with the same ID. An attached client stays
+    attached. If the new parallelism is not possible, the job keeps its current parallelism.
     """
     from flowyarn.client.operations import wait_done
 

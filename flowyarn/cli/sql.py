@@ -13,8 +13,8 @@ from flowyarn.tools.options import ClusterOptions
 @click.command(
     "sql",
     cls=FlowCommand,
-    epilog="Without -e and -f it is a shell: statements end in a semicolon, and may take several "
-    "lines; Ctrl-C ends a query, Ctrl-D the shell.",
+    epilog="Without -e or -f, starts an interactive shell. Statements end with a semicolon and "
+    "may span several lines. Ctrl-C cancels a query, and Ctrl-D exits the shell.",
 )
 @click.option(
     "-e", "--execute", "statements", multiple=True, metavar="SQL", help="Execute these statements."
@@ -26,7 +26,7 @@ from flowyarn.tools.options import ClusterOptions
     multiple=True,
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False, allow_dash=True),
-    help="Execute the statements of a file; - is the standard input.",
+    help="Execute the statements in a file; use - for standard input.",
 )
 @click.option(
     "-i",
@@ -35,9 +35,9 @@ from flowyarn.tools.options import ClusterOptions
     multiple=True,
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False),
-    help="Execute the statements of a file first: tables and options that all others need.",
+    help="Execute the statements in this file first, for example to create tables and set options.",
 )
-@click.option("--json", "as_json", is_flag=True, help="Print rows as JSON, one a line.")
+@click.option("--json", "as_json", is_flag=True, help="Print rows as JSON, one per line.")
 @click.option(
     "-p", "--parallelism", type=click.IntRange(min=1), metavar="N", help="The jobs' parallelism."
 )
@@ -51,7 +51,7 @@ def sql(
     parallelism: int | None,
     cluster: ClusterOptions,
 ) -> int:
-    """Executes SQL: queries, INSERTs, and what they need."""
+    """Executes SQL queries, INSERTs and other statements."""
     from flowyarn.datastream.context import ContextEnvironment, set_context
     from flowyarn.tools.sql.shell import Shell
     from flowyarn.tools.targets import LOCAL, cluster_client, find_target

@@ -17,10 +17,10 @@ _ADDRESS = ("execution.target", "rest.address", "rest.port", "yarn.application.i
 @click.argument("action", type=click.Choice([*ACTIONS, "token"]))
 @where_options
 def sql_gateway(action: str, cluster: ClusterOptions) -> None:
-    """Serves SQL at port 8083 to Flink's JDBC driver, dbt and others, as Flink's gateway does.
+    """Runs a Flink-compatible SQL gateway on port 8083 for JDBC, dbt and other clients.
 
-    Their jobs go to the cluster that a `flow run` from here would go to. Clients must send the
-    token that the action `token` prints.
+    Jobs are submitted to the same cluster that `flow run` would use. Clients must send the token
+    printed by the `token` action.
     """
     properties = dict(cluster.properties)
     if action == "token":
@@ -35,8 +35,9 @@ def sql_gateway(action: str, cluster: ClusterOptions) -> None:
         target = find_target(cluster)
         if target.name not in (REMOTE, YARN_SESSION, KUBERNETES_SESSION):
             raise UsageError(
-                "the SQL gateway needs a cluster that runs",
-                hint="start one (`flow cluster start`, `yarn-session -d`), or name one with -m",
+                "the SQL gateway requires a running cluster",
+                hint="start a cluster (`flow cluster start`, `yarn-session -d`), or specify one "
+                "with -m",
             )
         target_configuration = {**target.configuration, "execution.target": target.name}
         properties |= {

@@ -25,7 +25,7 @@ def timeout_option(function: F) -> F:
         default=300,
         show_default=True,
         metavar="SECONDS",
-        help="How long a job may take until its first checkpoint is complete.",
+        help="Maximum time in seconds for a job to complete its first checkpoint.",
     )(function)
 
 
@@ -40,7 +40,8 @@ def refuse_clusters_of_one_job(cluster: ClusterOptions, yarn: YarnOptions, comma
     target = find_target(cluster, yarn)
     if target.name not in (REMOTE, YARN_SESSION, KUBERNETES_SESSION):
         raise UsageError(
-            f"{command} needs a cluster that runs",
+            f"{command} requires a running cluster",
             detail=f"the target is {target.name}",
-            hint="start one (`flow cluster start`, `yarn-session -d`), or name it with -m or -t",
+            hint="start a cluster (`flow cluster start`, `yarn-session -d`), or specify one with "
+            "-m or -t",
         )

@@ -12,14 +12,16 @@ from flowyarn.tools.targets import cluster_client
 
 @click.command("web", cls=FlowCommand)
 @click.option(
-    "--read-only", is_flag=True, help="For people, dashboards and scrapers that may only look."
+    "--read-only",
+    is_flag=True,
+    help="Print a read-only address for viewers, dashboards and scrapers.",
 )
 @cluster_options
 @application_options
 def web(read_only: bool, cluster: ClusterOptions, yarn: YarnOptions) -> None:
-    """Prints the address of a cluster's web page.
+    """Prints the address of a cluster's web UI.
 
-    It is for a browser of yours, which may do there what you may, but submit jobs. What stands
-    behind `#token=` proves that: programs send it as `Authorization: Bearer ...`.
+    The address grants a browser all of your permissions except job submission. The value after
+    `#token=` is the access token. Programs send it as `Authorization: Bearer ...`.
     """
     click.echo(cluster_client(cluster, yarn).web_address(view=read_only))

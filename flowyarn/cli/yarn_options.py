@@ -16,29 +16,29 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 #: For each option: short name without the prefix, long name, arguments for click, help text.
 _NEW_CLUSTER: tuple[tuple[str, str, dict[str, Any], str], ...] = (
-    ("n", "container", {"metavar": "N"}, "TaskManagers that are there from the start, and stay."),
-    ("s", "slots", {"metavar": "N"}, "Slots of a TaskManager; its memory grows with them."),
+    ("n", "container", {"metavar": "N"}, "Number of TaskManagers to start up front and keep."),
+    ("s", "slots", {"metavar": "N"}, "Slots per TaskManager; its memory scales with them."),
     ("jm", "jobManagerMemory", {"metavar": "SIZE"}, "Memory of the JobManager's container (MiB)."),
     ("tm", "taskManagerMemory", {"metavar": "SIZE"}, "Memory of a TaskManager's container (MiB)."),
     ("nm", "name", {"metavar": "NAME"}, "The application's name."),
-    ("qu", "queue", {"metavar": "QUEUE"}, "The queue to which it is submitted."),
-    ("nl", "nodeLabel", {"metavar": "LABEL"}, "The node label of its containers."),
+    ("qu", "queue", {"metavar": "QUEUE"}, "The YARN queue to submit to."),
+    ("nl", "nodeLabel", {"metavar": "LABEL"}, "The YARN node label for the containers."),
     (
         "t",
         "ship",
         {"metavar": "PATH", "multiple": True},
-        "Files or directories for every container.",
+        "Files or directories to ship to every container.",
     ),
-    ("at", "applicationType", {"metavar": "TYPE"}, "The application's type, for YARN's lists."),
+    ("at", "applicationType", {"metavar": "TYPE"}, "The application type shown in YARN."),
     ("z", "zookeeperNamespace", {"metavar": "NAME", "hidden": True}, "Refused."),
 )
 _ANY = (
-    ("id", "applicationId", {"metavar": "ID"}, "The running application to go to, by its id."),
-    ("q", "query", {"is_flag": True}, "Show what YARN has: nodes, memory, cores, queues."),
+    ("id", "applicationId", {"metavar": "ID"}, "The ID of a running YARN application."),
+    ("q", "query", {"is_flag": True}, "Show YARN's nodes, memory, cores and queues."),
 )
 _OLD = (
-    ("d", "detached", {"is_flag": True}, "The old name of -d."),
-    ("D", "property", {"metavar": "KEY=VALUE", "multiple": True}, "The old name of -D."),
+    ("d", "detached", {"is_flag": True}, "Legacy alias of -d."),
+    ("D", "property", {"metavar": "KEY=VALUE", "multiple": True}, "Legacy alias of -D."),
 )
 #: Maps an option's lowercase long name to the configuration key that it sets.
 _KEYS = {
@@ -117,7 +117,7 @@ def _collected(said: dict[str, Any], prefix: str) -> YarnOptions:
     # An empty id comes from an unset variable in a script ("$ID"), and must not start another
     # cluster.
     if said.get("applicationid") == "":
-        raise UsageError(f"-{prefix}id has no application's id behind it, but an empty text")
+        raise UsageError(f"-{prefix}id requires an application ID, got an empty string")
     containers = said.get("container")
     return YarnOptions(
         properties=properties,
@@ -131,13 +131,13 @@ def _collected(said: dict[str, Any], prefix: str) -> YarnOptions:
 def _refuse(said: Mapping[str, Any], shorts: Mapping[str, str]) -> None:
     if said.get("zookeepernamespace"):
         raise UsageError(
-            f"{shorts['zookeepernamespace']}: clusters on YARN keep nothing in ZooKeeper",
-            detail="a later attempt of the application finds what it needs on HDFS, by its id",
-            hint="yarn.application-attempts says how many attempts there are",
+            f"{shorts['zookeepernamespace']}: clusters on YARN do not use ZooKeeper",
+            detail="a new application attempt recovers from HDFS, using the application ID",
+            hint="set the number of attempts with yarn.application-attempts",
         )
 
 
 def _count(text: str, option: str, minimum: int) -> int:
     if not text.isdigit() or int(text) < minimum:
-        raise UsageError(f"{option} {text}: not a whole number of at least {minimum}")
+        raise UsageError(f"{option} {text}: expected an integer of at least {minimum}")
     return int(text)

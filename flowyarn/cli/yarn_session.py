@@ -24,13 +24,13 @@ if TYPE_CHECKING:
     "yarn-session",
     cls=FlowCommand,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
-    epilog="Attached (without -d) the command stays, and reads `help` and `stop` from standard "
-    "input; `stop`, Ctrl-C, SIGTERM or closing the terminal ends the cluster and its jobs, the end "
-    "of input does not.",
+    epilog="In attached mode (without -d), the command keeps running and reads `help` and `stop` "
+    "from standard input. `stop`, Ctrl-C, SIGTERM or closing the terminal shuts down the "
+    "cluster and its jobs. End of input does not.",
 )
 @session_options
 @click.option("-d", "--detached", is_flag=True, help="Leave the cluster running, and return.")
-@click.option("-st", "--streaming", is_flag=True, hidden=True, help="All jobs are.")
+@click.option("-st", "--streaming", is_flag=True, hidden=True, help="Has no effect.")
 @configuration_options
 def cli(
     yarn: YarnOptions,
@@ -53,7 +53,7 @@ def cli(
     if yarn.application_id:
         if yarn.given:
             raise UsageError(
-                f"{', '.join(yarn.given)} describe a new cluster, and -id names one that runs"
+                f"options for a new cluster ({', '.join(yarn.given)}) cannot be combined with -id"
             )
         return _attach(values, yarn.application_id, detached)
     return _deploy(values, properties, detached)
@@ -128,10 +128,10 @@ def _how_to_stop(application_id: str, values: Mapping[str, str]) -> str:
     key = "yarn.staging-directory"
     staging_option = f" -D {key}={values[key]}" if key in values else ""
     return (
-        "The session runs on its own now. To stop it in good order:\n"
-        f'$ echo "stop" | yarn-session -id {application_id}{staging_option}\n'
-        "If that should not be possible:\n"
-        f"$ yarn application -kill {application_id}"
+        'The session is running in detached mode. To stop it gracefully:\n$ echo "stop" | '
+        f"yarn-session -id {application_id}{staging_option}\nIf that fails:\n$ yarn application "
+        "-kill "
+        f"{application_id}"
     )
 
 

@@ -37,8 +37,8 @@ def add_calls(built: BuiltJob, directory: Path) -> None:
     graph = built.graph
     if not graph.savepoint_path:
         raise ConfigurationError(
-            "records that were put aside need the savepoint that they came before",
-            detail="from the beginning, the job reads them again by itself",
+            "reprocessing dead letters requires a savepoint taken after they were recorded",
+            detail="a job that starts from the beginning reads those records again anyway",
             hint="flow run -s SAVEPOINT --reprocess-dead-letters JOB",
         )
     checkpoint_id = checkpoint_id_of(graph.savepoint_path)
@@ -48,8 +48,8 @@ def add_calls(built: BuiltJob, directory: Path) -> None:
         if operator is None:
             name = FailedCall(calls[0]).said["operator"]
             raise ProgramError(
-                f"{len(calls)} records were put aside by {name}, which the program has not",
-                hint="a uid(...) keeps an operator the same whatever else changes",
+                f"{len(calls)} dead letters belong to operator {name}, which is not in the program",
+                hint="set uid(...) on the operator to keep its identity when the program changes",
             )
         blob: OperatorBlob = loads(built.blobs[operator.blob])
         replay_blob = replace(blob, again=CallsAgain(checkpoint_id, calls))

@@ -79,7 +79,7 @@ def _read(path: Path) -> StandaloneCluster | Stale | None:
     except (OSError, ValueError, KeyError, TypeError) as error:
         return Stale(path, f"it cannot be read: {error}")
     if not _runs(cluster.pid):
-        return Stale(path, f"its JobManager (process {cluster.pid}) does not run any more")
+        return Stale(path, f"its JobManager (process {cluster.pid}) is no longer running")
     return cluster
 
 

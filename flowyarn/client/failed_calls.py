@@ -87,7 +87,7 @@ def unpack(archive: bytes, directory: Path) -> Path:
         with zipfile.ZipFile(io.BytesIO(archive)) as files:
             files.extractall(directory)
     except zipfile.BadZipFile as error:
-        raise ClusterError("the cluster's answer cannot be read", detail=str(error)) from error
+        raise ClusterError("cannot read the cluster's response", detail=str(error)) from error
     return directory
 
 

@@ -78,7 +78,7 @@ def build_job(pipeline: Pipeline, *, embedded: bool, store: FileStore | None = N
     """
     stream_graph = build_stream_graph(pipeline)
     package = package_pipeline(pipeline, embedded=embedded, store=store)
-    settings = dumps(ProcessSettings.of_this_process(), "what the program has set")
+    settings = dumps(ProcessSettings.of_this_process(), "the program's process settings")
     package.environment.settings = package.add(settings)
     files = package_cached_files(pipeline.cached_files, package, embedded=embedded)
     with program_travels_by_value_if_hooked():
@@ -112,7 +112,7 @@ def _check_dead_letters(graph: JobGraph) -> None:
         raise ConfigurationError(
             f"{options.FAILED_RECORDS.key} would lose the records",
             detail=f"{options.KEEP_FAILED_CALLS.key} is false",
-            hint="leave one of the two out",
+            hint="remove one of the two options",
         )
 
 
@@ -127,9 +127,9 @@ def _check_time_order(graph: JobGraph) -> None:
     disabled_keys = [option.key for option in by_key if not configuration.get(option)]
     if graph.batch and disabled_keys and configuration.get(options.INTERLEAVE_TIMERS):
         raise ConfigurationError(
-            f"{options.INTERLEAVE_TIMERS.key} needs the records of a key together",
+            f"{options.INTERLEAVE_TIMERS.key} requires records to be grouped by key",
             detail=f"{' and '.join(disabled_keys)} is false",
-            hint="leave that out",
+            hint="remove that setting",
         )
 
 
@@ -152,8 +152,8 @@ def _name_checkpoints(graph: JobGraph) -> None:
     # without its state.
     if restore_path == "":
         raise ConfigurationError(
-            f"{options.RECOVERY_PATH.key} (`-s`) names no checkpoint",
-            hint="it takes the directory of one: .../chk-17, say",
+            f"{options.RECOVERY_PATH.key} (`-s`) is empty",
+            hint="pass a checkpoint directory, such as .../chk-17",
         )
     if (
         restore_path and graph.batch

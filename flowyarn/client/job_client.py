@@ -175,7 +175,7 @@ class RestJobClient(JobClient):
             if answer.get("outlives-jobmanager"):
                 self._limit_s = TAKEOVER_LIMIT_S
             self._sleep(wait)
-        raise AssertionError("waits never end")
+        raise AssertionError("unreachable: the poll intervals are infinite")
 
     def _with_retry(self, ask: Callable[[], T]) -> T:
         """Retry a request while the JobManager is unreachable, up to the time limit."""
@@ -189,7 +189,7 @@ class RestJobClient(JobClient):
                 self._follow_leader()
             self._sleep(wait)
             waited += wait
-        raise AssertionError("waits never end")
+        raise AssertionError("unreachable: the poll intervals are infinite")
 
     def _follow_leader(self) -> None:
         """Reconnect to the current leader if leader election is enabled."""
@@ -201,9 +201,10 @@ class RestJobClient(JobClient):
 
     def _lost(self, error: ClusterUnreachableError) -> ClusterUnreachableError:
         return ClusterUnreachableError(
-            f"the JobManager was lost while job {self._job_id} was waited for",
+            f"lost the connection to the JobManager while waiting for job {self._job_id}",
             detail=f"{error.message}: {error.detail}",
-            hint="whether the job goes on is not known; `flow list -a` tells once it is back",
+            hint="the job may still be running; check with `flow list -a` once the JobManager is "
+            "reachable",
         )
 
     def _result(self, result: Mapping[str, Any]) -> JobExecutionResult:
@@ -235,7 +236,7 @@ def failed_job(job_id: str, cause: Mapping[str, Any]) -> JobFailedError:
     error_class, message = cause.get("class") or "", cause.get("message")
     if message is None or not (error_class or message):
         stack = str(cause.get("stack-trace") or "").strip()
-        error_class, message = "", stack.partition("\n")[0] or "no reason is known"
+        error_class, message = "", stack.partition("\n")[0] or "unknown cause"
     return JobFailedError.from_failure(
         job_id,
         task=cause.get("task") or "",

@@ -45,9 +45,9 @@ class KubernetesRestClient(RestClient):
         self._cluster_id = configuration.get(options.KUBERNETES_CLUSTER_ID)
         if not self._cluster_id:
             raise ConfigurationError(
-                "no cluster on Kubernetes is named",
+                "no Kubernetes cluster ID is configured",
                 hint=f"add -D{options.KUBERNETES_CLUSTER_ID.key}=NAME; `kubectl get deployments "
-                "-l type=flowyarn-native-kubernetes` shows which there are",
+                "-l type=flowyarn-native-kubernetes` lists the clusters",
             )
         self._api = KubernetesApi.of(values)
         self._configured_token = configuration.get(options.REST_TOKEN)
@@ -94,7 +94,7 @@ class KubernetesRestClient(RestClient):
         for pod in self._api.list("pod", selector_of(self._cluster_id, "jobmanager")):
             if is_ready(pod):
                 return str(pod["metadata"]["name"])
-            reason = end_reason(pod) or waiting_reason(pod) or "its pod is about to end"
+            reason = end_reason(pod) or waiting_reason(pod) or "its pod is terminating"
         raise self._unreachable(reason)
 
     def _unreachable(self, why: str) -> ClusterUnreachableError:
@@ -102,8 +102,8 @@ class KubernetesRestClient(RestClient):
         return ClusterUnreachableError(
             f"the JobManager of {self._cluster_id} on Kubernetes cannot be reached",
             detail=why,
-            hint=f"`kubectl get pods -n {self._api.namespace} -l app={self._cluster_id}` shows its "
-            "pods; `kubernetes-session` brings up a cluster",
+            hint=f"`kubectl get pods -n {self._api.namespace} -l app={self._cluster_id}` shows "
+            "its pods; `kubernetes-session` starts a cluster",
         )
 
 

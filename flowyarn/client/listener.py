@@ -76,7 +76,10 @@ class _NoListener:
 def say_how_it_goes_on(job_id: str, directory: str, command: Sequence[str]) -> None:
     """Print the `flow run` command that resumes a suspended job, ending with `command`."""
     line = shlex.join(("flow", "run", "-s", directory, *command))
-    say(f"job {job_id} is suspended, its last checkpoint stays; so it goes on:\n    {line}")
+    say(
+        f"job {job_id} is suspended and its last checkpoint is retained; to resume it, run:\n "
+        f"   {line}"
+    )
 
 
 _listener: JobListener = _NoListener()

@@ -96,20 +96,18 @@ def find_program(
     """
     if module is not None:
         if path is not None and not entry:
-            raise UsageError("a program is named twice: by its path and with -pym")
+            raise UsageError("cannot specify both a program path and -pym")
         return Program(kind="module", target=module)
     if not path:
         raise UsageError(
-            "no program was given",
-            hint="flow run job.py, or -py FILE, or -pym MODULE with -pyfs; see flow run --help",
+            "no program specified",
+            hint="use flow run job.py, -py FILE, or -pym MODULE with -pyfs; see flow run --help",
         )
     if path == "-":
         return Program(kind="file", target="/dev/stdin", search_paths=(os.getcwd(),))
     file = Path(path).expanduser()
     if not file.exists():
-        raise ProgramError(
-            f"there is no program {path}", hint=f"paths are relative to {Path.cwd()}"
-        )
+        raise ProgramError(f"program not found: {path}", hint=f"paths are relative to {Path.cwd()}")
     if file.suffix == ".jar":
         raise ProgramError(
             f"{path} is a Java program", detail="flowyarn runs programs written in Python"
@@ -125,7 +123,7 @@ def find_program(
         resolved = file.resolve() if file.is_file() else file.absolute()
         return Program(kind="file", target=str(resolved))
     if file.suffix != ".py":
-        raise ProgramError(f"-c cannot look into {path}", detail="it is not a .py file")
+        raise ProgramError(f"cannot use -c with {path}", detail="the file is not a .py file")
     name = entry if ":" in entry else f"{file.stem}:{entry.removeprefix(file.stem + '.')}"
     file = file.resolve()
     return Program(kind="entry", target=name, search_paths=(str(file.parent),), ship=(str(file),))
@@ -169,9 +167,9 @@ def _no_entry(where: Path, modules: Sequence[str]) -> ProgramError:
     kind = "directory" if where.is_dir() else "archive"
     contents = ", ".join(module for module in modules if module != "__init__") or "no Python files"
     return ProgramError(
-        f"the {kind} {where} does not say where it begins",
-        detail=f"it has no __main__.py, and no -c was given; it contains: {contents}",
-        hint="name the entry with -c module:function, or add a __main__.py",
+        f"the {kind} {where} has no entry point",
+        detail=f"it has no __main__.py and -c was not specified; it contains: {contents}",
+        hint="specify the entry point with -c module:function, or add a __main__.py",
     )
 
 
@@ -230,7 +228,7 @@ def run_program(
             code = _wait(child)
         except OSError as error:
             raise ProgramError(
-                f"the interpreter {python} cannot be started", detail=error.strerror
+                f"cannot start the interpreter {python}", detail=error.strerror
             ) from error
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
@@ -250,13 +248,13 @@ def check_interpreter(python: str) -> None:
         done = subprocess.run([python, "-c", test], capture_output=True, text=True, check=False)
     except OSError as error:
         raise ProgramError(
-            f"the interpreter {python} cannot be started", detail=error.strerror
+            f"cannot start the interpreter {python}", detail=error.strerror
         ) from error
     if done.returncode:
         raise ProgramError(
-            f"the interpreter {python} has no flowyarn",
+            f"the interpreter {python} cannot import flowyarn",
             detail=done.stderr.strip().splitlines()[-1] if done.stderr.strip() else None,
-            hint=f"install it there: {python} -m pip install flowyarn",
+            hint=f"install it with: {python} -m pip install flowyarn",
         )
 
 

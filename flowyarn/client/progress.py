@@ -113,7 +113,7 @@ class ProgressLine:
         with self._lock:
             if not self._closed.is_set():
                 wipe = _WIPE if self._terminal else ""
-                self._stream.write(f"{wipe}waiting: the JobManager does not answer\n")
+                self._stream.write(f"{wipe}waiting: the JobManager is not responding\n")
                 self._stream.flush()
                 self._drawn = False
 
@@ -151,7 +151,7 @@ def failure_line(progress: JobProgress, told: int) -> str:
     in_progress = max(told, _restarts_over(progress)) < progress.restarts
     if not (progress.waiting and in_progress):
         return ""
-    return f"restarts when there are enough slots: {progress.last_restarts[-1].cause}"
+    return f"will restart when enough slots are available: {progress.last_restarts[-1].cause}"
 
 
 def restart_lines(progress: JobProgress, told: int) -> list[str]:

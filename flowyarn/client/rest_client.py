@@ -55,21 +55,21 @@ class Response:
         try:
             return json.loads(self.body, object_hook=_Answer) if self.body else None
         except ValueError as error:
-            raise _no_job_manager("it answers with something else than JSON") from error
+            raise _no_job_manager("the response is not JSON") from error
 
 
 class _Answer(dict[str, Any]):
     """A JSON object in a response. A missing key means that the server is not a JobManager."""
 
     def __missing__(self, key: str) -> Any:
-        raise _no_job_manager(f"its answer has no {key!r}")
+        raise _no_job_manager(f"the response has no field {key!r}")
 
 
 def _no_job_manager(why: str) -> ClusterError:
     return ClusterError(
-        "what answers there is no JobManager of flowyarn",
+        "the server is not a flowyarn JobManager",
         detail=why,
-        hint="name another address with -m host:port",
+        hint="specify another address with -m host:port",
     )
 
 
@@ -164,7 +164,7 @@ class RestClient:
         connection.close()
         if token is None:
             raise AuthenticationError(
-                f"nothing here proves to {self.url} who you are",
+                f"no credentials available for {self.url}",
                 hint="copy the JobManager's secret (security.internal.secret-file), or set "
                 "security.rest.token",
             )
@@ -223,30 +223,31 @@ class RestClient:
             return self._exchange(method, path, body, headers)
         except ssl.SSLCertVerificationError as error:
             raise AuthenticationError(
-                f"the server at {self.url} does not prove to be the cluster that is meant",
+                f"cannot verify the identity of the server at {self.url}",
                 detail=error.verify_message,
-                hint="set security.internal.secret-file to a copy of the JobManager's, or "
-                "security.ssl.rest.truststore where the cluster has a certificate of its own",
+                hint="set security.internal.secret-file to a copy of the JobManager's secret "
+                "file, or set security.ssl.rest.truststore if the cluster has its own "
+                "certificate",
             ) from error
         except (http.client.BadStatusLine, ConnectionResetError, ssl.SSLError) as error:
             # The server does not speak HTTP. The port may be the RPC port or belong to another
             # program.
             if self._resolved:
-                raise self._unreachable("the answer was cut off") from error
+                raise self._unreachable("the response was truncated") from error
             self._resolved = True
             port = self._find(self.url)
             if port is None:
                 protocol = "HTTPS" if self.url.startswith("https") else "HTTP"
-                reason = f"what listens there speaks neither {protocol} nor the JobManager's rpc"
+                reason = f"the server speaks neither {protocol} nor the JobManager's RPC protocol"
                 raise self._unreachable(reason) from error
             self.url = _with_port(self.url, port)
             return self._send(method, path, body, headers)
         except TimeoutError as error:
-            raise self._unreachable(f"no answer within {self._timeout_s:g} s") from error
+            raise self._unreachable(f"no response within {self._timeout_s:g} s") from error
         except ConnectionRefusedError as error:
-            raise self._unreachable("connection refused: nothing listens there") from error
+            raise self._unreachable("connection refused") from error
         except socket.gaierror as error:
-            raise self._unreachable("the host name is not known") from error
+            raise self._unreachable("unknown host name") from error
         except (OSError, http.client.HTTPException) as error:
             raise self._unreachable(str(error) or type(error).__name__) from error
 
@@ -301,11 +302,12 @@ class RestClient:
 
     def _unproved(self) -> AuthenticationError:
         return AuthenticationError(
-            f"{self.url} may be anybody's: a program goes only to a server that proves who it is",
-            detail="none of this user's clusters on this machine has that address, and plain HTTP "
-            "proves nothing",
-            hint="for a cluster behind a tunnel, or of another user who shares its secret, set "
-            "security.ssl.rest.enabled: true on both sides; in a network that you trust, false",
+            f"cannot send a program to the unauthenticated server at {self.url}",
+            detail="none of your clusters on this machine has that address, and plain HTTP does "
+            "not authenticate the server",
+            hint="for a cluster behind a tunnel, or another user's cluster whose secret you "
+            "have, set security.ssl.rest.enabled: true on both sides; in a trusted network, "
+            "set it to false",
         )
 
     def _unreachable(self, why: str) -> ClusterUnreachableError:
@@ -313,8 +315,8 @@ class RestClient:
         return ClusterUnreachableError(
             f"the JobManager at {parts.hostname}:{parts.port} cannot be reached",
             detail=why,
-            hint="start a cluster with `flow cluster start`, name another one with "
-            "-m host:port, or run the job in this process with -t local",
+            hint="start a cluster with `flow cluster start`, specify another cluster with -m "
+            "host:port, or run the job in this process with -t local",
         )
 
 
@@ -370,8 +372,8 @@ def _with_port(url: str, port: int) -> str:
 
 def _bad_address(address: str) -> UsageError:
     return UsageError(
-        f"not the address of a JobManager: {address!r}",
-        hint="write host:port (REST 8081 or rpc 6123), or an http:// URL",
+        f"invalid JobManager address: {address!r}",
+        hint="use host:port (REST 8081 or RPC 6123), or an http:// URL",
     )
 
 
@@ -402,18 +404,18 @@ def _refusal(method: str, path: str, response: Response, url: str) -> FlowyarnEr
     message, detail, hint = _split("\n".join(errors).strip())
     if response.status in (401, 403):
         return AuthenticationError(
-            f"the JobManager at {url} refused the request",
+            f"the JobManager at {url} rejected the request",
             detail=message or f"HTTP status {response.status}",
             hint="run as the user who started the cluster, or set security.rest.token",
         )
     if response.status == 404 and path.startswith("/jobs/"):
         job_id = path.split("/")[2].split("?")[0]
         return JobNotFoundError(
-            f"the cluster knows no job {job_id}",
-            detail=f"asked: {url}",
-            hint="`flow list -a` shows the jobs that it knows",
+            f"job {job_id} not found on the cluster",
+            detail=f"cluster address: {url}",
+            hint="list the cluster's jobs with `flow list -a`",
         )
-    summary = f"{method} {path} was answered with HTTP status {response.status}"
+    summary = f"{method} {path} failed with HTTP status {response.status}"
     return ClusterError(
         message or summary, detail=detail or (summary if message else None), hint=hint
     )

@@ -160,7 +160,7 @@ def split_quoted(text: str, separator: str) -> list[str]:
             current += char
         index += 1
     if quote:
-        raise ValueError(f"{text!r}: a quote is not closed")
+        raise ValueError(f"unclosed quote in {text!r}")
     return [*parts, current.strip()]
 
 
@@ -170,20 +170,20 @@ def split_quoted(text: str, separator: str) -> list[str]:
 def _read_string(raw: Any, choices: tuple[str, ...]) -> str:
     text = format_value(raw)
     if choices and text not in choices:
-        raise ValueError(f"supported are: {', '.join(choices)}")
+        raise ValueError(f"supported values: {', '.join(choices)}")
     return text
 
 
 def _read_boolean(raw: Any, choices: tuple[str, ...]) -> bool:
     text = str(raw).strip().lower()
     if text not in ("true", "false"):
-        raise ValueError("write true or false")
+        raise ValueError("expected true or false")
     return text == "true"
 
 
 def _read_integer(raw: Any, choices: tuple[str, ...]) -> int:
     if isinstance(raw, bool | float):
-        raise ValueError("write a whole number")
+        raise ValueError("expected an integer")
     return int(str(raw).strip().replace("_", ""))
 
 
@@ -226,7 +226,7 @@ def _read_map(raw: Any, choices: tuple[str, ...]) -> dict[str, str]:
             continue
         pair = split_quoted(part, ":")
         if len(pair) != 2:
-            raise ValueError(f"{part.strip()!r} is no key:value pair")
+            raise ValueError(f"{part.strip()!r} is not a key:value pair")
         pairs[pair[0]] = pair[1]
     return pairs
 

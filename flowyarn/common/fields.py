@@ -87,7 +87,7 @@ def getter(fields: tuple[int | str, ...]) -> Callable[[Any], Any]:
     call per record. For a missing field, the function raises either the record's exception
     (IndexError, KeyError, AttributeError) or a ProgramError that names the field and the record.
     """
-    assert fields, "no field was named"
+    assert fields, "at least one field is required"
     if all(isinstance(field, int) for field in fields):
         return operator.itemgetter(*fields)
     getters = tuple(_telling_getter(field) for field in fields)
@@ -119,7 +119,7 @@ def _telling_getter(name: int | str) -> Callable[[Any], Any]:
         except (LookupError, ValueError, AttributeError, TypeError) as error:
             raise ProgramError(
                 f"a record has no field {name!r}: {short(record)}",
-                hint="name one of the record's own fields, or a position",
+                hint="specify an existing field name or position",
             ) from error
 
     return get

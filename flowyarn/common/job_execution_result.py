@@ -47,8 +47,8 @@ class JobExecutionResult:
         """
         if self._net_runtime_ms is None:
             raise JobError(
-                f"job {self._job_id} was submitted detached: its runtime is not known here",
-                hint="run it attached (without -d), or ask the cluster: flow list -a",
+                f"job {self._job_id} was submitted detached, so its runtime is not available",
+                hint="run the job attached (without -d), or query the cluster with flow list -a",
             )
         return self._net_runtime_ms
 

@@ -149,7 +149,7 @@ class ParameterTool:
         try:
             return int(text)
         except ValueError:
-            raise UsageError(f"--{key} {_shown(text)} is no whole number") from None
+            raise UsageError(f"--{key} {_shown(text)} is not an integer") from None
 
     get_long = get_short = get_byte = get_int
 
@@ -171,7 +171,7 @@ class ParameterTool:
         try:
             return float(text)
         except ValueError:
-            raise UsageError(f"--{key} {_shown(text)} is no number") from None
+            raise UsageError(f"--{key} {_shown(text)} is not a number") from None
 
     get_double = get_float
 

@@ -31,7 +31,9 @@ class RestartStrategyConfiguration(ABC):
 
 def _interval(value: timedelta | int, what: str) -> timedelta:
     if isinstance(value, bool) or not isinstance(value, timedelta | int):
-        raise TypeError(f"{what} is milliseconds or a datetime.timedelta, not {value!r}")
+        raise TypeError(
+            f"{what} must be an int (milliseconds) or a datetime.timedelta, got {value!r}"
+        )
     return value if isinstance(value, timedelta) else timedelta(milliseconds=value)
 
 

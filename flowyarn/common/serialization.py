@@ -178,7 +178,7 @@ class SimpleStringSchema(SerializationSchema, DeserializationSchema):
             TypeError: If `element` is not a string.
         """
         if not isinstance(element, str):
-            raise TypeError(f"{element!r} is no str: map the records to text first")
+            raise TypeError(f"expected a str, got {element!r}; map the records to strings first")
         return element.encode(self._charset)
 
     def deserialize(self, message: bytes) -> str:
@@ -268,7 +268,7 @@ class RowFieldExtractorSchema(SerializationSchema):
         value = None if element is None else element[self.field_index]
         if not isinstance(value, bytes | bytearray | None):
             raise TypeError(
-                f"field {self.field_index} of {element!r} holds no bytes: encode it in a map before"
+                f"field {self.field_index} of {element!r} is not bytes; encode it with map() first"
             )
         return bytes(value or b"")
 

@@ -249,7 +249,7 @@ class ObjectArrayTypeInfo(_ArrayTypeInfo):
 def _check_element(element_type: TypeInformation, allowed: frozenset[str], kind: str) -> None:
     basic = getattr(element_type, "_basic_type", None)
     if basic is None or basic.name not in allowed:
-        raise TypeError(f"{element_type} cannot be the element of a {kind} array")
+        raise TypeError(f"{element_type} is not a valid element type for a {kind} array")
 
 
 class PickledBytesTypeInfo(TypeInformation):

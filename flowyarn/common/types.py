@@ -49,7 +49,7 @@ if TYPE_CHECKING or kernel is None:
         def __init__(self, *args: Any, **kwargs: Any) -> None:
             if kwargs:
                 if args:
-                    raise ValueError("a Row takes positional or named values, not both")
+                    raise ValueError("a Row accepts positional or named values, not both")
                 self._fields = list(kwargs)
                 self._values = list(kwargs.values())
             else:
@@ -64,7 +64,7 @@ if TYPE_CHECKING or kernel is None:
                 if not isinstance(item, str):
                     raise
             if self._fields is None:
-                raise ValueError(f"{item!r}: the row has no field names")
+                raise ValueError(f"cannot access field {item!r}: the row has no field names")
             return self._values[self._fields.index(item)]
 
         def __getattr__(self, item: str) -> Any:
@@ -146,7 +146,7 @@ class Row(RowFields):
             TypeError: If a row to be converted has no field names.
         """
         if self._fields is None:
-            raise TypeError("a Row without field names cannot become a dict")
+            raise TypeError("cannot convert a Row without field names to a dict")
         if not recursive:
             return dict(zip(self._fields, self._values, strict=False))
         return {n: _plain(v) for n, v in zip(self._fields, self._values, strict=False)}
@@ -185,13 +185,13 @@ class Row(RowFields):
             return self._values
         unknown = [name for name in names if name not in fields]
         if unknown:
-            raise ValueError(f"the row has fields {fields}, but none named {unknown}")
+            raise ValueError(f"unknown field names {unknown}; the row has fields {fields}")
         return [self._values[fields.index(name)] for name in names]
 
     def __call__(self, *args: Any) -> Row:
         """Create a row from `args`, using this row's values as the field names."""
         if len(args) > len(self._values):
-            raise ValueError(f"{self!r} names {len(self)} fields, but {len(args)} values came")
+            raise ValueError(f"{self!r} defines {len(self)} fields, but got {len(args)} values")
         return _create_row(self._values, args, self._row_kind)
 
     def __contains__(self, item: Any) -> bool:

@@ -42,7 +42,7 @@ def parse_duration(text: str) -> Duration:
     for nanos, spellings in _DURATION_UNITS:
         if unit in spellings:
             return Duration.of_nanos(number * nanos)
-    raise ValueError(f"{text!r}: {unit!r} is no unit of time: use d, h, min, s, ms, us or ns")
+    raise ValueError(f"invalid time unit {unit!r} in {text!r}; use d, h, min, s, ms, us or ns")
 
 
 def format_duration(duration: Duration) -> str:
@@ -62,13 +62,13 @@ def parse_memory_size(text: str) -> int:
     Raises:
         ValueError: If `text` is not a valid memory size.
     """
-    number, unit = _split(text, "a size of memory", "1600m, 64 mb or 1 gb")
+    number, unit = _split(text, "a memory size", "1600m, 64 mb or 1 gb")
     if not unit:
         return number
     for size, spellings in _MEMORY_UNITS:
         if unit in spellings:
             return number * size
-    raise ValueError(f"{text!r}: {unit!r} is no unit of memory: use b, kb, mb, gb or tb")
+    raise ValueError(f"invalid memory unit {unit!r} in {text!r}; use b, kb, mb, gb or tb")
 
 
 def format_memory_size(size: int) -> str:
@@ -82,7 +82,7 @@ def format_memory_size(size: int) -> str:
 def _split(text: str, what: str, examples: str) -> tuple[int, str]:
     match = _NUMBER_AND_UNIT.fullmatch(text)
     if match is None:
-        raise ValueError(f"{text!r} is not {what}: write it like {examples}")
+        raise ValueError(f"{text!r} is not {what}; use a value such as {examples}")
     return int(match[1]), match[2].lower()
 
 
@@ -96,6 +96,6 @@ def parse_ports(text: str) -> list[int]:
     for part in text.split(","):
         match = re.fullmatch(r"\s*([0-9]{1,5})(?:-([0-9]{1,5}))?\s*", part)
         if match is None or not int(match[1]) <= int(match[2] or match[1]) < 1 << 16:
-            raise ValueError("write a port, a range such as 50100-50200, or a list of these")
+            raise ValueError("expected a port, a range such as 50100-50200, or a list of these")
         ports += range(int(match[1]), int(match[2] or match[1]) + 1)
     return ports

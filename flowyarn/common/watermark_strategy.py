@@ -231,7 +231,9 @@ class WatermarkStrategy:
         """
         bound_ms = max_out_of_orderness.to_millis()
         if bound_ms < 0:
-            raise ValueError(f"records cannot be out of order by {max_out_of_orderness}")
+            raise ValueError(
+                f"max_out_of_orderness must not be negative, got {max_out_of_orderness}"
+            )
         return WatermarkStrategy(_Bounded(bound_ms), bound_ms)
 
     @staticmethod
@@ -321,7 +323,7 @@ class WatermarkStrategy:
         """
         if not hasattr(timestamp_assigner, "extract_timestamp"):
             if not callable(timestamp_assigner):
-                raise TypeError(f"{timestamp_assigner!r} is no TimestampAssigner")
+                raise TypeError(f"{timestamp_assigner!r} is not a TimestampAssigner")
             timestamp_assigner = _FunctionAssigner(timestamp_assigner)
         return self._with(
             timestamp_assigner=timestamp_assigner,
@@ -364,7 +366,7 @@ class WatermarkStrategy:
             60000
         """
         if idle_timeout.to_millis() <= 0:
-            raise ValueError(f"an idle timeout must be positive, not {idle_timeout}")
+            raise ValueError(f"idle timeout must be positive, got {idle_timeout}")
         return self._with(idle_timeout_ms=idle_timeout.to_millis())
 
     def with_watermark_alignment(

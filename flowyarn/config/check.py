@@ -102,7 +102,7 @@ def check(values: Mapping[str, Any], origin: str = "") -> tuple[dict[str, str], 
         if option.no_effect:
             warnings.append(f"{prefix}{key} has no effect: {option.no_effect}")
         if key != option.key:
-            warnings.append(f"{prefix}{key} is deprecated: write {option.key}")
+            warnings.append(f"{prefix}{key} is deprecated: use {option.key}")
             if option.key in values:
                 continue  # the value under the current name has precedence over a deprecated name
         # Normalize values of these types so that they can be compared as strings.
@@ -132,17 +132,18 @@ def _changes_nothing(key: str, raw: Any) -> bool:
 def _refuse_unsupported(key: str, prefix: str) -> None:
     if key in flink_keys() or any(key.startswith(key_prefix) for key_prefix in _prefixes()):
         raise ConfigurationError(
-            f"{prefix}{key} is an option of Flink that flowyarn does not support",
-            detail="it would change nothing, and a job that counts on it would go wrong silently",
+            f"{prefix}{key} is a Flink option that flowyarn does not support",
+            detail="the option would have no effect, so a job that relies on it would misbehave "
+            "silently",
             hint=_INSTEAD_OF_REPORTERS
             if key.startswith("metrics.reporter")
-            else "remove it; docs/reference/configuration.md lists what is supported",
+            else "remove the option; docs/reference/configuration.md lists the supported options",
         )
 
 
 _INSTEAD_OF_REPORTERS = (
-    "remove it, and let Prometheus read /metrics of the REST server: all metrics are there, under "
-    "the names of Flink's reporter (docs/guides/monitoring.md)"
+    "remove the option and let Prometheus scrape /metrics on the REST server, which exposes all "
+    "metrics under the names that Flink's reporter uses (docs/guides/monitoring.md)"
 )
 
 

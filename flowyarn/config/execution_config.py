@@ -53,7 +53,7 @@ class ExecutionConfig:
         return self
 
     def _set_ms(self, option: ConfigOption[Duration], millis: int) -> ExecutionConfig:
-        check_argument(millis, int, hint="write milliseconds")
+        check_argument(millis, int, hint="pass the time in milliseconds")
         return self._set(option, Duration.of_millis(millis))
 
     def _get(self, option: ConfigOption[T]) -> T:

@@ -63,14 +63,14 @@ def load_configuration(
         for warning in warnings:
             warn(warning)
     elif directory is not None:  # the user specified the directory, so report the missing file
-        warn(f"there is no {FILE_NAME} in {directory}: options have their defaults")
+        warn(f"{FILE_NAME} not found in {directory}; using default values")
     values, warnings = check(dynamic_properties or {}, "-D")
     for warning in warnings:
         warn(warning)
     for key in filter(is_secret, values):
         warn(
-            f"-D {key}: other users of this machine can read its value in the list of processes; "
-            f"write it into {FILE_NAME} instead"
+            f"-D {key}: other users of this machine can see the value in the process list; set it "
+            f"in {FILE_NAME} instead"
         )
     return configuration.add_all(values)
 
@@ -93,7 +93,7 @@ def find_config_dir(
             if not directory.is_dir():
                 raise ConfigurationError(
                     f"the configuration directory {directory} does not exist",
-                    detail=f"it was named by {origin}",
+                    detail=f"the directory was specified by {origin}",
                 )
             return directory
     home = environ.get("FLOW_HOME")
@@ -146,7 +146,7 @@ def _read_yaml(text: str, path: Path) -> dict[str, Any]:
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 1
         raise ConfigurationError(
-            f"{path}, line {line}: this is not YAML", detail=str(error.problem or error)
+            f"{path}, line {line}: invalid YAML", detail=str(error.problem or error)
         ) from error
     values: dict[str, Any] = {}
     if node is not None:
@@ -160,8 +160,8 @@ def _flatten(node: Any, prefix: str, path: Path, values: dict[str, Any]) -> None
 
     if not isinstance(node, yaml.MappingNode):
         raise ConfigurationError(
-            f"{path}, line {node.start_mark.line + 1}: `key: value` was expected",
-            hint="YAML wants a space behind the colon",
+            f"{path}, line {node.start_mark.line + 1}: expected `key: value`",
+            hint="YAML requires a space after the colon",
         )
     for key_node, value_node in node.value:
         key = prefix + str(key_node.value)
@@ -169,7 +169,9 @@ def _flatten(node: Any, prefix: str, path: Path, values: dict[str, Any]) -> None
             _flatten(value_node, key + ".", path, values)
             continue
         if key in values:
-            raise ConfigurationError(f"{path}, line {key_node.start_mark.line + 1}: {key} again")
+            raise ConfigurationError(
+                f"{path}, line {key_node.start_mark.line + 1}: duplicate key {key}"
+            )
         values[key] = _plain(value_node)
 
 

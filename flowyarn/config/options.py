@@ -54,111 +54,117 @@ _section = "Jobs"
 
 PARALLELISM_DEFAULT: ConfigOption[int] = _option(
     "parallelism.default", _INTEGER, 1, minimum=1,
-    description="Parallelism of operators for which the program says none.",
+    description="Default parallelism of operators.",
 )
 MAX_PARALLELISM: ConfigOption[int] = _option(
     "pipeline.max-parallelism", _INTEGER, -1,
-    description="Number of key groups of operators for which the program says none; -1 derives it "
-    "from each operator's parallelism (128 at least). At most 32768.",
+    description="Default maximum parallelism (number of key groups) of operators, up to 32768. "
+    "-1 derives it from each operator's parallelism, with a minimum of 128.",
 )
 PIPELINE_NAME: ConfigOption[str | None] = _option(
     "pipeline.name", _STRING, None,
-    description="Name of the job where `execute()` is given none.",
+    description="Job name to use if none is passed to `execute()`.",
 )
 OPERATOR_CHAINING: ConfigOption[bool] = _option(
     "pipeline.operator-chaining.enabled", _BOOLEAN, True, old=("pipeline.operator-chaining",),
-    description="Whether operators that can are run in one task, without an exchange between them.",
+    description="Whether to chain operators where possible, so that they run in one task without "
+    "a data exchange.",
 )
 OBJECT_REUSE: ConfigOption[bool] = _option(
     "pipeline.object-reuse", _BOOLEAN, False,
-    description="Promises that no function changes a record or a value of state after it was given "
-    "it, or gave it. Then nothing is copied: faster for records that can be changed (dicts, lists, "
-    "Rows, objects), and wrong results where the promise is broken.",
+    description="Whether to skip copying records and state values. This is faster for mutable "
+    "records (dicts, lists, Rows, objects). Results are incorrect if a function "
+    "modifies a record or state value after receiving it or passing it on.",
 )
 AUTO_WATERMARK_INTERVAL: ConfigOption[Duration] = _option(
     "pipeline.auto-watermark-interval", _DURATION, _ms(200),
-    description="How often periodic watermark generators are asked; 0 never asks them.",
+    description="Interval between calls to periodic watermark generators. 0 disables the calls.",
 )
 GLOBAL_JOB_PARAMETERS: ConfigOption[dict[str, str] | None] = _option(
     "pipeline.global-job-parameters", _MAP, None,
-    description="Parameters of the program's own, shown with the job and readable in functions.",
+    description="User-defined parameters that are displayed with the job and that functions can "
+    "read.",
 )
 AUTO_GENERATE_UIDS: ConfigOption[bool] = _option(
     "pipeline.auto-generate-uids", _BOOLEAN, True,
-    description="Whether operators without `uid` get an id from their place in the graph. Off, "
-    "such an operator is an error: state is found again by these ids.",
+    description="Whether to derive the ID of an operator without a `uid` from its position in "
+    "the job graph. If false, such an operator is an error. State is restored by "
+    "operator ID.",
 )
 CLOSURE_CLEANER: ConfigOption[str] = _option(
     "pipeline.closure-cleaner-level", _ENUM, "RECURSIVE",
     choices=("NONE", "TOP_LEVEL", "RECURSIVE"),
-    no_effect="Python functions need no cleaning",
-    description="How thoroughly Java closures are cleaned.",
+    no_effect="Python closures do not need cleaning",
+    description="Level of Flink's Java closure cleaner.",
 )
 GENERIC_TYPES: ConfigOption[bool] = _option(
     "pipeline.generic-types", _BOOLEAN, True,
-    description="Whether operators may make records of which no type is known, and which can only "
-    "be pickled. Off, such an operator is an error.",
+    description="Whether operators may emit records of unknown type, which can only be pickled. "
+    "If false, such an operator is an error.",
 )
 RUNTIME_MODE: ConfigOption[str] = _option(
     "execution.runtime-mode", _ENUM, "STREAMING", choices=("STREAMING", "BATCH", "AUTOMATIC"),
-    description="STREAMING emits every change of a result, BATCH final results only; AUTOMATIC is "
-    "BATCH where all sources are bounded.",
+    description="Execution mode. STREAMING emits every update of a result, and BATCH emits only "
+    "final results. AUTOMATIC selects BATCH if all sources are bounded.",
 )
 SORTED_INPUTS: ConfigOption[bool] = _option(
     "execution.sorted-inputs.enabled", _BOOLEAN, True,
-    description="Whether in BATCH mode a keyed operator gets its records key by key, and of each "
-    "key by time. Off (with the batch state backend), it gets them as they come, and timers fire "
-    "at the end of the whole input.",
+    description="Whether the input of a keyed operator is sorted by key and then by timestamp in "
+    "BATCH mode. If false (with the batch state backend also disabled), records are "
+    "processed in arrival order and timers fire at the end of the input.",
 )
 SORTED_INPUTS_MEMORY: ConfigOption[int] = _option(
     "execution.sorted-inputs.memory", _MEMORY, 128 * _MB, minimum=1,
-    description="Memory in which a subtask of such an operator sorts its records, about; what is "
-    "more is kept in temporary files meanwhile.",
+    description="Approximate memory that each subtask of a keyed operator uses to sort its input "
+    "in BATCH mode. Additional data is spilled to temporary files.",
 )
 BATCH_STATE_BACKEND: ConfigOption[bool] = _option(
     "execution.batch-state-backend.enabled", _BOOLEAN, True,
-    description="Whether in BATCH mode a key's timers fire and its state is forgotten when its "
-    "records are through. Needs sorted inputs.",
+    description="Whether to fire a key's timers and discard its state after its last record in "
+    "BATCH mode. Requires sorted inputs.",
 )
 INTERLEAVE_TIMERS: ConfigOption[bool] = _option(
     "execution.batch.interleave-timers", _BOOLEAN, False,
-    description="Whether in BATCH mode the event-time timers of a key fire between its records, as "
-    "in a stream that is never late; else they do when its records are through, as in Flink.",
+    description="Whether a key's event-time timers fire between its records in BATCH mode, as in "
+    "a stream without late records. If false, they fire after the key's last record, "
+    "as in Flink.",
 )
 BUFFER_TIMEOUT_ENABLED: ConfigOption[bool] = _option(
     "execution.buffer-timeout.enabled", _BOOLEAN, True,
-    description="Whether records leave after `execution.buffer-timeout.interval` even if their "
-    "batch is not full.",
+    description="Whether to flush a partially filled batch after "
+    "`execution.buffer-timeout.interval`.",
 )
 BUFFER_TIMEOUT: ConfigOption[Duration] = _option(
     "execution.buffer-timeout.interval", _DURATION, _ms(100), old=("execution.buffer-timeout",),
-    description="How long a record waits at most for its batch to fill. A task that has nothing "
-    "else to do sends at once.",
+    description="Maximum time that a record waits for its batch to fill. An idle task flushes "
+    "immediately.",
 )
 RESTART_STRATEGY: ConfigOption[str | None] = _option(
     "restart-strategy.type", _STRING, None,
     old=("restart-strategy",),
     choices=("none", "off", "disable", "fixed-delay", "failure-rate", "exponential-delay"),
-    description="Whether a job that fails is restarted, and how often. It goes on from its last "
-    "checkpoint; without one it begins anew. By default jobs with checkpoints are restarted "
-    "(exponential-delay), others are not. What the job says counts before what the cluster does.",
+    description="Restart strategy for failed jobs. A job resumes from its latest checkpoint, or "
+    "from the beginning if it has none. By default, only jobs with checkpointing are "
+    "restarted, using exponential-delay. The job's setting overrides the cluster's "
+    "setting.",
 )
 FAILOVER_STRATEGY: ConfigOption[str] = _option(
     "jobmanager.execution.failover-strategy", _STRING, "region", choices=("region", "full"),
-    description="What of a job is restarted: region, what exchanges records with the part that "
-    "failed; or full, all of it. Jobs with keys, and those whose sinks commit, are one region.",
+    description="Tasks to restart after a failure. `region` restarts the tasks that exchange "
+    "records with the failed task, and `full` restarts the whole job. A job with "
+    "keyed streams or committing sinks is a single region.",
 )
 RESTART_ATTEMPTS: ConfigOption[int] = _option(
     "restart-strategy.fixed-delay.attempts", _INTEGER, 1, minimum=0,
-    description="How often `fixed-delay` restarts a job before it fails.",
+    description="Number of times that `fixed-delay` restarts a job before the job fails.",
 )
 RESTART_DELAY: ConfigOption[Duration] = _option(
     "restart-strategy.fixed-delay.delay", _DURATION, _s(1),
-    description="How long `fixed-delay` waits before each restart.",
+    description="Delay before each restart with `fixed-delay`.",
 )
 RESTART_RATE_FAILURES: ConfigOption[int] = _option(
     "restart-strategy.failure-rate.max-failures-per-interval", _INTEGER, 1, minimum=0,
-    description="How many failures within the interval `failure-rate` survives.",
+    description="Maximum number of failures per interval that `failure-rate` tolerates.",
 )
 RESTART_RATE_INTERVAL: ConfigOption[Duration] = _option(
     "restart-strategy.failure-rate.failure-rate-interval", _DURATION, _min(1),
@@ -166,61 +172,60 @@ RESTART_RATE_INTERVAL: ConfigOption[Duration] = _option(
 )
 RESTART_RATE_DELAY: ConfigOption[Duration] = _option(
     "restart-strategy.failure-rate.delay", _DURATION, _s(1),
-    description="How long `failure-rate` waits before each restart.",
+    description="Delay before each restart with `failure-rate`.",
 )
 RESTART_BACKOFF: ConfigOption[Duration] = _option(
     "restart-strategy.exponential-delay.initial-backoff", _DURATION, _s(1),
-    description="How long `exponential-delay` waits before the first restart.",
+    description="Delay before the first restart with `exponential-delay`.",
 )
 RESTART_BACKOFF_MAX: ConfigOption[Duration] = _option(
     "restart-strategy.exponential-delay.max-backoff", _DURATION, _min(1),
-    description="How long `exponential-delay` waits at most.",
+    description="Maximum delay before a restart with `exponential-delay`.",
 )
 RESTART_BACKOFF_MULTIPLIER: ConfigOption[float] = _option(
     "restart-strategy.exponential-delay.backoff-multiplier", _FLOAT, 1.5, minimum=1,
-    description="How many times longer `exponential-delay` waits each time.",
+    description="Factor by which `exponential-delay` increases the delay after each restart.",
 )
 RESTART_BACKOFF_RESET: ConfigOption[Duration] = _option(
     "restart-strategy.exponential-delay.reset-backoff-threshold", _DURATION, Duration.of_hours(1),
-    description="After so long without a failure `exponential-delay` begins with the first wait "
-    "again, and counts its attempts anew.",
+    description="Time without a failure after which `exponential-delay` resets its delay and its "
+    "attempt count.",
 )
 RESTART_JITTER: ConfigOption[float] = _option(
     "restart-strategy.exponential-delay.jitter-factor", _FLOAT, 0.1, minimum=0, maximum=1,
-    description="By which share of itself each wait of `exponential-delay` varies, so that jobs "
-    "do not all restart at the same moment.",
+    description="Random variation of each `exponential-delay` delay, as a fraction of the delay. "
+    "It prevents jobs from all restarting at the same time.",
 )
 RESTART_BACKOFF_ATTEMPTS: ConfigOption[int | None] = _option(
     "restart-strategy.exponential-delay.attempts-before-reset-backoff", _INTEGER, None, minimum=0,
-    description="How often `exponential-delay` restarts a job before it fails; by default there "
-    "is no limit.",
+    description="Number of times that `exponential-delay` restarts a job before the job fails. "
+    "Unlimited by default.",
 )
 STATE_BACKEND: ConfigOption[str] = _option(
     "state.backend.type", _STRING, "hashmap", old=("state.backend",),
     choices=("hashmap", "rocksdb"),
-    description="Where keyed state lives: `hashmap` keeps it in memory, `rocksdb` on local "
-    "disk.",
+    description="State backend for keyed state. `hashmap` stores state in memory, and `rocksdb` "
+    "stores it on local disk.",
 )
 ROCKSDB_MEMORY: ConfigOption[int] = _option(
     "state.backend.rocksdb.memory.fixed-per-slot", _MEMORY, 128 * _MB, minimum=8 * _MB,
-    description="Memory of all RocksDB databases of a slot: blocks in cache and write buffers. "
-    "Objects cached in front of them take up to a quarter as much in addition.",
+    description="Memory for the block cache and write buffers of all RocksDB databases in a "
+    "slot. The object cache in front of RocksDB uses up to 25% in addition.",
 )
 ROCKSDB_WRITE_BUFFER_RATIO: ConfigOption[float] = _option(
     "state.backend.rocksdb.memory.write-buffer-ratio", _FLOAT, 0.5,
-    description="What part of RocksDB's memory write buffers may take.",
+    description="Maximum fraction of RocksDB's memory that write buffers may use.",
 )
 ROCKSDB_LOCAL_DIR: ConfigOption[str | None] = _option(
     "state.backend.rocksdb.localdir", _STRING, None,
-    description="Local directory in which RocksDB keeps its files, or several, separated by "
-    "commas, "
-    "which databases get in turn; made where missing. The slot's work directory when not set. The "
-    "files are removed when the job ends.",
+    description="Comma-separated local directories for RocksDB files, assigned to databases "
+    "round-robin and created if missing. Defaults to the slot's working directory. "
+    "The files are deleted when the job ends.",
 )
 SINK_COMMIT_INTERVAL: ConfigOption[Duration] = _option(
     "sink.commit-interval", _DURATION, _min(1),
-    description="How often sinks that show whole results only (files) complete what they have of a "
-    "stream without an end, where the job has no checkpoints.",
+    description="Interval at which sinks that publish only complete results (files) commit the "
+    "output of an unbounded stream if checkpointing is disabled.",
 )
 
 # ------------------------------------------------------------------------------------ checkpoints
@@ -228,26 +233,27 @@ _section = "Checkpoints"
 
 CHECKPOINT_INTERVAL: ConfigOption[Duration | None] = _option(
     "execution.checkpointing.interval", _DURATION, None, minimum=_ms(CHECKPOINT_TIME_MIN_MS),
-    description="How often a checkpoint is taken; none are where this is not set. A job that has "
-    "checkpoints is restarted after failures (`restart-strategy.type`).",
+    description="Interval between checkpoints. If not set, checkpointing is disabled. A job with "
+    "checkpointing is restarted after failures (`restart-strategy.type`).",
 )
 CHECKPOINT_MODE: ConfigOption[str] = _option(
     "execution.checkpointing.mode", _ENUM, "EXACTLY_ONCE",
     choices=("EXACTLY_ONCE", "AT_LEAST_ONCE"),
-    description="Whether each record counts once in state after a failure, or at least once: then "
-    "no input waits for the barriers of others.",
+    description="Consistency guarantee for state after a failure. With AT_LEAST_ONCE, no input "
+    "is blocked for barrier alignment.",
 )
 CHECKPOINT_TIMEOUT: ConfigOption[Duration] = _option(
     "execution.checkpointing.timeout", _DURATION, _min(10), minimum=_ms(CHECKPOINT_TIME_MIN_MS),
-    description="After what time a checkpoint that is not complete is given up.",
+    description="Time after which an incomplete checkpoint is aborted.",
 )
 CHECKPOINT_MIN_PAUSE: ConfigOption[Duration] = _option(
     "execution.checkpointing.min-pause", _DURATION, _ms(0),
-    description="Time that is left between the end of a checkpoint and the next one's start.",
+    description="Minimum pause between the end of a checkpoint and the start of the next "
+    "checkpoint.",
 )
 CHECKPOINT_FAILURES: ConfigOption[int] = _option(
     "execution.checkpointing.tolerable-failed-checkpoints", _INTEGER, 0, minimum=0,
-    description="How many checkpoints in a row may fail before the job does.",
+    description="Number of consecutive checkpoint failures to tolerate before the job fails.",
 )
 CHECKPOINT_PERMISSIONS: ConfigOption[str] = _option(
     "execution.checkpointing.permissions", _ENUM, "700", choices=("700", "750", "755", "770"),
@@ -257,99 +263,104 @@ CHECKPOINT_PERMISSIONS: ConfigOption[str] = _option(
 CHECKPOINT_DIR: ConfigOption[str | None] = _option(
     "execution.checkpointing.dir", _STRING, None,
     old=("state.checkpoints.dir", "state.backend.fs.checkpointdir"),
-    description="Directory of checkpoints: a path or URL (hdfs://, s3:// ...) that all machines "
-    "reach. Not set: on YARN `.flowyarn/checkpoints` in the user's home directory on HDFS, on one "
-    "machine a directory among the temporary files; on several without a shared directory, the "
-    "JobManager keeps up to 5 MiB of state a task.",
+    description="Checkpoint directory, as a path or URL (such as hdfs:// or s3://) that all "
+    "machines can access. The default is `.flowyarn/checkpoints` in the user's HDFS "
+    "home directory on YARN, and a temporary directory on a single machine. On "
+    "several machines without a shared directory, the JobManager stores up to 5 MiB "
+    "of state per task.",
 )
 CHECKPOINT_STORAGE: ConfigOption[str | None] = _option(
     "execution.checkpointing.storage", _STRING, None, old=("state.checkpoint-storage",),
     choices=("filesystem", "jobmanager"),
-    description="`jobmanager`: state travels to the JobManager, which keeps up to 5 MiB a task "
+    description="Checkpoint storage. With `jobmanager`, state is sent to the JobManager, which "
+    "stores up to 5 MiB per task "
     "(`execution.checkpointing.jobmanager-max-state-size`).",
 )
 CHECKPOINT_JOBMANAGER_BYTES: ConfigOption[int] = _option(
     "execution.checkpointing.jobmanager-max-state-size", _MEMORY, 5 * _MB, minimum=1,
-    description="How much state a task may have where it travels to the JobManager; with more, "
-    "checkpoints fail. Above 32 MiB it counts as 32 MiB.",
+    description="Maximum state size per task if checkpoints are stored on the JobManager. Larger "
+    "state fails the checkpoint. The value is capped at 32 MiB.",
 )
 CHECKPOINTS_RETAINED: ConfigOption[int] = _option(
     "execution.checkpointing.num-retained", _INTEGER, 1, minimum=1,
     old=("state.checkpoints.num-retained",),
-    description="How many complete checkpoints are kept.",
+    description="Number of completed checkpoints to retain.",
 )
 CHECKPOINTS_INCREMENTAL: ConfigOption[bool] = _option(
     "execution.checkpointing.incremental", _BOOLEAN, False, old=("state.backend.incremental",),
-    description="Whether a checkpoint stores only those of RocksDB's files that earlier ones have "
-    "not. Savepoints hold all state, and so do checkpoints of the backend `hashmap`, and those "
-    "where no directory is set that all machines reach.",
+    description="Whether a checkpoint stores only the RocksDB files that earlier checkpoints do "
+    "not contain. Savepoints, `hashmap` checkpoints, and checkpoints without a "
+    "configured shared directory always contain the full state.",
 )
 CHECKPOINT_RETENTION: ConfigOption[str | None] = _option(
     "execution.checkpointing.externalized-checkpoint-retention", _ENUM, None,
     choices=("DELETE_ON_CANCELLATION", "RETAIN_ON_CANCELLATION", "NO_EXTERNALIZED_CHECKPOINTS"),
-    description="Whether the last checkpoints outlive a job that was cancelled (RETAIN_ON_...), or "
-    "one that failed (both but NO_...; also when not set). Those of a job that was suspended stay.",
+    description="Retention of the latest checkpoints after a job ends. A canceled job retains "
+    "them only with RETAIN_ON_CANCELLATION. A failed job retains them unless "
+    "NO_EXTERNALIZED_CHECKPOINTS is set. A suspended job always retains them.",
 )
 CHECKPOINTS_LEFT_MAX: ConfigOption[int] = _option(
     "execution.checkpointing.default-dir.max-size", _MEMORY, 10 << 30, minimum=0,
-    description="What jobs that have ended may leave of checkpoints, together, on a local disk, "
-    "where `execution.checkpointing.dir` is not set. The oldest go first.",
+    description="Maximum total size of the checkpoints that terminated jobs leave on a local "
+    "disk if `execution.checkpointing.dir` is not set. The oldest checkpoints are "
+    "deleted first.",
 )
 SAVEPOINT_DIR: ConfigOption[str | None] = _option(
     "execution.checkpointing.savepoint-dir", _STRING, None,
     old=("state.savepoints.dir", "savepoints.state.backend.fs.dir"),
-    description="Directory of savepoints whose command names none: a path or URL that the "
-    "JobManager "
-    "reaches. Not set: on YARN `.flowyarn/savepoints` in the user's home directory on HDFS.",
+    description="Default savepoint directory, as a path or URL that the JobManager can access. "
+    "On YARN, it defaults to `.flowyarn/savepoints` in the user's HDFS home "
+    "directory.",
 )
 CHECKPOINT_INLINE_BYTES: ConfigOption[int] = _option(
     "execution.checkpointing.data-inline-threshold", _MEMORY, 20 * 1024, minimum=0, maximum=_MB,
     old=("state.storage.fs.memory-threshold", "state.backend.fs.memory-threshold"),
-    description="State of a task up to this size goes into the checkpoint's metadata instead of a "
-    "file of its own.",
+    description="Task state up to this size is stored in the checkpoint metadata instead of a "
+    "separate file.",
 )
 RECOVERY_PATH: ConfigOption[str | None] = _option(
     "execution.state-recovery.path", _STRING, None, old=("execution.savepoint.path",),
-    description="Directory of the savepoint or checkpoint that a job starts from (`-s`), or that "
-    "of a "
-    "job's checkpoints, for its newest.",
+    description="Directory of the savepoint or checkpoint to restore a job from (`-s`). If it is "
+    "a job's checkpoint directory, the latest checkpoint is used.",
 )
 LOST_JOB: ConfigOption[str] = _option(
     "execution.state-recovery.lost-job", _ENUM, "refuse", choices=("refuse", "resume", "ignore"),
-    description="What a new job does if a job of the same name was lost with its YARN application: "
-    "fail, resume from that job's last checkpoint, or start fresh.",
+    description="Behavior of a new job if a job with the same name was lost with its YARN "
+    "application: fail, resume from that job's latest checkpoint, or start without "
+    "state.",
 )
 DEAD_LETTER_PATH: ConfigOption[str | None] = _option(
     "execution.state-recovery.dead-letter-path", _STRING, None,
-    description="Directory with the records that an earlier job has put aside, to be given to the "
-    "functions of the one that goes on from its savepoint. `flow run --reprocess-dead-letters "
-    "JOB` sets it.",
+    description="Directory with the dead letters of an earlier job. The job that resumes from "
+    "the earlier job's savepoint reprocesses them. Set by `flow run "
+    "--reprocess-dead-letters JOB`.",
 )
 IGNORE_UNCLAIMED_STATE: ConfigOption[bool] = _option(
     "execution.state-recovery.ignore-unclaimed-state", _BOOLEAN, False,
     old=("execution.savepoint.ignore-unclaimed-state",),
-    description="Whether the job may start without the state of operators that the program does "
-    "not have any more (`-n`).",
+    description="Whether to skip the state of operators that were removed from the program when "
+    "restoring a job (`-n`).",
 )
 CLAIM_MODE: ConfigOption[str] = _option(
     "execution.state-recovery.claim-mode", _ENUM, "NO_CLAIM", choices=("NO_CLAIM",),
     old=("execution.savepoint-restore-mode",),
-    no_effect="the checkpoint that a job starts from is never changed",
-    description="Who owns the checkpoint that a job starts from (`-cm`).",
+    no_effect="flowyarn never modifies the checkpoint that a job is restored from",
+    description="Ownership of the checkpoint that a job is restored from (`-cm`).",
 )
-_UNALIGNED = "barriers are aligned, and pass all the same: little waits for a slow task"
+_UNALIGNED = ("barriers are always aligned, but pass quickly because little data is buffered for a "
+"slow task")
 for _name, _kind, _value, _why, _old in (
     ("max-concurrent-checkpoints", _INTEGER, 1,
-     "one checkpoint is taken at a time, which never breaks that limit", ()),
+     "only one checkpoint runs at a time, so the limit is never exceeded", ()),
     ("checkpoints-after-tasks-finish", _BOOLEAN, True,
-     "checkpoints always go on when some tasks have finished",
+     "checkpointing always continues after some tasks have finished",
      ("execution.checkpointing.checkpoints-after-tasks-finish.enabled",)),
     ("unaligned.enabled", _BOOLEAN, False, _UNALIGNED, ("execution.checkpointing.unaligned",)),
     ("unaligned.forced", _BOOLEAN, False, _UNALIGNED, ()),
     ("aligned-checkpoint-timeout", _DURATION, _ms(0), _UNALIGNED,
      ("execution.checkpointing.alignment-timeout",)),
 ):
-    _option(f"execution.checkpointing.{_name}", _kind, _value, "See Flink.", old=_old,
+    _option(f"execution.checkpointing.{_name}", _kind, _value, "See the Flink documentation.", old=_old,
             no_effect=_why)
 
 # ---------------------------------------------------------------------------------------- scaling
@@ -357,59 +368,61 @@ _section = "Scaling"
 
 SCHEDULER_MODE: ConfigOption[str | None] = _option(
     "scheduler-mode", _ENUM, None, choices=("REACTIVE",),
-    description="REACTIVE: a job has as many subtasks as there are slots, whatever parallelism it "
-    "was started with, and is rescaled when TaskManagers come or go.",
+    description="With REACTIVE, a job uses all available slots regardless of its initial "
+    "parallelism, and is rescaled when TaskManagers are added or removed.",
 )
 SCALING_INTERVAL_MIN: ConfigOption[Duration] = _option(
     "jobmanager.adaptive-scheduler.scaling-interval.min", _DURATION, _s(30),
-    description="The least time between two rescalings of a REACTIVE job that runs.",
+    description="Minimum time between two rescales of a running job in REACTIVE mode.",
 )
 AUTOSCALER_ENABLED: ConfigOption[bool] = _option(
     "job.autoscaler.enabled", _BOOLEAN, False,
-    description="Whether a job's parallelism follows its load. Needs checkpoints.",
+    description="Whether to adjust a job's parallelism to its load. Requires checkpointing.",
 )
 AUTOSCALER_WINDOW: ConfigOption[Duration] = _option(
     "job.autoscaler.metrics.window", _DURATION, _min(15),
-    description="Over what time the load is measured.",
+    description="Time window over which the autoscaler measures the load.",
 )
 AUTOSCALER_STABILIZATION: ConfigOption[Duration] = _option(
     "job.autoscaler.stabilization.interval", _DURATION, _min(5),
-    description="How long after each (re)start nothing is measured.",
+    description="Time after each start or restart during which the autoscaler does not measure "
+    "the load.",
 )
 AUTOSCALER_TARGET: ConfigOption[float] = _option(
     "job.autoscaler.target.utilization", _FLOAT, 0.7, minimum=0.05, maximum=1,
-    description="The share of its time that the busiest subtask is to work.",
+    description="Target fraction of time that the busiest subtask is busy.",
 )
 AUTOSCALER_BOUNDARY: ConfigOption[float] = _option(
     "job.autoscaler.target.utilization.boundary", _FLOAT, 0.3, minimum=0, maximum=1,
-    description="How far the load may be from that before the job is rescaled.",
+    description="Maximum deviation from the target utilization before the job is rescaled.",
 )
 AUTOSCALER_MIN: ConfigOption[int] = _option(
     "job.autoscaler.vertex.min-parallelism", _INTEGER, 1, minimum=1,
-    description="The least parallelism it gives.",
+    description="Minimum parallelism that the autoscaler sets.",
 )
 AUTOSCALER_MAX: ConfigOption[int] = _option(
     "job.autoscaler.vertex.max-parallelism", _INTEGER, 200, minimum=1,
-    description="The greatest parallelism it gives. On YARN that many slots are asked for.",
+    description="Maximum parallelism that the autoscaler sets. On YARN, up to this many slots "
+    "are requested.",
 )
 AUTOSCALER_GRACE: ConfigOption[Duration] = _option(
     "job.autoscaler.scale-up.grace-period", _DURATION, Duration.of_hours(1),
-    description="How long after a step up there is none down, and after one for which the slots "
-    "did not come no other one up.",
+    description="Time after a scale-up during which the job is not scaled down. If the slots for "
+    "a scale-up were not allocated, further scale-ups are also blocked for this time.",
 )
 AUTOSCALER_UP_MAX: ConfigOption[float] = _option(
     "job.autoscaler.scale-up.max-factor", _FLOAT, 1.0, minimum=0.01,
-    description="How much is added at once at most, as a share of the parallelism: 1.0 doubles it; "
-    "in Flink there is no limit by default.",
+    description="Maximum increase in a single scale-up, as a fraction of the parallelism. 1.0 "
+    "doubles the parallelism. Flink has no limit by default.",
 )
 AUTOSCALER_DOWN_MAX: ConfigOption[float] = _option(
     "job.autoscaler.scale-down.max-factor", _FLOAT, 0.6, minimum=0.01, maximum=1,
-    description="How much is taken away at once at most, as a share of the parallelism.",
+    description="Maximum decrease in a single scale-down, as a fraction of the parallelism.",
 )
 AUTOSCALER_CATCH_UP: ConfigOption[Duration] = _option(
     "job.autoscaler.catch-up.duration", _DURATION, _min(30),
-    description="Within what time records are to be processed that wait in Kafka; 0: they do not "
-    "count.",
+    description="Target time for processing the backlog of records in Kafka. 0 ignores the "
+    "backlog.",
 )
 
 # ------------------------------------------------------------------------------------- submission
@@ -417,32 +430,34 @@ _section = "Submitting jobs"
 
 TARGET: ConfigOption[str | None] = _option(
     "execution.target", _STRING, None,
-    description="Where a job runs: `local` in the program's own process, `remote` on the cluster "
-    "at `rest.address`, `yarn-session` on the application `yarn.application.id`, `yarn-per-job` "
-    "and `yarn-application` on a cluster of its own (`-t`).",
+    description="Deployment target (`-t`). `local` runs the job in the program's process, "
+    "`remote` on the cluster at `rest.address`, and `yarn-session` in the "
+    "application `yarn.application.id`. `yarn-per-job` and `yarn-application` start "
+    "a dedicated cluster.",
 )
 ATTACHED: ConfigOption[bool] = _option(
     "execution.attached", _BOOLEAN, False,
-    description="Whether `execute()` waits for the job's end: true for `flow run` unless `-d` or "
-    "this says otherwise. An embedded job is always waited for.",
+    description="Whether `execute()` waits for the job to finish. `flow run` waits unless `-d` "
+    "is passed or this option is set to false. An embedded job always runs attached.",
 )
 SHUTDOWN_ON_ATTACHED_EXIT: ConfigOption[bool] = _option(
     "execution.shutdown-on-attached-exit", _BOOLEAN, False,
-    description="Whether a job ends when the attached client that submitted it does (`-sae`).",
+    description="Whether to shut down a job when the attached client that submitted it exits "
+    "(`-sae`).",
 )
 CLIENT_TIMEOUT: ConfigOption[Duration] = _option(
     "client.timeout", _DURATION, _min(1), old=("akka.client.timeout",),
-    description="How long a client waits for the cluster's answer.",
+    description="Time that a client waits for a response from the cluster.",
 )
 CLIENT_HEARTBEAT_INTERVAL: ConfigOption[Duration] = _option(
     "client.heartbeat.interval", _DURATION, _s(30),
-    description="Interval of the heartbeats of a client whose job ends with it: a query, or an "
-    "attached job with `-sae`.",
+    description="Heartbeat interval of a client whose job ends when the client exits. This "
+    "applies to queries and to attached jobs with `-sae`.",
 )
 CLIENT_HEARTBEAT_TIMEOUT: ConfigOption[Duration] = _option(
     "client.heartbeat.timeout", _DURATION, _min(3),
-    description="How long such a client may be silent before its job is suspended; counts where "
-    "the JobManager runs.",
+    description="Time without a client heartbeat after which the client's job is suspended. The "
+    "value in the JobManager's configuration applies.",
 )
 
 # ----------------------------------------------------------------------------------------- python
@@ -450,36 +465,40 @@ _section = "Python"
 
 PYTHON_EXECUTABLE: ConfigOption[str | None] = _option(
     "python.executable", _STRING, None,
-    description="Interpreter that runs the job's tasks (`-pyexec`); by default the cluster's own.",
+    description="Python interpreter that runs the job's tasks (`-pyexec`). Defaults to the "
+    "cluster's interpreter.",
 )
 PYTHON_CLIENT_EXECUTABLE: ConfigOption[str | None] = _option(
     "python.client.executable", _STRING, None,
-    description="Interpreter that runs the program itself (`-pyclientexec`); by default flow's.",
+    description="Python interpreter that runs the client program (`-pyclientexec`). Defaults to "
+    "the interpreter of the `flow` command.",
 )
 PYTHON_FILES: ConfigOption[str | None] = _option(
     "python.files", _STRING, None,
-    description="Files and directories put on the tasks' path (`-pyfs`), separated by commas.",
+    description="Comma-separated files and directories to add to the Python path of tasks "
+    "(`-pyfs`).",
 )
 PYTHON_ARCHIVES: ConfigOption[str | None] = _option(
     "python.archives", _STRING, None,
-    description="Archives unpacked for the tasks (`-pyarch`): `a.zip,b.tar.gz#directory`.",
+    description="Archives to extract for the tasks (`-pyarch`), such as "
+    "`a.zip,b.tar.gz#directory`.",
 )
 PYTHON_REQUIREMENTS: ConfigOption[str | None] = _option(
     "python.requirements", _STRING, None,
-    description="requirements.txt of the tasks (`-pyreq`), with `#directory` of downloaded "
-    "packages.",
+    description="Path of a requirements.txt for the tasks (`-pyreq`). Append `#directory` to "
+    "specify a directory of downloaded packages.",
 )
 PYTHON_PATH: ConfigOption[str | None] = _option(
     "python.pythonpath", _STRING, None,
-    description="Further entries of the tasks' path (`-pypath`), separated by colons.",
+    description="Colon-separated entries to add to the Python path of tasks (`-pypath`).",
 )
 VECTORIZATION: ConfigOption[bool] = _option(
     "python.vectorization.enabled", _BOOLEAN, True,
-    description="Whether functions of `map`, `filter` and `reduce` that only compute (as "
-    "`lambda r: (r[0], r[1] * 1.8 + 32)`) are carried out on whole columns, where records come so. "
-    "Results are the same, to the bit.",
+    description="Whether to vectorize purely computational `map`, `filter` and `reduce` "
+    "functions, such as `lambda r: (r[0], r[1] * 1.8 + 32)`, for columnar records. "
+    "The results are bit-for-bit identical.",
 )
-_TUNING = "there are no Python worker processes beside the engine to tune"
+_TUNING = "flowyarn has no separate Python worker processes to tune"
 for _key, _type, _default in (
     ("python.execution-mode", _STRING, "process"),
     ("python.fn-execution.bundle.size", _INTEGER, 1000),
@@ -501,71 +520,74 @@ _section = "JobManager"
 
 JOBMANAGER_ADDRESS: ConfigOption[str | None] = _option(
     "jobmanager.rpc.address", _STRING, None,
-    description="Host at which TaskManagers and clients reach the JobManager.",
+    description="Host that TaskManagers and clients use to connect to the JobManager.",
 )
 JOBMANAGER_PORT: ConfigOption[int] = _option(
     "jobmanager.rpc.port", _INTEGER, 6123, minimum=0, maximum=PORT_MAX,
-    description="Port of the JobManager's control connections; 0 takes a free one.",
+    description="Port for the JobManager's control connections. 0 selects a free port.",
 )
 JOBMANAGER_BIND_HOST: ConfigOption[str] = _option(
     "jobmanager.bind-host", _STRING, "127.0.0.1",
-    description="Address at which the JobManager listens; 0.0.0.0 for all of the machine's.",
+    description="Address that the JobManager binds to. Use 0.0.0.0 for all interfaces.",
 )
 HEARTBEAT_INTERVAL: ConfigOption[Duration] = _option(
     "heartbeat.interval", _DURATION, _s(10),
-    description="How often JobManager and TaskManager tell each other that they live.",
+    description="Interval between heartbeats of the JobManager and the TaskManagers.",
 )
 HEARTBEAT_TIMEOUT: ConfigOption[Duration] = _option(
     "heartbeat.timeout", _DURATION, _s(50),
-    description="Silence after which the other is taken for dead; a process that dies breaks its "
-    "connection, and is noticed at once.",
+    description="Time without a heartbeat after which a JobManager or TaskManager is considered "
+    "dead. A crashed process is detected immediately because its connection closes.",
 )
 SLOT_REQUEST_TIMEOUT: ConfigOption[Duration] = _option(
     "slot.request.timeout", _DURATION, _min(5),
-    description="How long a job waits for slots before it fails; of the job, else of the cluster.",
+    description="Time that a job waits for slots before it fails. The job's setting overrides "
+    "the cluster's setting.",
 )
 SLOTS_MAX: ConfigOption[int | None] = _option(
     "slotmanager.number-of-slots.max", _INTEGER, None, minimum=1,
-    description="The most slots a cluster has; a TaskManager that would exceed it is refused.",
+    description="Maximum number of slots in a cluster. A TaskManager that would exceed the limit "
+    "is rejected.",
 )
 WORKER_IDLE_TIMEOUT: ConfigOption[Duration] = _option(
     "resourcemanager.taskmanager-timeout", _DURATION, _s(30),
-    description="How long a TaskManager that YARN brought may be idle before it is given back, "
-    "unless it is one of those that are kept (`-n`).",
+    description="Time after which an idle TaskManager on YARN is released, unless it is needed "
+    "for the configured minimum (`-n`).",
 )
 WORKER_REGISTRATION_TIMEOUT: ConfigOption[Duration | None] = _option(
     "resourcemanager.taskmanager-registration.timeout", _DURATION, None,
-    description="How long a TaskManager whose container YARN has started may take to register "
-    "before another one is asked for; `taskmanager.registration.timeout` when not set.",
+    description="Time that a TaskManager has to register after YARN starts its container, before "
+    "a replacement is requested. Defaults to `taskmanager.registration.timeout`.",
 )
 WORKER_FAILURE_RATE: ConfigOption[float] = _option(
     "resourcemanager.start-worker.max-failure-rate", _FLOAT, 10.0, minimum=0.0,
-    description="How many TaskManagers may fail to start within a minute before the next ones are "
-    "asked for with a pause.",
+    description="Number of TaskManager start failures per minute after which further requests "
+    "are delayed.",
 )
 WORKER_RETRY_INTERVAL: ConfigOption[Duration] = _option(
     "resourcemanager.start-worker.retry-interval", _DURATION, _s(3),
-    description="That pause.",
+    description="Delay before requesting TaskManagers after "
+    "`resourcemanager.start-worker.max-failure-rate` is reached.",
 )
 ATTEMPTS_HISTORY: ConfigOption[int] = _option(
     "jobmanager.execution.attempts-history-size", _INTEGER, 16,
     minimum=1,
     old=("job-manager.max-attempts-history-size",),
-    description="How many earlier attempts of a subtask are remembered.",
+    description="Number of previous execution attempts to retain per subtask.",
 )
 JOBSTORE_MAX: ConfigOption[int] = _option(
     "jobstore.max-capacity", _INTEGER, 100, minimum=1,
-    description="How many finished jobs the JobManager remembers.",
+    description="Maximum number of finished jobs that the JobManager retains.",
 )
 JOBSTORE_EXPIRATION_S: ConfigOption[int] = _option(
     "jobstore.expiration-time", _INTEGER, 3600, minimum=1,
-    description="How long a finished job is remembered, in seconds.",
+    description="Time for which a finished job is retained, in seconds.",
 )
 
 ARCHIVE_DIRECTORY: ConfigOption[str | None] = _option(
     "jobmanager.archive.fs.dir", _STRING, None,
-    description="Directory to which a cluster archives each job that has ended, for the history "
-    "server: `hdfs:///flowyarn/ended`.",
+    description="Directory in which a cluster archives terminated jobs for the history server, "
+    "such as `hdfs:///flowyarn/ended`.",
 )
 
 # --------------------------------------------------------------------------------- history server
@@ -573,25 +595,25 @@ _section = "History server"
 
 HISTORY_DIRECTORIES: ConfigOption[str | None] = _option(
     "historyserver.archive.fs.dir", _STRING, None,
-    description="Directories of archived jobs that the history server shows, with commas between; "
-    "`jobmanager.archive.fs.dir` when not set. `flow list -a` looks there, too.",
+    description="Comma-separated directories of archived jobs for the history server. Defaults "
+    "to `jobmanager.archive.fs.dir`. `flow list -a` also reads these directories.",
 )
 HISTORY_REFRESH: ConfigOption[Duration] = _option(
     "historyserver.archive.fs.refresh-interval", _DURATION, _s(10), minimum=_s(1),
-    description="How often it looks for new ones.",
+    description="Interval at which the history server scans for new archives.",
 )
 HISTORY_RETAINED: ConfigOption[int] = _option(
     "historyserver.archive.retained-jobs", _INTEGER, -1, minimum=-1,
-    description="Number of archives to retain in each directory. The history server deletes those "
-    "of the jobs that ended first. -1 retains all archives.",
+    description="Number of archives to retain in each directory. The history server deletes the "
+    "archives of the jobs that ended first. -1 retains all archives.",
 )
 HISTORY_ADDRESS: ConfigOption[str] = _option(
     "historyserver.web.address", _STRING, "127.0.0.1",
-    description="Address at which it listens; 0.0.0.0 for all of the machine's.",
+    description="Address that the history server binds to. Use 0.0.0.0 for all interfaces.",
 )
 HISTORY_PORT: ConfigOption[int] = _option(
     "historyserver.web.port", _INTEGER, 8082, minimum=0, maximum=PORT_MAX,
-    description="Port at which it listens.",
+    description="Port that the history server listens on.",
 )
 
 # ------------------------------------------------------------------------------------ SQL gateway
@@ -599,11 +621,11 @@ _section = "SQL gateway"
 
 GATEWAY_ADDRESS: ConfigOption[str] = _option(
     "sql-gateway.endpoint.rest.address", _STRING, "127.0.0.1",
-    description="Address at which the SQL gateway listens; 0.0.0.0 for all of the machine's.",
+    description="Address that the SQL gateway binds to. Use 0.0.0.0 for all interfaces.",
 )
 GATEWAY_PORT: ConfigOption[int] = _option(
     "sql-gateway.endpoint.rest.port", _INTEGER, 8083, minimum=0, maximum=PORT_MAX,
-    description="Port at which it listens.",
+    description="Port that the SQL gateway listens on.",
 )
 GATEWAY_TOKEN: ConfigOption[str | None] = _option(
     "sql-gateway.endpoint.rest.token", _STRING, None,
@@ -612,11 +634,11 @@ GATEWAY_TOKEN: ConfigOption[str | None] = _option(
 )
 GATEWAY_IDLE_TIMEOUT: ConfigOption[Duration] = _option(
     "sql-gateway.session.idle-timeout", _DURATION, _min(10),
-    description="A session of which nothing is heard for so long is closed; 0: never.",
+    description="Time after which an idle session is closed. 0 disables the timeout.",
 )
 GATEWAY_SESSIONS_MAX: ConfigOption[int] = _option(
     "sql-gateway.session.max-num", _INTEGER, 1_000_000, minimum=0,
-    description="How many sessions there may be; 0: any number.",
+    description="Maximum number of sessions. 0 means no limit.",
 )
 
 # ------------------------------------------------------------------------------ high availability
@@ -625,9 +647,9 @@ _section = "High availability"
 HA_TYPE: ConfigOption[str] = _option(
     "high-availability.type", _ENUM, "NONE", old=("high-availability",),
     choices=("NONE", "zookeeper", "kubernetes"),
-    description="`zookeeper` or, on Kubernetes, `kubernetes` (with a Lease) chooses one of several "
-    "JobManagers; the others stand by. YARN recovers jobs without either, unless `NONE` is set "
-    "explicitly.",
+    description="Leader election service for JobManagers: `zookeeper`, or `kubernetes` (which "
+    "uses a Lease) on Kubernetes. The other JobManagers are on standby. On YARN, "
+    "jobs are recovered without either service, unless `NONE` is set explicitly.",
 )
 HA_STORAGE_DIR: ConfigOption[str | None] = _option(
     "high-availability.storageDir", _STRING, None,
@@ -637,43 +659,47 @@ HA_STORAGE_DIR: ConfigOption[str | None] = _option(
 )
 HA_SKIP_JOB_RECOVERY: ConfigOption[bool] = _option(
     "high-availability.skip-job-recovery", _BOOLEAN, False,
-    description="A JobManager that starts does not go on with the jobs that earlier ones have "
-    "left: they are suspended, and their last checkpoints stay.",
+    description="Whether a starting JobManager skips recovering the jobs of previous "
+    "JobManagers. These jobs are suspended, and their latest checkpoints are "
+    "retained.",
 )
 HA_CLUSTER_ID: ConfigOption[str] = _option(
     "high-availability.cluster-id", _STRING, "/default",
-    description="Tells clusters apart that have the same directory, or the same ZooKeeper.",
+    description="ID that distinguishes clusters that share a storage directory or a ZooKeeper "
+    "quorum.",
 )
 HA_PORT: ConfigOption[int] = _option(
     "high-availability.jobmanager.port", _INTEGER, 0, minimum=0, maximum=PORT_MAX,
-    description="Port at which TaskManagers reach the JobManager that ZooKeeper has chosen, in "
-    "place of `jobmanager.rpc.port`; 0 is any free one.",
+    description="Port that TaskManagers use to connect to the leader elected through ZooKeeper, "
+    "instead of `jobmanager.rpc.port`. 0 selects a free port.",
 )
 HA_ZOOKEEPER_QUORUM: ConfigOption[str | None] = _option(
     "high-availability.zookeeper.quorum", _STRING, None,
-    description="ZooKeeper's servers: `host1:2181,host2:2181`.",
+    description="ZooKeeper servers, such as `host1:2181,host2:2181`.",
 )
 HA_ZOOKEEPER_ROOT: ConfigOption[str] = _option(
     "high-availability.zookeeper.path.root", _STRING, "/flowyarn",
-    description="Where ZooKeeper has what is flowyarn's.",
+    description="Root path of flowyarn's nodes in ZooKeeper.",
 )
 HA_ZOOKEEPER_TIMEOUT: ConfigOption[Duration] = _option(
     "high-availability.zookeeper.client.session-timeout", _DURATION, _s(10),
-    description="How long a JobManager may be silent before ZooKeeper chooses another one. Its "
-    "servers may set limits: 4 to 40 s are usual.",
+    description="ZooKeeper session timeout, after which an unresponsive JobManager loses "
+    "leadership. The ZooKeeper servers may limit the value, typically to between 4 "
+    "and 40 s.",
 )
 
 HA_LEASE_DURATION: ConfigOption[Duration] = _option(
     "high-availability.kubernetes.leader-election.lease-duration", _DURATION, _s(15),
-    description="How long a JobManager may be silent before another one leads, on Kubernetes.",
+    description="Duration of the Kubernetes Lease, after which another JobManager replaces an "
+    "unresponsive leader.",
 )
 HA_LEASE_DEADLINE: ConfigOption[Duration] = _option(
     "high-availability.kubernetes.leader-election.renew-deadline", _DURATION, _s(15),
-    description="How long the one that leads goes on without having renewed its Lease.",
+    description="Time for which the leader continues without renewing its Lease.",
 )
 HA_LEASE_RETRY: ConfigOption[Duration] = _option(
     "high-availability.kubernetes.leader-election.retry-period", _DURATION, _s(5),
-    description="Pause between two attempts to renew or take it.",
+    description="Interval between attempts to renew or acquire the Lease.",
 )
 
 # ------------------------------------------------------------------------------------ TaskManager
@@ -681,90 +707,96 @@ _section = "TaskManager"
 
 TASK_SLOTS: ConfigOption[int] = _option(
     "taskmanager.numberOfTaskSlots", _INTEGER, 1, minimum=1,
-    description="Slots of a TaskManager. Each is a process of its own and keeps one core busy. "
-    "When not set, a standalone TaskManager has one for each core of its machine.",
+    description="Number of slots per TaskManager. Each slot is a separate process that can fully "
+    "use one core. If not set, a standalone TaskManager has one slot per core.",
 )
 TASKMANAGER_HOST: ConfigOption[str | None] = _option(
     "taskmanager.host", _STRING, None,
-    description="Host under which other TaskManagers reach this one; found out when not set.",
+    description="Host that other TaskManagers use to connect to this TaskManager. Detected "
+    "automatically by default.",
 )
 TASKMANAGER_BIND_HOST: ConfigOption[str] = _option(
     "taskmanager.bind-host", _STRING, "127.0.0.1",
-    description="Address at which slots listen for data; 0.0.0.0 for all of the machine's.",
+    description="Address that slots bind to for data exchange. Use 0.0.0.0 for all interfaces.",
 )
 TASKMANAGER_DATA_PORT: ConfigOption[list[int]] = _option(
     "taskmanager.data.port", _PORTS, [0],
     description="Ports on which slots listen for data. Each slot takes the first free port of a "
-    "range such as `50100-50200`. A single port is that of the first slot, and the other slots use "
-    "the following ports. 0 means any free port.",
+    "range such as `50100-50200`. With a single port, the first slot uses that port "
+    "and the other slots use the following ports. 0 means any free port.",
 )
 TASKMANAGER_ID: ConfigOption[str | None] = _option(
     "taskmanager.resource-id", _STRING, None,
-    description="Id of the TaskManager; made up (host, port, random) when not set.",
+    description="ID of the TaskManager. By default, it is generated from the host, the port and "
+    "a random part.",
 )
 TASKMANAGER_REGISTRATION_TIMEOUT: ConfigOption[Duration] = _option(
     "taskmanager.registration.timeout", _DURATION, _min(5),
     old=("taskmanager.maxRegistrationDuration",),
-    description="How long a TaskManager tries to reach its JobManager before it gives up and ends.",
+    description="Time that a TaskManager tries to connect to its JobManager before it exits.",
 )
 TASKMANAGER_MEMORY: ConfigOption[int | None] = _option(
     "taskmanager.memory.process.size", _MEMORY, None, minimum=_MB,
-    description="Memory of a TaskManager with all its slots. A slot whose processes exceed their "
-    "share is killed, and its job told so. Without it nothing is limited; containers of YARN and "
-    "Kubernetes get 384 MiB for each slot and 256 beside them, 1728 at least.",
+    description="Total memory of a TaskManager, including its slots. A slot whose processes "
+    "exceed their share is killed, and its job is notified. If not set, no limit is "
+    "enforced, and YARN and Kubernetes containers get 384 MiB per slot plus 256 MiB, "
+    "with a minimum of 1728 MiB.",
 )
 TMP_DIRS: ConfigOption[str | None] = _option(
     "io.tmp.dirs", _STRING, None, old=("taskmanager.tmp.dirs",),
-    description="Directories for temporary files, separated by commas or colons; the system's "
-    "when not"
-    " set.",
+    description="Directories for temporary files, separated by commas or colons. Defaults to the "
+    "system's temporary directory.",
 )
 TIME_SLICE: ConfigOption[Duration] = _option(
     "task.time-slice", _DURATION, _ms(10),
-    description="How long a task works before it looks at timers, barriers and other tasks of its "
-    "slot; batches are cut so that it holds.",
+    description="Time that a task runs before it yields to timers, barriers and other tasks in "
+    "its slot. Batches are sized to fit this time.",
 )
 BATCH_MAX_ROWS: ConfigOption[int] = _option(
     "task.batch.max-rows", _INTEGER, 1024, minimum=1,
-    description="The most records that are given to an operator at once.",
+    description="Maximum number of records passed to an operator in one batch.",
 )
 CANCELLATION_GRACE: ConfigOption[Duration] = _option(
     "task.cancellation.grace", _DURATION, _ms(500),
-    description="How long a cancelled task may take to close before its process is killed.",
+    description="Time that a canceled task has to close before its process is killed.",
 )
 KEEP_FAILED_CALLS: ConfigOption[bool] = _option(
     "task.failed-calls.capture.enabled", _BOOLEAN, True,
-    description="Whether the record on which a user's function fails is kept, with the state and "
-    "timers of its key and the program, for `flow debug`. Only the cluster's owner can read it.",
+    description="Whether to capture failed calls of user functions for `flow debug`. A capture "
+    "contains the record, the state and timers of its key, and the program. Only the "
+    "cluster's owner can read it.",
 )
 FAILED_RECORDS: ConfigOption[int] = _option(
     "task.dead-letter.max-records", _INTEGER, 0, minimum=0,
-    description="How many records each subtask may put aside because a user's function fails on "
-    "them, while the job goes on; with one more it fails. For functions that get one record at a "
-    "time: map, filter, flat_map and process functions, timers included. `flow debug` shows them.",
+    description="Maximum number of records that each subtask may dead-letter when a user "
+    "function fails on them. The job continues until the limit is exceeded. Applies "
+    "to functions that process one record at a time: map, filter, flat_map and "
+    "process functions, including timers. Use `flow debug` to inspect the records.",
 )
 FAILED_RECORDS_DIR: ConfigOption[str | None] = _option(
     "task.failed-records.dir", _STRING, None,
-    description="Directory for dead-letter records, as a path or URL that all machines reach. "
-    "flowyarn never deletes them. Default: `dead-letters` in `execution.checkpointing.dir` or "
-    "`high-availability.storageDir`. Without these, `.flowyarn/dead-letters` in the user's home "
-    "directory, which is on HDFS for YARN. Other clusters of several machines require a directory.",
+    description="Directory for dead-letter records, as a path or URL that all machines can "
+    "access. flowyarn never deletes the records. Defaults to `dead-letters` in "
+    "`execution.checkpointing.dir` or `high-availability.storageDir`. If neither is "
+    "set, the default is `.flowyarn/dead-letters` in the user's home directory (on "
+    "HDFS for YARN). Other clusters with several machines require an explicit "
+    "directory.",
 )
 CANCELLATION_INTERVAL: ConfigOption[Duration] = _option(
     "task.cancellation.interval", _DURATION, _s(30),
     old=("task.cancellation-interval",),
-    no_effect="a cancelled task is killed after task.cancellation.grace",
-    description="Time between two tries to interrupt a task.",
+    no_effect="a canceled task is killed after task.cancellation.grace",
+    description="Interval between attempts to interrupt a task.",
 )
 CANCELLATION_TIMEOUT: ConfigOption[Duration] = _option(
     "task.cancellation.timeout", _DURATION, _min(3),
-    no_effect="a cancelled task is killed after task.cancellation.grace",
-    description="Time after which a task that cannot be cancelled is a fatal error.",
+    no_effect="a canceled task is killed after task.cancellation.grace",
+    description="Time after which a task that cannot be canceled causes a fatal error.",
 )
 CHANNEL_CREDIT: ConfigOption[int] = _option(
     "network.channel.credit", _MEMORY, _MB, minimum=64 << 10,
-    description="Bytes that may be on their way on one channel: what its receiver has room for. "
-    "All channels of a subtask have 2 MB together, or 64 kB each if that is more.",
+    description="Maximum number of in-flight bytes per channel, which is the receiver's buffer "
+    "capacity. The channels of a subtask share 2 MB, with a minimum of 64 kB each.",
 )
 BUFFER_DEBLOAT: ConfigOption[bool] = _option(
     "taskmanager.network.memory.buffer-debloat.enabled", _BOOLEAN, True,
@@ -773,50 +805,52 @@ BUFFER_DEBLOAT: ConfigOption[bool] = _option(
 )
 IDLE_LINGER: ConfigOption[Duration] = _option(
     "network.idle-linger", _DURATION, Duration.of_nanos(500_000),
-    description="The least time between two frames of a channel when a task is idle: gathers "
-    "records that come one by one.",
+    description="Minimum time between two frames on a channel while a task is idle. It batches "
+    "records that arrive individually.",
 )
 
 # ------------------------------------------------------------------------------------------- REST
-_section = "REST and dashboard"
+_section = "REST and web UI"
 
 REST_ADDRESS: ConfigOption[str | None] = _option(
     "rest.address", _STRING, None,
-    description="Host at which clients reach the cluster's REST; `jobmanager.rpc.address` when not"
-    " set.",
+    description="Host that clients use to connect to the REST server. Defaults to "
+    "`jobmanager.rpc.address`.",
 )
 REST_PORT: ConfigOption[int] = _option(
     "rest.port", _INTEGER, 8081, minimum=0, maximum=PORT_MAX,
-    description="Port at which clients reach it, and at which it listens unless `rest.bind-port` "
-    "says otherwise.",
+    description="Port that clients use to connect to the REST server. The server also listens on "
+    "this port unless `rest.bind-port` is set.",
 )
 REST_BIND_ADDRESS: ConfigOption[str] = _option(
     "rest.bind-address", _STRING, "127.0.0.1",
-    description="Address at which REST listens; 0.0.0.0 for all of the machine's.",
+    description="Address that the REST server binds to. Use 0.0.0.0 for all interfaces.",
 )
 REST_BIND_PORT: ConfigOption[str | None] = _option(
     "rest.bind-port", _STRING, None,
-    description="Port, list or range of ports (`8081-8090`) of which the first free one is taken.",
+    description="Port, list or range of ports (`8081-8090`) for the REST server, which binds to "
+    "the first free port.",
 )
 REST_SERVER_MAX_CONTENT: ConfigOption[int] = _option(
     "rest.server.max-content-length", _INTEGER, 100 * _MB, minimum=1,
-    description="The most bytes of a request: a job with everything it ships must fit.",
+    description="Maximum request size in bytes. A job and all files shipped with it must fit "
+    "within this limit.",
 )
 WEB_CANCEL: ConfigOption[bool] = _option(
     "web.cancel.enable", _BOOLEAN, True,
-    description="Whether the dashboard offers to cancel, stop, rescale and profile jobs.",
+    description="Whether users can cancel, stop, rescale and profile jobs in the web UI.",
 )
 WEB_REFRESH: ConfigOption[Duration] = _option(
     "web.refresh-interval", _DURATION, _s(3), old=("jobmanager.web.refresh-interval",),
-    description="How often the dashboard asks again.",
+    description="Refresh interval of the web UI.",
 )
 WEB_EXCEPTIONS: ConfigOption[int] = _option(
     "web.exception-history-size", _INTEGER, 16, minimum=1,
-    description="How many failures of a job are remembered.",
+    description="Number of failures to retain in a job's exception history.",
 )
 WEB_CHECKPOINTS: ConfigOption[int] = _option(
     "web.checkpoints.history", _INTEGER, 10, minimum=1,
-    description="How many checkpoints of a job are remembered one by one.",
+    description="Number of checkpoints to retain in a job's checkpoint history.",
 )
 
 # --------------------------------------------------------------------------------------- security
@@ -824,100 +858,109 @@ _section = "Security"
 
 SECRET_FILE: ConfigOption[str | None] = _option(
     "security.internal.secret-file", _STRING, None,
-    description="File with the secret by which the processes of a cluster know each other; only "
-    "its owner may read it. `flow cluster start` makes one when not set.",
+    description="File with the shared secret that the processes of a cluster use to authenticate "
+    "each other. It must be readable only by its owner. If not set, `flow cluster "
+    "start` creates the file.",
 )
 REST_TOKEN: ConfigOption[str | None] = _option(
     "security.rest.token", _STRING, None,
-    description="Token that a REST client must show, 32 random bytes or more (`openssl rand -hex "
-    "32`); derived from the cluster's secret when not set.",
+    description="Token that REST clients must send, with at least 32 random bytes (`openssl rand "
+    "-hex 32`). By default, it is derived from the cluster's secret.",
 )
 REST_VIEW_LOGS: ConfigOption[bool] = _option(
     "security.rest.view-logs", _BOOLEAN, False,
-    description="Whether who has the token for looking only (`flow web --read-only`) sees logs, "
-    "exceptions and checkpoints, too: these quote records.",
+    description="Whether the read-only token (`flow web --read-only`) also grants access to "
+    "logs, exceptions and checkpoints, which can contain record data.",
 )
 
 SSL_INTERNAL: ConfigOption[bool | None] = _option(
     "security.ssl.internal.enabled", _BOOLEAN, None,
-    description="Whether JobManager, TaskManagers and slots encrypt what they say to each other. "
-    "When not set, they do as soon as they listen beyond loopback; on one machine they meet on "
-    "Unix sockets of their owner's. Their certificates are made from the cluster's secret.",
+    description="Whether to encrypt traffic between the JobManager, TaskManagers and slots. By "
+    "default, traffic is encrypted if they listen on a non-loopback address. On a "
+    "single machine, they use Unix sockets that belong to the cluster's owner. "
+    "Certificates are derived from the cluster's secret.",
 )
 SSL_INTERNAL_KEYSTORE: ConfigOption[str | None] = _option(
     "security.ssl.internal.keystore", _STRING, None,
-    description="File with key and certificate of your own (PEM or PKCS #12), the same one for all "
-    "processes of the cluster, in place of those made from the secret.",
+    description="File with a custom private key and certificate (PEM or PKCS #12) to use instead "
+    "of those derived from the secret. All processes of the cluster must use the "
+    "same file.",
 )
 SSL_INTERNAL_KEYSTORE_PASSWORD: ConfigOption[str | None] = _option(
     "security.ssl.internal.keystore-password", _STRING, None,
-    description="Password of that file.",
+    description="Password of the internal keystore.",
 )
 SSL_INTERNAL_KEY_PASSWORD: ConfigOption[str | None] = _option(
     "security.ssl.internal.key-password", _STRING, None,
-    description="Password of the key in it, where that has another one.",
+    description="Password of the key in the internal keystore, if it differs from the keystore "
+    "password.",
 )
 SSL_INTERNAL_TRUSTSTORE: ConfigOption[str | None] = _option(
     "security.ssl.internal.truststore", _STRING, None,
-    description="File with the certificate that peers must show, or with its authority's.",
+    description="File with the certificate that peers must present, or the certificate of its "
+    "certificate authority.",
 )
 SSL_INTERNAL_TRUSTSTORE_PASSWORD: ConfigOption[str | None] = _option(
     "security.ssl.internal.truststore-password", _STRING, None,
-    description="Password of that file.",
+    description="Password of the internal truststore.",
 )
 SSL_REST: ConfigOption[bool | None] = _option(
     "security.ssl.rest.enabled", _BOOLEAN, None,
-    description="Whether REST is HTTPS. When not set, it is as soon as it listens beyond loopback. "
-    "If it is false, clients send the token unencrypted, to whoever answers: only for a network "
-    "that you trust.",
+    description="Whether the REST server uses HTTPS. By default, it does if it listens on a "
+    "non-loopback address. If false, clients send the token unencrypted to an "
+    "unverified server, so disable HTTPS only on a trusted network.",
 )
 SSL_REST_KEYSTORE: ConfigOption[str | None] = _option(
     "security.ssl.rest.keystore", _STRING, None,
-    description="File with key and certificate of REST (PEM or PKCS #12), for browsers to trust "
-    "it; made from the cluster's secret when not set. Of a client: what it shows of itself.",
+    description="File with the REST server's private key and certificate (PEM or PKCS #12), so "
+    "that browsers can trust the server. By default, they are derived from the "
+    "cluster's secret. On a client, this file contains the client certificate.",
 )
 SSL_REST_KEYSTORE_PASSWORD: ConfigOption[str | None] = _option(
     "security.ssl.rest.keystore-password", _STRING, None,
-    description="Password of that file.",
+    description="Password of the REST keystore.",
 )
 SSL_REST_KEY_PASSWORD: ConfigOption[str | None] = _option(
     "security.ssl.rest.key-password", _STRING, None,
-    description="Password of the key in it, where that has another one.",
+    description="Password of the key in the REST keystore, if it differs from the keystore "
+    "password.",
 )
 SSL_REST_TRUSTSTORE: ConfigOption[str | None] = _option(
     "security.ssl.rest.truststore", _STRING, None,
-    description="File with the authorities that clients believe a REST server; the system's when "
-    "not set. The cluster's own secret is always believed.",
+    description="File with the certificate authorities that clients use to verify a REST server. "
+    "Defaults to the system's certificate authorities. Certificates derived from the "
+    "cluster's secret are always trusted.",
 )
 SSL_REST_TRUSTSTORE_PASSWORD: ConfigOption[str | None] = _option(
     "security.ssl.rest.truststore-password", _STRING, None,
-    description="Password of that file.",
+    description="Password of the REST truststore.",
 )
 SSL_REST_AUTHENTICATION: ConfigOption[bool] = _option(
     "security.ssl.rest.authentication-enabled", _BOOLEAN, False,
-    description="Whether a REST client, browsers too, must show a certificate of an authority in "
-    "`security.ssl.rest.truststore`, beside the token.",
+    description="Whether REST clients, including browsers, must present a certificate in "
+    "addition to the token. The certificate must be signed by an authority in "
+    "`security.ssl.rest.truststore`.",
 )
 
 KERBEROS_KEYTAB: ConfigOption[str | None] = _option(
     "security.kerberos.login.keytab", _STRING, None,
-    description="File of Kerberos keys to log in by, instead of a ticket that somebody got by "
-    "`kinit`. An application on YARN that has it outlives its tokens (7 days).",
+    description="Kerberos keytab to log in with, instead of a ticket obtained with `kinit`. With "
+    "a keytab, a YARN application can outlive its delegation tokens (7 days).",
 )
 KERBEROS_PRINCIPAL: ConfigOption[str | None] = _option(
     "security.kerberos.login.principal", _STRING, None,
-    description="Whose key of that file is meant; the first one's when not set.",
+    description="Kerberos principal to log in as. Defaults to the first principal in the keytab.",
 )
 KERBEROS_CONF: ConfigOption[str | None] = _option(
     "security.kerberos.krb5-conf.path", _STRING, None,
-    description="Kerberos' own configuration, where it is not the system's /etc/krb5.conf. The "
-    "JobManager on YARN gets it too.",
+    description="Path of the Kerberos configuration file, if it is not /etc/krb5.conf. On YARN, "
+    "the file is also shipped to the JobManager.",
 )
 KERBEROS_FILE_SYSTEMS: ConfigOption[list[str] | None] = _option(
     "security.kerberos.access.hadoopFileSystems", _LIST, None,
     old=("yarn.security.kerberos.additionalFileSystems",),
-    description="Other file systems with Kerberos that an application on YARN goes to, beside the "
-    "default one: `hdfs://other:8020;hdfs://nameservice`.",
+    description="Kerberos-secured file systems that a YARN application accesses in addition to "
+    "the default file system, such as `hdfs://other:8020;hdfs://nameservice`.",
 )
 
 # ------------------------------------------------------------------------------------------- YARN
@@ -925,8 +968,8 @@ _section = "YARN"
 
 JOBMANAGER_MEMORY: ConfigOption[int] = _option(
     "jobmanager.memory.process.size", _MEMORY, 1024 * _MB, minimum=512 * _MB,
-    description="Memory of the container of the JobManager (`-jm`). On YARN 300 MiB of it are for "
-    "the JVM that speaks to YARN beside it; on Kubernetes 512 MiB are the default.",
+    description="Memory of the JobManager's container (`-jm`). On YARN, this includes 300 MiB "
+    "for the JVM that communicates with YARN. On Kubernetes, the default is 512 MiB.",
 )
 YARN_NAME: ConfigOption[str | None] = _option(
     "yarn.application.name", _STRING, None,
@@ -938,7 +981,7 @@ YARN_QUEUE: ConfigOption[str] = _option(
 )
 YARN_APPLICATION_ID: ConfigOption[str | None] = _option(
     "yarn.application.id", _STRING, None,
-    description="Id of the running application to which a command goes (`-yid`).",
+    description="ID of the running application that a command targets (`-yid`).",
 )
 YARN_ATTEMPTS: ConfigOption[int] = _option(
     "yarn.application-attempts", _INTEGER, 5, minimum=1,
@@ -988,15 +1031,16 @@ EXTERNAL_RESOURCE_AMOUNT: ConfigOption[int] = _option(
 )
 EXTERNAL_RESOURCE_YARN_KEY: ConfigOption[str | None] = _option(
     "external-resource.<name>.yarn.config-key", _STRING, None, choices=("yarn.io/gpu",),
-    description="YARN's name of the resource.",
+    description="Name of the resource in YARN.",
 )
 YARN_TYPE: ConfigOption[str | None] = _option(
     "yarn.application.type", _STRING, None,
-    description="Type of the application, for YARN's lists (`-at`); `skein` when not set.",
+    description="Application type displayed in YARN (`-at`). Defaults to `skein`.",
 )
 YARN_PRIORITY: ConfigOption[int] = _option(
     "yarn.application.priority", _INTEGER, -1, minimum=-1,
-    description="Its priority in its queue, the larger the sooner; -1: as the queue has it.",
+    description="Priority of the application in its queue. Higher values are scheduled first. -1 "
+    "uses the queue's default.",
 )
 YARN_ATTEMPTS_INTERVAL: ConfigOption[str] = _option(
     "yarn.application-attempt-failures-validity-interval", _STRING, "1 min",
@@ -1013,22 +1057,22 @@ YARN_TAGS: ConfigOption[str | None] = _option(
 )
 YARN_PROPERTIES_LOCATION: ConfigOption[str | None] = _option(
     "yarn.properties-file.location", _STRING, None,
-    description="Directory of the file that names this user's running session; one below "
-    "`~/.flowyarn` when not set.",
+    description="Directory of the file that identifies the user's running session. Defaults to a "
+    "directory under `~/.flowyarn`.",
 )
 YARN_SHIP_FILES: ConfigOption[list[str] | None] = _option(
     "yarn.ship-files", _LIST, None, old=("yarn.ship-directories",),
-    description="Files and directories put into every container (`-t`).",
+    description="Files and directories to ship to every container (`-t`).",
 )
 YARN_SHIP_ARCHIVES: ConfigOption[list[str] | None] = _option(
     "yarn.ship-archives", _LIST, None,
-    description="Archives unpacked in every container, into a directory of the archive's name.",
+    description="Archives to extract in every container, each into a directory named after the "
+    "archive.",
 )
 YARN_STAGING: ConfigOption[str | None] = _option(
     "yarn.staging-directory", _STRING, None,
-    description="Directory on the cluster in which flowyarn keeps `.flowyarn`; the user's home "
-    "directory "
-    "when not set.",
+    description="Directory on the cluster in which flowyarn creates `.flowyarn`. Defaults to the "
+    "user's home directory.",
 )
 YARN_APPMASTER_VCORES: ConfigOption[int] = _option(
     "yarn.appmaster.vcores", _INTEGER, 1, minimum=1,
@@ -1036,22 +1080,22 @@ YARN_APPMASTER_VCORES: ConfigOption[int] = _option(
 )
 YARN_CONTAINER_VCORES: ConfigOption[int | None] = _option(
     "yarn.containers.vcores", _INTEGER, None, minimum=1,
-    description="Virtual cores of a TaskManager's container; as many as it has slots when not set.",
+    description="Virtual cores of a TaskManager's container. Defaults to the number of slots.",
 )
 YARN_DEPLOYMENT_TIMEOUT: ConfigOption[Duration] = _option(
     "yarn.deployment.timeout", _DURATION, _min(5),
-    description="How long a client waits for the JobManager of a new application before it gives "
-    "up and kills the application.",
+    description="Time that a client waits for the JobManager of a new application before it "
+    "kills the application.",
 )
 YARN_HDFS_RETRY_TIMEOUT: ConfigOption[Duration] = _option(
     "yarn.hdfs.failover-timeout", _DURATION, _min(3),
-    description="How long what runs in containers waits for HDFS while no NameNode is active; "
-    "clients wait for seconds.",
+    description="Time that processes in containers wait for HDFS while no NameNode is active. "
+    "Clients wait only a few seconds.",
 )
 SLOTS_MIN: ConfigOption[int] = _option(
     "slotmanager.number-of-slots.min", _INTEGER, 0, minimum=0,
-    description="Slots that a cluster on YARN has from the start and never gives back; `-n` sets it"
-    " to so many TaskManagers.",
+    description="Minimum number of slots that a YARN cluster allocates at startup and never "
+    "releases. `-n` specifies this minimum as a number of TaskManagers.",
 )
 
 # ------------------------------------------------------------------------------------- Kubernetes
@@ -1059,8 +1103,8 @@ _section = "Kubernetes"
 
 KUBERNETES_CLUSTER_ID: ConfigOption[str | None] = _option(
     "kubernetes.cluster-id", _STRING, None,
-    description="Name of the cluster: its Deployment is called so, and what belongs to it begins "
-    "so. A new cluster without one gets a name by chance.",
+    description="Name of the cluster, used as the name of its Deployment and as the prefix of "
+    "its other resources. If not set, a new cluster gets a random name.",
 )
 KUBERNETES_NAMESPACE: ConfigOption[str] = _option(
     "kubernetes.namespace", _STRING, "default",
@@ -1068,78 +1112,82 @@ KUBERNETES_NAMESPACE: ConfigOption[str] = _option(
 )
 KUBERNETES_CONTEXT: ConfigOption[str | None] = _option(
     "kubernetes.context", _STRING, None,
-    description="Context of the kubeconfig file; its current one when not set.",
+    description="Kubeconfig context to use. Defaults to the current context.",
 )
 KUBERNETES_CONFIG_FILE: ConfigOption[str | None] = _option(
     "kubernetes.config.file", _STRING, None,
-    description="The kubeconfig file; that of `kubectl` when not set.",
+    description="Path of the kubeconfig file. Defaults to the file that `kubectl` uses.",
 )
 KUBERNETES_IMAGE: ConfigOption[str | None] = _option(
     "kubernetes.container.image.ref", _STRING, None, old=("kubernetes.container.image",),
-    description="Image of all pods, with Python, flowyarn and what programs import. When not set, "
-    "`flowyarn` with the client's version as its tag.",
+    description="Container image for all pods. It must contain Python, flowyarn and the "
+    "programs' dependencies. Defaults to `flowyarn`, tagged with the client's "
+    "version.",
 )
 KUBERNETES_PULL_POLICY: ConfigOption[str] = _option(
     "kubernetes.container.image.pull-policy", _ENUM, "IfNotPresent",
     choices=("IfNotPresent", "Always", "Never"),
-    description="When nodes fetch the image.",
+    description="Pull policy of the container image.",
 )
 KUBERNETES_PULL_SECRETS: ConfigOption[list[str] | None] = _option(
     "kubernetes.container.image.pull-secrets", _LIST, None,
-    description="Secrets by which nodes may fetch it: `secret1;secret2`.",
+    description="Secrets for pulling the container image, such as `secret1;secret2`.",
 )
 KUBERNETES_SERVICE_ACCOUNT: ConfigOption[str] = _option(
     "kubernetes.service-account", _STRING, "default",
-    description="Service account of the pods. That of the JobManager must be allowed to ask for "
-    "pods (examples/kubernetes/rbac.yaml).",
+    description="Service account of the pods. The JobManager's account needs permission to "
+    "create pods (examples/kubernetes/rbac.yaml).",
 )
 KUBERNETES_JOBMANAGER_ACCOUNT: ConfigOption[str | None] = _option(
     "kubernetes.jobmanager.service-account", _STRING, None,
-    description="Service account of the JobManager alone.",
+    description="Service account for the JobManager only.",
 )
 KUBERNETES_TASKMANAGER_ACCOUNT: ConfigOption[str | None] = _option(
     "kubernetes.taskmanager.service-account", _STRING, None,
-    description="Service account of TaskManagers, whose token their pods then have; without it "
-    "they have none, for the code of jobs runs there.",
+    description="Service account of the TaskManagers, whose token is mounted in their pods. If "
+    "not set, the pods get no token, because they run user code.",
 )
 KUBERNETES_JOBMANAGER_CPU: ConfigOption[float] = _option(
     "kubernetes.jobmanager.cpu.amount", _FLOAT, 1.0, minimum=0.001,
     old=("kubernetes.jobmanager.cpu",),
-    description="Cores that the JobManager's pod requests.",
+    description="CPU cores that the JobManager's pod requests.",
 )
 KUBERNETES_JOBMANAGER_REPLICAS: ConfigOption[int] = _option(
     "kubernetes.jobmanager.replicas", _INTEGER, 1, minimum=1,
-    description="How many JobManagers there are. More than one need `high-availability.type: "
-    "kubernetes`; without them a new pod takes over, some seconds later.",
+    description="Number of JobManager pods. More than one requires `high-availability.type: "
+    "kubernetes`. Without standby JobManagers, a new pod takes over after a few "
+    "seconds.",
 )
 KUBERNETES_TASKMANAGER_CPU: ConfigOption[float | None] = _option(
     "kubernetes.taskmanager.cpu.amount", _FLOAT, None, minimum=0.001,
     old=("kubernetes.taskmanager.cpu",),
-    description="Cores that a TaskManager's pod requests; as many as it has slots when not set.",
+    description="CPU cores that a TaskManager's pod requests. Defaults to the number of slots.",
 )
 KUBERNETES_JOBMANAGER_CPU_LIMIT: ConfigOption[float] = _option(
     "kubernetes.jobmanager.cpu.limit-factor", _FLOAT, 1.0, minimum=1,
-    description="Its limit, as a multiple of the request.",
+    description="CPU limit of the JobManager's pod, as a multiple of its request.",
 )
 KUBERNETES_TASKMANAGER_CPU_LIMIT: ConfigOption[float] = _option(
     "kubernetes.taskmanager.cpu.limit-factor", _FLOAT, 1.0, minimum=1,
-    description="Its limit, as a multiple of the request.",
+    description="CPU limit of a TaskManager's pod, as a multiple of its request.",
 )
 KUBERNETES_JOBMANAGER_MEMORY_LIMIT: ConfigOption[float] = _option(
     "kubernetes.jobmanager.memory.limit-factor", _FLOAT, 1.0, minimum=1,
-    description="Limit of its memory, as a multiple of `jobmanager.memory.process.size`.",
+    description="Memory limit of the JobManager's pod, as a multiple of "
+    "`jobmanager.memory.process.size`.",
 )
 KUBERNETES_TASKMANAGER_MEMORY_LIMIT: ConfigOption[float] = _option(
     "kubernetes.taskmanager.memory.limit-factor", _FLOAT, 1.0, minimum=1,
-    description="Limit of its memory, as a multiple of `taskmanager.memory.process.size`.",
+    description="Memory limit of a TaskManager's pod, as a multiple of "
+    "`taskmanager.memory.process.size`.",
 )
 KUBERNETES_JOBMANAGER_LABELS: ConfigOption[dict[str, str] | None] = _option(
     "kubernetes.jobmanager.labels", _MAP, None,
-    description="Further labels of the JobManager's pod: `team:data,stage:test`.",
+    description="Additional labels of the JobManager's pod, such as `team:data,stage:test`.",
 )
 KUBERNETES_TASKMANAGER_LABELS: ConfigOption[dict[str, str] | None] = _option(
     "kubernetes.taskmanager.labels", _MAP, None,
-    description="Further labels of TaskManagers' pods.",
+    description="Additional labels of TaskManager pods.",
 )
 KUBERNETES_JOBMANAGER_ANNOTATIONS: ConfigOption[dict[str, str] | None] = _option(
     "kubernetes.jobmanager.annotations", _MAP, None,
@@ -1147,7 +1195,7 @@ KUBERNETES_JOBMANAGER_ANNOTATIONS: ConfigOption[dict[str, str] | None] = _option
 )
 KUBERNETES_TASKMANAGER_ANNOTATIONS: ConfigOption[dict[str, str] | None] = _option(
     "kubernetes.taskmanager.annotations", _MAP, None,
-    description="Annotations of TaskManagers' pods.",
+    description="Annotations of TaskManager pods.",
 )
 KUBERNETES_JOBMANAGER_NODES: ConfigOption[dict[str, str] | None] = _option(
     "kubernetes.jobmanager.node-selector", _MAP, None,
@@ -1164,44 +1212,47 @@ KUBERNETES_JOBMANAGER_TOLERATIONS: ConfigOption[list[str] | None] = _option(
 )
 KUBERNETES_TASKMANAGER_TOLERATIONS: ConfigOption[list[str] | None] = _option(
     "kubernetes.taskmanager.tolerations", _LIST, None,
-    description="Taints that TaskManagers' pods tolerate.",
+    description="Taints that TaskManager pods tolerate.",
 )
 KUBERNETES_SECRETS: ConfigOption[dict[str, str] | None] = _option(
     "kubernetes.secrets", _MAP, None,
-    description="Secrets that all pods have as files: `name:/directory,other:/directory2`.",
+    description="Secrets to mount as files in all pods, such as "
+    "`name:/directory,other:/directory2`.",
 )
 KUBERNETES_ENV_SECRETS: ConfigOption[list[str] | None] = _option(
     "kubernetes.env.secretKeyRef", _LIST, None,
-    description="Secrets that all pods have in variables: `env:PASSWORD,secret:name,key:word;...`.",
+    description="Secrets to expose as environment variables in all pods, such as "
+    "`env:PASSWORD,secret:name,key:word;...`.",
 )
 KUBERNETES_TEMPLATE: ConfigOption[str | None] = _option(
     "kubernetes.pod-template-file.default", _STRING, None, old=("kubernetes.pod-template-file",),
-    description="A pod in YAML, on which all pods are built. Its container "
-    "`flow-main-container` (or `flink-main-container`) is the one in which flowyarn runs.",
+    description="YAML pod template for all pods. flowyarn runs in the container named "
+    "`flow-main-container` or `flink-main-container`.",
 )
 KUBERNETES_JOBMANAGER_TEMPLATE: ConfigOption[str | None] = _option(
     "kubernetes.pod-template-file.jobmanager", _STRING, None,
-    description="That of the JobManager's pod.",
+    description="Pod template for the JobManager.",
 )
 KUBERNETES_TASKMANAGER_TEMPLATE: ConfigOption[str | None] = _option(
     "kubernetes.pod-template-file.taskmanager", _STRING, None,
-    description="That of TaskManagers' pods.",
+    description="Pod template for TaskManagers.",
 )
 KUBERNETES_SERVICE_TYPE: ConfigOption[str] = _option(
     "kubernetes.rest-service.exposed.type", _ENUM, "ClusterIP",
     choices=("ClusterIP", "NodePort", "LoadBalancer", "Headless_ClusterIP"),
-    description="Who reaches the service `<cluster-id>-rest`. Commands and `kubectl port-forward` "
-    "need none: they go through Kubernetes' API server.",
+    description="Type of the `<cluster-id>-rest` service. Commands and `kubectl port-forward` do "
+    "not need an exposed service, because they connect through the Kubernetes API "
+    "server.",
 )
 KUBERNETES_SERVICE_ANNOTATIONS: ConfigOption[dict[str, str] | None] = _option(
     "kubernetes.rest-service.annotations", _MAP, None,
-    description="Annotations of that service.",
+    description="Annotations of the REST service.",
 )
 KUBERNETES_UPLOAD_TARGET: ConfigOption[str | None] = _option(
     "kubernetes.artifacts.local-upload-target", _STRING, None,
-    description="Directory that the client and the pods reach (hdfs://, s3://, file://): for "
-    "programs "
-    "too large for a Secret (1 MB), and for packages that jobs bring.",
+    description="Upload directory for job dependencies and for programs that are too large for a "
+    "Secret (1 MB). Both the client and the pods must be able to access it (hdfs://, "
+    "s3://, file://).",
 )
 
 # ----------------------------------------------------------------------------------- environment
@@ -1209,55 +1260,56 @@ _section = "Logs and directories"
 
 LOG_DIR: ConfigOption[str | None] = _option(
     "env.log.dir", _STRING, None,
-    description="Directory of the processes' logs; `log` beside the installation when not set.",
+    description="Directory for log files. Defaults to `log` next to the installation.",
 )
 LOG_LEVEL: ConfigOption[str] = _option(
     "env.log.level", _ENUM, "INFO", choices=("DEBUG", "INFO", "WARN", "WARNING", "ERROR", "OFF"),
-    description="What is logged where `logging.yaml` does not say otherwise.",
+    description="Log level, unless overridden in `logging.yaml`.",
 )
 LOG_MAX: ConfigOption[int] = _option(
     "env.log.max", _INTEGER, 10, minimum=1,
-    description="How many full log files (of 100 MB) a process keeps, beside the one it writes.",
+    description="Number of rotated log files (100 MB each) that a process retains in addition to "
+    "the current file.",
 )
 # ------------------------------------------------------------------------------- without effect
 _section = "Accepted without effect"
 
 WEB_SUBMIT: ConfigOption[bool] = _option(
     "web.submit.enable", _BOOLEAN, True, old=("jobmanager.web.submit.enable",),
-    description="Whether programs can be uploaded to the dashboard.",
-    no_effect="programs are submitted by `flow run` only",
+    description="Whether programs can be uploaded in the web UI.",
+    no_effect="programs can only be submitted with `flow run`",
 )
 ASK_TIMEOUT: ConfigOption[Duration] = _option(
     "pekko.ask.timeout", _DURATION, _s(10), old=("akka.ask.timeout",),
-    description="How long Flink's processes wait for each other's answers.",
-    no_effect="there is no Pekko",
+    description="Timeout for RPC calls between Flink processes.",
+    no_effect="flowyarn does not use Pekko",
 )
-_JARS = "there is no JVM; what needs a jar is refused where it is used"
+_JARS = "flowyarn has no JVM, and features that require a JAR are rejected when used"
 JARS: ConfigOption[list[str] | None] = _option(
-    "pipeline.jars", _LIST, None, description="Jars of a job.", no_effect=_JARS,
+    "pipeline.jars", _LIST, None, description="JAR files of a job.", no_effect=_JARS,
 )
 CLASSPATHS: ConfigOption[list[str] | None] = _option(
-    "pipeline.classpaths", _LIST, None, description="Class paths of a job.", no_effect=_JARS,
+    "pipeline.classpaths", _LIST, None, description="Classpaths of a job.", no_effect=_JARS,
 )
-_JAVA = "it tunes Java's serializers, and there is no JVM"
+_JAVA = "it configures Java serializers, and flowyarn has no JVM"
 EXECUTION_MODE: ConfigOption[str] = _option(
     "execution-config.execution-mode", _ENUM, "PIPELINED",
     choices=("PIPELINED", "PIPELINED_FORCED", "BATCH", "BATCH_FORCED"),
-    description="What a program gave to `set_execution_mode`.",
-    no_effect="exchanges are pipelined",
+    description="Value passed to `set_execution_mode`.",
+    no_effect="data exchanges are always pipelined",
 )
 INPUT_DEPENDENCY: ConfigOption[str] = _option(
     "execution-config.input-dependency-constraint", _ENUM, "ANY", choices=("ANY", "ALL"),
-    description="What a program gave to `set_default_input_dependency_constraint`.",
+    description="Value passed to `set_default_input_dependency_constraint`.",
     no_effect="the tasks of a job are scheduled together",
 )
 FORCE_KRYO: ConfigOption[bool] = _option(
     "pipeline.force-kryo", _BOOLEAN, False,
-    description="Whether Kryo serialises POJOs.", no_effect=_JAVA,
+    description="Whether Kryo serializes POJOs.", no_effect=_JAVA,
 )
 FORCE_AVRO: ConfigOption[bool] = _option(
     "pipeline.force-avro", _BOOLEAN, False,
-    description="Whether Avro serialises POJOs.", no_effect=_JAVA,
+    description="Whether Avro serializes POJOs.", no_effect=_JAVA,
 )
 DEFAULT_KRYO: ConfigOption[dict[str, str] | None] = _option(
     "pipeline.default-kryo-serializers", _MAP, None,
@@ -1284,48 +1336,52 @@ _section = "SQL and tables"
 
 TABLE_TIME_ZONE: ConfigOption[str] = _option(
     "table.local-time-zone", _STRING, "default",
-    description="Time zone of the session, as `Europe/Berlin` or `UTC`: in it TIMESTAMP_LTZ is "
-    "shown, and days begin. `default` is the zone of the machine that submits the query.",
+    description="Session time zone, such as `Europe/Berlin` or `UTC`. It determines day "
+    "boundaries and how TIMESTAMP_LTZ values are displayed. `default` is the time "
+    "zone of the machine that submits the query.",
 )
 TABLE_PARALLELISM: ConfigOption[int] = _option(
     "table.exec.resource.default-parallelism", _INTEGER, -1,
-    description="Parallelism of jobs that queries and INSERTs start; -1: `parallelism.default`.",
+    description="Parallelism of the jobs that queries and INSERT statements start. -1 uses "
+    "`parallelism.default`.",
 )
 TABLE_DIALECT: ConfigOption[str] = _option(
     "table.sql-dialect", _ENUM, "DEFAULT", choices=("DEFAULT",),
-    description="Whose SQL is understood: Flink's own.",
+    description="SQL dialect. Only Flink's default dialect is supported.",
 )
 TABLE_NOT_NULL: ConfigOption[str] = _option(
     "table.exec.sink.not-null-enforcer", _ENUM, "ERROR", choices=("ERROR", "DROP"),
-    description="What becomes of rows that have no value for a column that is NOT NULL: the job "
-    "fails, or they are left out.",
+    description="Handling of rows that have NULL in a NOT NULL column. ERROR fails the job, and "
+    "DROP discards the rows.",
 )
 TABLE_STATE_TTL: ConfigOption[Duration] = _option(
     "table.exec.state.ttl", _DURATION, _ms(0),
-    description="How long queries keep state that no row has touched. 0 keeps it for ever; else "
-    "groups and joins forget rows that are older, and results may differ.",
+    description="Time for which queries retain idle state. 0 retains state indefinitely. "
+    "Otherwise, aggregations and joins expire older rows, which can change the "
+    "results.",
 )
 TABLE_IDLE_TIMEOUT: ConfigOption[Duration] = _option(
     "table.exec.source.idle-timeout", _DURATION, _ms(0),
-    description="After how long without rows a source no longer holds event time back; 0: never.",
+    description="Time without rows after which a source is marked as idle and no longer holds "
+    "back the watermark. 0 disables the timeout.",
 )
 TABLE_DML_SYNC: ConfigOption[bool] = _option(
     "table.dml-sync", _BOOLEAN, False,
-    description="Whether an INSERT waits until its job has ended.",
+    description="Whether an INSERT statement waits for its job to finish.",
 )
 TABLE_COLUMN_WIDTH: ConfigOption[int] = _option(
     "table.display.max-column-width", _INTEGER, 30, minimum=1,
     old=("sql-client.display.max-column-width",),
-    description="How many characters of a text are shown when a result is printed.",
+    description="Maximum number of characters of a string to display when a result is printed.",
 )
 TABLE_CATALOG_STORE: ConfigOption[str] = _option(
     "table.catalog-store.kind", _ENUM, "generic_in_memory", choices=("generic_in_memory", "file"),
-    description="Where the definitions of CREATE CATALOG are: in the session, or in files.",
+    description="Storage for CREATE CATALOG definitions: in the session's memory or in files.",
 )
 TABLE_CATALOG_PATH: ConfigOption[str | None] = _option(
     "table.catalog-store.file.path", _STRING, None,
-    description="The directory of these files, which there has to be. They have the catalogs' "
-    "passwords, too.",
+    description="Directory of the file catalog store, which must already exist. The files "
+    "include the catalogs' passwords.",
 )
 TABLE_CATALOG_PERMISSIONS: ConfigOption[str] = _option(
     "table.catalog-store.file.permissions", _ENUM, "600", choices=("600", "640", "644", "660"),
@@ -1333,17 +1389,17 @@ TABLE_CATALOG_PERMISSIONS: ConfigOption[str] = _option(
 )
 MINI_BATCH: ConfigOption[bool] = _option(
     "table.exec.mini-batch.enabled", _BOOLEAN, True,
-    description="Whether GROUP BY may take the rows of a batch together: a group that several rows "
-    "change gives one change. Faster, with fewer changes.",
+    description="Whether GROUP BY may aggregate the rows of a batch together and emit one update "
+    "per changed group. This is faster and produces fewer updates.",
 )
-_BATCHES = "a batch is as large as rows come"
+_BATCHES = "the batch size depends on how rows arrive"
 MINI_BATCH_LATENCY: ConfigOption[Duration] = _option(
     "table.exec.mini-batch.allow-latency", _DURATION, _ms(0),
-    description="How long Flink's tasks buffer rows.", no_effect=_BATCHES,
+    description="Maximum time for which Flink's tasks buffer rows.", no_effect=_BATCHES,
 )
 MINI_BATCH_SIZE: ConfigOption[int] = _option(
     "table.exec.mini-batch.size", _INTEGER, -1,
-    description="How many rows Flink's tasks buffer.", no_effect=_BATCHES,
+    description="Maximum number of rows that Flink's tasks buffer.", no_effect=_BATCHES,
 )
 # fmt: on
 

@@ -54,7 +54,7 @@ def _row(option: ConfigOption[Any]) -> str:
     if option.no_effect:
         text += f" Accepted without effect: {option.no_effect}."
     if option.old_keys:
-        text += f" Old: {', '.join(f'`{old_key}`' for old_key in option.old_keys)}."
+        text += f" Deprecated keys: {', '.join(f'`{old_key}`' for old_key in option.old_keys)}."
     default = option.default_text()
     default_cell = default if default == "(none)" else f"`{default}`"
     return f"| `{option.key}` | {option.type.value} | {default_cell} | {text.replace('|', chr(92) + '|')} |\n"

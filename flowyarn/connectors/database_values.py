@@ -39,7 +39,8 @@ def converter_to(
             return tuple([value if type(value) in right else convert(value) for value in values])
         except (ValueError, ArithmeticError) as error:
             raise InputError(
-                f"the column {names[index]!r} has a value that is no {types[index]}: {error}",
+                f"column {names[index]!r} has a value that cannot be converted to {types[index]}: "
+                f"{error}",
                 hint="declare the column as STRING",
             ) from error
 

@@ -115,7 +115,7 @@ class RowGenerator(RichParallelSourceFunction, CheckpointedFunction):
 
     def run(self, ctx: SourceFunction.SourceContext) -> None:
         """Generate this subtask's rows until the row limit is reached or the job is canceled."""
-        assert self._series is not None, "run before open"
+        assert self._series is not None, "run() was called before open()"
         due = time.monotonic()
         while any([self._make(ctx, index) for index in range(len(self._series))]):
             due += 1
@@ -124,7 +124,7 @@ class RowGenerator(RichParallelSourceFunction, CheckpointedFunction):
 
     def _make(self, ctx: SourceFunction.SourceContext, index: int) -> bool:
         """Emit one second's rows of a series and return whether more rows remain."""
-        assert self._series is not None, "run before open"
+        assert self._series is not None, "run() was called before open()"
         first, step = self._series[index]
         rate = max(1, len(range(first % step, self._rows_per_second, step)))
         for number in range(first, min(first + rate * step, self._end), step):
@@ -179,8 +179,8 @@ def generator(descriptor: TableDescriptor) -> RowGenerator:
         rows.append(ends)
     if options:
         raise ConfigurationError(
-            f"unknown option of the connector datagen: {', '.join(sorted(options))}",
-            hint=f"fields have fields.NAME.<{'|'.join(_OF_FIELDS)}>",
+            f"unknown option for the datagen connector: {', '.join(sorted(options))}",
+            hint=f"field options have the form fields.NAME.<{'|'.join(_OF_FIELDS)}>",
         )
     row_limits = [row for row in rows if row is not None]
     return RowGenerator(columns, rate, min(row_limits) if row_limits else None)
@@ -201,7 +201,7 @@ def _column(data_type: DataType, where: str, options: dict[str, str]) -> tuple[M
         convert: Callable[[int], Any] = str if is_text else int
         return (lambda number: convert(start + number)), end - start + 1
     if kind != "random":
-        raise ConfigurationError(f"{where}.kind is random or sequence, not {kind}")
+        raise ConfigurationError(f"{where}.kind must be random or sequence, got {kind}")
     make = _random(data_type, where, options)
     return (lambda _: make()), None
 
@@ -259,7 +259,7 @@ def _value(data_type: DataType, where: str, options: dict[str, str]) -> Callable
     if name == "BOOLEAN":
         return lambda: random.random() < 0.5
     if name not in _OF_MOMENTS:
-        raise ConfigurationError(f"the connector datagen has no values of type {data_type}")
+        raise ConfigurationError(f"the datagen connector does not support type {data_type}")
     past_ms = 0
     if name in TIMESTAMPS:
         past_ms = parse_duration(options.pop(f"{where}.max-past", "0 ms")).to_millis()
@@ -273,7 +273,7 @@ def _number(options: dict[str, str], key: str, default: Any) -> Any:
     if text is None:
         return default
     if not text.isdecimal() or int(text) == 0:
-        raise ConfigurationError(f"{key} of the connector datagen is a number above 0, not {text}")
+        raise ConfigurationError(f"datagen option {key} must be a positive integer, got {text}")
     return int(text)
 
 

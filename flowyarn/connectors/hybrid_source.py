@@ -154,9 +154,9 @@ class HybridSourceBuilder:
         before = self._sources[-1]
         if before.boundedness is not Boundedness.BOUNDED:
             raise ConfigurationError(
-                f"nothing can follow {before!r}: it has no end",
-                hint="only the last source of a HybridSource may be without one; a KafkaSource "
-                "gets one by set_bounded()",
+                f"cannot add a source after the unbounded source {before!r}",
+                hint="only the last source of a HybridSource may be unbounded; use set_bounded() "
+                "to bound a KafkaSource",
             )
         self._sources.append(_checked(source))
         return self
@@ -169,8 +169,8 @@ class HybridSourceBuilder:
 def _checked(source: Source) -> Source:
     if not isinstance(source, Source):
         raise ConfigurationError(
-            f"a HybridSource is made of sources, not of {source!r}",
-            hint="call build() on a source's builder",
+            f"each part of a HybridSource must be a Source, got {source!r}",
+            hint="call build() on the source's builder",
         )
     return source
 
@@ -256,7 +256,9 @@ class _Enumerator(SplitEnumerator[HybridSplit]):
         if not isinstance(event, _Finished):
             self._enumerator.handle_source_event(subtask_index, event)
             return
-        assert event.index == self._index, "a reader is at another source"
+        assert event.index == self._index, (
+            "a reader finished a source other than the current source"
+        )
         self._finished.add(subtask_index)
         if len(self._finished) == self._context.parallelism:
             self._next_source()
@@ -347,7 +349,7 @@ class _Reader(SourceReader[HybridSplit]):
         if isinstance(event, _GoOn):
             self._go_on(event.index)
         else:
-            assert self._reader is not None, "an event of a source that is not read"
+            assert self._reader is not None, "received a source event while no source is being read"
             self._reader.handle_source_event(event)
 
     def _go_on(self, index: int) -> None:

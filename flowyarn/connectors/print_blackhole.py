@@ -23,7 +23,7 @@ class Print(Connector):
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         to_error = table.options.get("standard-error", "false").lower()
         if to_error not in ("true", "false"):
-            raise SqlError(f"standard-error is true or false, not {to_error!r}")
+            raise SqlError(f"standard-error must be true or false, got {to_error!r}")
         identifier = table.options.get("print-identifier")
         if to_error == "true":
             return rows.print_to_err(identifier)

@@ -26,7 +26,7 @@ def read_csv(
     """
     if not types or not all(isinstance(column_type, TypeInformation) for column_type in types):
         raise ArgumentTypeError(
-            f"read_csv_file takes the types of the columns, not {types!r}",
+            f"read_csv_file requires a list of column types, got {types!r}",
             hint="for example [Types.STRING(), Types.INT()]",
         )
     schema = CsvSchema.builder().set_column_separator(field_delimiter)

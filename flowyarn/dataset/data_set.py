@@ -69,9 +69,11 @@ class DataSet:
     def group_by(self, *keys: Any) -> GroupedDataSet:
         """Group the records by one or more field positions or names, or by a key function."""
         if not keys:
-            raise ArgumentValueError("group_by takes a field, several, or a function")
+            raise ArgumentValueError("group_by requires at least one field or a key function")
         if len(keys) > 1 and not all(isinstance(key, (int, str)) for key in keys):
-            raise ArgumentTypeError(f"group_by takes one function, or fields: not {keys!r}")
+            raise ArgumentTypeError(
+                f"group_by requires either fields or a single key function, got {keys!r}"
+            )
         return GroupedDataSet(self.stream.key_by(keys[0] if len(keys) == 1 else list(keys)))
 
     def distinct(self, *keys: Any) -> DataSet:
@@ -276,7 +278,7 @@ class JoinedDataSets:
     def apply(self, func: Any = None, output_type: Any = None) -> DataSet:
         """Return the joined pairs, as tuples or as the results of `func(left, right)`."""
         if not self._where or not self._equal_to:
-            raise ArgumentValueError("a join needs where() and equal_to()")
+            raise ArgumentValueError("a join requires both where() and equal_to()")
         first = self._first.group_by(*self._where).stream
         second = self._second.group_by(*self._equal_to).stream
         joined = first.connect(second).process(JoinPairs(func), output_type)
@@ -285,5 +287,5 @@ class JoinedDataSets:
 
 def _positive(n: int) -> int:
     if n < 1:
-        raise ArgumentValueError(f"first takes a number above 0, not {n}")
+        raise ArgumentValueError(f"first() requires a number greater than 0, got {n}")
     return n

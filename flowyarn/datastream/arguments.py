@@ -55,27 +55,30 @@ def check_function(function: Any, kind: type[Function], *, plain: bool = True) -
     expected_type = f"{kind.__name__} or a callable function" if plain else kind.__name__
     raise ArgumentTypeError(
         f"the input must be a {expected_type}",
-        detail=f"it is {function!r}",
-        hint="give an instance: MyFunction()" if isinstance(function, type) else None,
+        detail=f"got {function!r}",
+        hint="pass an instance instead of the class: MyFunction()"
+        if isinstance(function, type)
+        else None,
     )
 
 
 def _check_gives_one(function: Any, method: str) -> None:
     if inspect.isgeneratorfunction(function):
         raise ArgumentTypeError(
-            f"{method}() takes a function that returns one result, not a generator function",
-            hint="return the result; or call flat_map(), which takes functions that yield",
+            f"{method}() requires a function that returns one result, not a generator function",
+            hint="return the result, or use flat_map(), which accepts generator functions",
         )
     if inspect.iscoroutinefunction(function):
         raise ArgumentTypeError(
-            f"{method}() takes a plain function, not an 'async def'",
-            hint="AsyncDataStream.ordered_wait() takes such functions",
+            f"{method}() requires a regular function, not an 'async def'",
+            hint="use AsyncDataStream.ordered_wait() for async functions",
         )
     if method != "map" and _returns_nothing(function):
         raise ArgumentTypeError(
-            f"{method}() takes a function that returns a result, and this one never does",
-            detail=f"it is {function!r}",
-            hint="a `return` is missing",
+            f"{method}() requires a function that returns a result, but the function always "
+            "returns None",
+            detail=f"got {function!r}",
+            hint="add the missing `return` statement",
         )
 
 
@@ -116,8 +119,9 @@ def key_spec(
         if type(key_selector).open is not Function.open:
             raise ProgramError(
                 f"{type(key_selector).__name__}.open() would never be called",
-                detail="a key selector is called at both ends of an exchange, on its own",
-                hint="make what it needs in its constructor",
+                detail="a key selector is called on both sides of an exchange, without lifecycle "
+                "methods",
+                hint="move the initialization to the constructor",
             )
         return key_selector.get_key
     fields = key_selector if isinstance(key_selector, (list, tuple)) else (key_selector,)
@@ -130,8 +134,8 @@ def key_spec(
         return selector_key(key_selector, records)
     raise ArgumentTypeError(
         "parameter key_selector should be type of KeySelector or a callable function",
-        detail=f"it is {key_selector!r}",
-        hint="a field's position or name, or a list of them, will do too",
+        detail=f"got {key_selector!r}",
+        hint="you can also pass a field position or name, or a list of them",
     )
 
 
@@ -163,6 +167,7 @@ def field_aggregate(aggregate: Any) -> specs.FieldAggregate:
         aggregate = specs.FieldAggregate(kind=aggregate[0], field=aggregate[1])
     if not isinstance(aggregate, specs.FieldAggregate) or aggregate.kind not in kinds:
         raise ArgumentValueError(
-            f"there is no aggregate {aggregate!r}", hint=f"give (kind, field); kinds: {kinds}"
+            f"unknown aggregate {aggregate!r}",
+            hint=f"pass (kind, field), where kind is one of {kinds}",
         )
     return aggregate

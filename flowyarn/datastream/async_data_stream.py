@@ -204,19 +204,19 @@ def _wait(
     if stream._env.get_configuration().get_string("python.execution-mode", None) == "thread":
         raise ProgramError(
             "AsyncFunction is still not supported for 'thread' mode",
-            detail="that is so in PyFlink; here the mode means nothing else",
-            hint="leave python.execution-mode out",
+            detail="this restriction matches PyFlink; the mode has no other effect in flowyarn",
+            hint="remove the python.execution-mode option",
         )
     timeout_ms = milliseconds(timeout)
     if retry is NO_RETRY_STRATEGY:
         retry = None
     if retry is not None and timeout_ms <= 0:
         raise ArgumentValueError(
-            f"a retry strategy needs a timeout above 0, not {timeout_ms} ms",
-            hint="the timeout is for a record with all its retries",
+            f"a retry strategy requires a timeout greater than 0, got {timeout_ms} ms",
+            hint="the timeout applies to each record and includes all retries",
         )
     if capacity < 1:
-        raise ArgumentValueError(f"capacity must be at least 1, not {capacity}")
+        raise ArgumentValueError(f"capacity must be at least 1, got {capacity}")
     output = output_type_of(function, "async_invoke", output_type, many=True)
     spec = AsyncWaitSpec(
         function=function,

@@ -47,7 +47,7 @@ class AsyncFunction(Function):
         Raises:
             TimeoutError: Always, unless this method is overridden. The error fails the job.
         """
-        raise TimeoutError(f"the async function gave no result in time for {value!r}")
+        raise TimeoutError(f"async function timed out for {value!r}")
 
 
 class AsyncRetryPredicate(ABC):

@@ -376,6 +376,6 @@ class CheckpointConfig:
 
 def _check_number(what: str, number: int, minimum: int) -> None:
     if not isinstance(number, int) or isinstance(number, bool):
-        raise ArgumentTypeError(f"the {what} is a whole number, not {number!r}")
+        raise ArgumentTypeError(f"the {what} must be an integer, got {number!r}")
     if number < minimum:
         raise ArgumentValueError(f"the {what} must be larger than or equal to {minimum}")

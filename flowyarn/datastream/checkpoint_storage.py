@@ -47,7 +47,9 @@ class JobManagerCheckpointStorage(CheckpointStorage):
             self.DEFAULT_MAX_STATE_SIZE if max_state_size is None else max_state_size
         )
         if self._max_state_size <= 0:
-            raise ArgumentValueError(f"the maximum state size must be above 0: {max_state_size}")
+            raise ArgumentValueError(
+                f"the maximum state size must be above 0, got {max_state_size}"
+            )
 
     def get_checkpoint_path(self) -> str | None:
         """Return the directory for checkpoint metadata, or None if it is not set."""
@@ -107,8 +109,9 @@ class FileSystemCheckpointStorage(CheckpointStorage):
         check_argument(checkpoint_path, str)
         if not checkpoint_path.strip():
             raise ArgumentValueError(
-                "the path of checkpoints is empty",
-                hint="name a directory that all machines reach, or leave it out for the default",
+                "the checkpoint path is empty",
+                hint="specify a directory that all machines can access, or omit it to use the "
+                "default",
             )
         threshold = (
             self._DEFAULT_THRESHOLD
@@ -117,8 +120,8 @@ class FileSystemCheckpointStorage(CheckpointStorage):
         )
         if not 0 <= threshold <= self.MAX_FILE_STATE_THRESHOLD:
             raise ArgumentValueError(
-                f"the state size threshold must be from 0 to {self.MAX_FILE_STATE_THRESHOLD} "
-                f"bytes, not {threshold}"
+                f"the state size threshold must be between 0 and {self.MAX_FILE_STATE_THRESHOLD} "
+                f"bytes, got {threshold}"
             )
         self._checkpoint_path = _path(checkpoint_path)
         self._threshold = threshold
@@ -162,7 +165,8 @@ class CustomCheckpointStorage(CheckpointStorage):
 
     def __init__(self, storage: object = None) -> None:
         raise ProgramError(
-            "a custom checkpoint storage is a Java class: there is no JVM here",
+            "custom checkpoint storage is not supported: it wraps a Java class, and flowyarn has "
+            "no JVM",
             hint="use FileSystemCheckpointStorage with a URL of any fsspec file system",
         )
 

@@ -100,7 +100,7 @@ def execute_and_collect(
     records.
     """
     if limit is not None and limit <= 0:
-        raise ArgumentValueError(f"limit must be greater than 0, not {limit}")
+        raise ArgumentValueError(f"limit must be greater than 0, got {limit}")
     env = stream.get_execution_environment()
     sink = stream._sink("Collect", CollectSpec())
     # Choose the sink's operator ID here, because the client uses it to fetch the records.

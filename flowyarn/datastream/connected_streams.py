@@ -95,7 +95,7 @@ class ConnectedStreams:
             [1, 2, 3]
         """
         if not isinstance(func, CoMapFunction):
-            raise ArgumentTypeError("the input must be a CoMapFunction", detail=f"it is {func!r}")
+            raise ArgumentTypeError("the input must be a CoMapFunction", detail=f"got {func!r}")
         output = output_type_of(func, "map1", output_type)
         if self._is_keyed_stream() and _opened(func):
             keyed = specs.CoProcessSpec(function=_KeyedCoMap(func), keyed=True)
@@ -129,9 +129,7 @@ class ConnectedStreams:
             ['a', 'b', 'c', 'd']
         """
         if not isinstance(func, CoFlatMapFunction):
-            raise ArgumentTypeError(
-                "the input must be a CoFlatMapFunction", detail=f"it is {func!r}"
-            )
+            raise ArgumentTypeError("the input must be a CoFlatMapFunction", detail=f"got {func!r}")
         output = output_type_of(func, "flat_map1", output_type, many=True)
         if self._is_keyed_stream() and _opened(func):
             keyed = specs.CoProcessSpec(function=_KeyedCoFlatMap(func), keyed=True)
@@ -172,7 +170,7 @@ class ConnectedStreams:
         if not isinstance(func, (CoProcessFunction, KeyedCoProcessFunction)):
             raise ArgumentTypeError(
                 "the input must be a CoProcessFunction or KeyedCoProcessFunction",
-                detail=f"it is {func!r}",
+                detail=f"got {func!r}",
             )
         keyed = self._is_keyed_stream()
         if isinstance(func, KeyedCoProcessFunction) and not keyed:
@@ -252,7 +250,7 @@ class BroadcastConnectedStream:
             kind = "keyed" if keyed else "non-keyed"
             raise ArgumentTypeError(
                 f"{expected_class.__name__} should be applied to {kind} DataStream",
-                detail=f"the function is {func!r}",
+                detail=f"got {func!r}",
             )
         output = output_type_of(func, "process_element", output_type, many=True)
         spec = specs.BroadcastProcessSpec(

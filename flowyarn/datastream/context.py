@@ -67,8 +67,8 @@ class ContextEnvironment:
         if self.single_job and self.job_ids:
             raise ProgramError(
                 "the program calls execute() more than once",
-                detail=f"this cluster was made for one job, which is {self.job_ids[0]}",
-                hint="run the program on a session cluster, or make it one job",
+                detail=f"this cluster is dedicated to job {self.job_ids[0]}",
+                hint="run the program on a session cluster, or combine its jobs into one",
             )
 
     def to_json(self) -> str:
@@ -91,9 +91,9 @@ class ContextEnvironment:
             context = cls(**values)
         except (ValueError, TypeError) as error:
             raise ProgramError(
-                f"{CONTEXT_VARIABLE} cannot be understood",
+                f"cannot parse {CONTEXT_VARIABLE}",
                 detail=str(error),
-                hint="it is set by `flow run`; unset it to run the program by itself",
+                hint="`flow run` sets this variable; unset it to run the program directly",
             ) from error
         context.python_files = tuple(context.python_files)
         context.python_archives = tuple((a, b) for a, b in context.python_archives)

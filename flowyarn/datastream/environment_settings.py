@@ -163,7 +163,7 @@ class EnvironmentSettings:
         self._slot_sharing_groups[slot_sharing_group.get_name()] = slot_sharing_group
         if slot_sharing_group.get_cpu_cores() is not None:
             log.warning(
-                "resources of slot sharing group %s are not enforced: slots are all of one size",
+                "resources of slot sharing group %s are not enforced: all slots have the same size",
                 slot_sharing_group.get_name(),
             )
         return self
@@ -194,9 +194,9 @@ class EnvironmentSettings:
             ArgumentTypeError: If `timeout_millis` is not an integer.
             ArgumentValueError: If `timeout_millis` is less than -1.
         """
-        check_argument(timeout_millis, int, hint="write milliseconds")
+        check_argument(timeout_millis, int, hint="pass the timeout in milliseconds")
         if timeout_millis < -1:
-            raise ArgumentValueError(f"timeout of buffer must be at least -1, not {timeout_millis}")
+            raise ArgumentValueError(f"buffer timeout must be at least -1, got {timeout_millis}")
         enabled = timeout_millis >= 0
         self._configuration.set_boolean("execution.buffer-timeout.enabled", enabled)
         if enabled:
@@ -390,7 +390,7 @@ class EnvironmentSettings:
             ProgramError: If `file_path` is a local path that does not exist.
         """
         if name in self._cached_files:
-            raise ArgumentValueError(f"cached file {name!r} is registered twice")
+            raise ArgumentValueError(f"cached file {name!r} is already registered")
         if "://" not in file_path and not Path(file_path).exists():
             raise ProgramError(
                 f"the file to cache as {name!r} does not exist", detail=f"path: {file_path}"

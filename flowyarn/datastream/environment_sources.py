@@ -148,8 +148,8 @@ class EnvironmentSources:
 
         if not isinstance(source, Source):
             raise ArgumentTypeError(
-                f"from_source takes a Source, not {source!r}",
-                hint="a SourceFunction goes to add_source()",
+                f"from_source expects a Source, got {source!r}",
+                hint="use add_source() for a SourceFunction",
             )
         spec = specs.SourceSpec(source=source, watermark_strategy=watermark_strategy)
         declared = declared_type(type_info)
@@ -179,8 +179,8 @@ class EnvironmentSources:
         """
         if not isinstance(source_func, SourceFunction):
             raise ArgumentTypeError(
-                f"add_source takes a SourceFunction, not {source_func!r}",
-                hint="a Source goes to from_source()",
+                f"add_source expects a SourceFunction, got {source_func!r}",
+                hint="use from_source() for a Source",
             )
         source = source_func.replaced_by()
         if source is not None:

@@ -17,10 +17,8 @@ from flowyarn.datastream.operator_specs import OperatorSpec
 from flowyarn.datastream.process_functions import Function
 from flowyarn.datastream.utils import ArgumentTypeError
 
-_YIELD: Final = "yield what is to be emitted"
-_IN_OPEN: Final = (
-    "ask for state in open(), by runtime_context.{name}(descriptor), and keep it in self"
-)
+_YIELD: Final = "yield the records to emit"
+_IN_OPEN: Final = "call runtime_context.{name}(descriptor) in open() and store the state on self"
 _GETTERS: Final = (
     "get_state",
     "get_list_state",
@@ -52,7 +50,7 @@ class _Instead:
     """A descriptor that raises `AttributeError` with a hint about the Python equivalent."""
 
     def __init__(self, name: str, instead: str) -> None:
-        self._text = f"there is no {name}() here: {instead}"
+        self._text = f"{name}() does not exist in the Python API: {instead}"
 
     def __get__(self, instance: object, owner: type | None = None) -> Never:
         raise AttributeError(self._text)
@@ -66,7 +64,7 @@ def explain(cls: type, instead: Mapping[str, str]) -> None:
     """
     public_names = [name for name in dir(cls) if "_" in name and not name.startswith("_")]
     hints = {name: text.format(name=name) for name, text in instead.items()}
-    hints |= {name: f"its name is {name}()" for name in public_names}
+    hints |= {name: f"the Python name is {name}()" for name in public_names}
     for name, text in hints.items():
         for spelling in {name, _camel_case(name)}.difference(dir(cls)):
             setattr(cls, spelling, _Instead(spelling, text))
@@ -99,7 +97,8 @@ def _check_methods(cls: type) -> None:
             check_parameters(implementation.__get__(cls), method, f"{cls.__name__}.{name}")
         elif java != name and inspect.isfunction(inspect.getattr_static(cls, java, None)):
             raise ArgumentTypeError(
-                f"{cls.__name__}.{java}() would never be called", hint=f"its name is {name}()"
+                f"{cls.__name__}.{java}() would never be called",
+                hint=f"the Python name is {name}()",
             )
 
 
@@ -121,10 +120,11 @@ def check_parameters(function: Any, like: Any, name: str) -> None:
     if required[:1] == ["self"]:
         required = required[1:]
     if len(required) > len(called_with):
-        hint = f"there is no Collector as in Java: {_YIELD}"
+        hint = f"the Python API has no Collector: {_YIELD}"
         if called_with == ["value"] and required[-1] not in ("out", "collector"):
             hint = (
-                "a record is one argument, also where it is a tuple: its fields are value[0], ..."
+                "a record is passed as one argument, even if it is a tuple; its fields are "
+                "value[0], ..."
             )
         raise ArgumentTypeError(
             f"{name}() takes ({', '.join(required)}), but is called with "

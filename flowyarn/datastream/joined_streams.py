@@ -53,7 +53,7 @@ class JoinedStreams:
     def window(self, assigner: WindowAssigner[Any, Any]) -> Self:
         """Set the window assigner for both streams."""
         if not isinstance(assigner, WindowAssigner):
-            raise ArgumentTypeError(f"not a WindowAssigner: {assigner!r}")
+            raise ArgumentTypeError(f"expected a WindowAssigner, got {assigner!r}")
         self._assigner = assigner
         return self
 
@@ -93,18 +93,18 @@ class JoinedStreams:
         for missing in ("where", "equal_to"):
             if missing not in self._keys:
                 raise ProgramError(
-                    f"a join needs a key of both streams: {missing}() was not called"
+                    f"a join requires a key for each stream: {missing}() was not called"
                 )
         if self._assigner is None:
             raise ProgramError(
-                "a join needs windows: window() was not called",
-                hint="or use interval_join() on keyed streams",
+                "a join requires a window assigner: window() was not called",
+                hint="call window(), or use interval_join() on keyed streams",
             )
         plain = callable(function) and not is_function(function)
         if not plain and not isinstance(function, self._function_kinds):
             names = ", ".join(function_class.__name__ for function_class in self._function_kinds)
             raise ArgumentTypeError(
-                f"the input must be a {names} or a callable function", detail=f"it is {function!r}"
+                f"the input must be a {names} or a callable function", detail=f"got {function!r}"
             )
         many = self._co_group or isinstance(function, FlatJoinFunction)
         method = "co_group" if self._co_group else "join"

@@ -193,7 +193,7 @@ class KeyedStream(DataStream[T]):
         """
         if not isinstance(func, (KeyedProcessFunction, ProcessFunction)):
             raise ArgumentTypeError(
-                "KeyedProcessFunction is required for KeyedStream", detail=f"it is {func!r}"
+                "KeyedProcessFunction is required for KeyedStream", detail=f"got {func!r}"
             )
         output = output_type_of(func, "process_element", output_type, many=True)
         return self._operator("KEYED PROCESS", specs.KeyedProcessSpec(function=func), output)
@@ -381,7 +381,7 @@ class KeyedStream(DataStream[T]):
         """
         field_aggregates = tuple(field_aggregate(aggregate) for aggregate in aggregates)
         if not field_aggregates:
-            raise ArgumentValueError("aggregate takes at least one aggregate")
+            raise ArgumentValueError("aggregate() requires at least one aggregate")
         output = OutputType(None, False)
         return self._operator("Aggregate", specs.AggregateSpec(aggregates=field_aggregates), output)
 
@@ -439,8 +439,8 @@ class KeyedStream(DataStream[T]):
             field_exists = position in names if isinstance(position, str) else 0 <= position < count
             if not field_exists:
                 raise ArgumentValueError(
-                    f"there is no field {position!r} to calculate {kind} of",
-                    detail=f"the records are {type_info}",
+                    f"cannot calculate {kind} of unknown field {position!r}",
+                    detail=f"the record type is {type_info}",
                 )
         return position
 
@@ -550,7 +550,7 @@ class KeyedStream(DataStream[T]):
             [(1000, 3000)]
         """
         if not isinstance(other, KeyedStream):
-            raise ArgumentTypeError(f"interval_join takes a KeyedStream, not {other!r}")
+            raise ArgumentTypeError(f"interval_join() requires a KeyedStream, got {other!r}")
         return IntervalJoin(self, other)
 
     # ------------------------------------------------------------------------ rekeying and helpers
@@ -612,8 +612,8 @@ class KeyedStream(DataStream[T]):
     def _settable(self, what: str) -> OperatorTransformation:
         raise ProgramError(
             f"set {what} for KeyedStream is not supported",
-            detail="key_by() makes a partitioning, not an operator",
-            hint="call it on the operator that comes after key_by()",
+            detail="key_by() creates a partitioning, not an operator",
+            hint="call this method on the operator that follows key_by()",
         )
 
     def get_name(self) -> Never:
@@ -651,7 +651,7 @@ class KeyedStream(DataStream[T]):
     ) -> DataStream:
         raise ProgramError(
             "cannot override partitioning for KeyedStream",
-            hint="leave out key_by(), or partition what comes after the keyed operator",
+            hint="remove key_by(), or partition the output of the keyed operator",
         )
 
 

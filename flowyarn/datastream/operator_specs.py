@@ -363,9 +363,9 @@ class DiscardSpec(OperatorSpec, frozen=True, kw_only=True):
 class Conversion(Enum):
     """The policy for converting records to their declared type."""
 
-    NONE = "they stay as a function returned them"
-    WHERE_POSSIBLE = "they get the form of the type, if they have one"
-    ALWAYS = "they get the form of the type, or the job fails"
+    NONE = "records are left as the function returned them"
+    WHERE_POSSIBLE = "records are converted to the declared type if possible"
+    ALWAYS = "records are converted to the declared type, or the job fails"
 
 
 class FunctionFacts(Struct, frozen=True, kw_only=True):

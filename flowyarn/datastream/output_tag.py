@@ -35,14 +35,14 @@ class OutputTag:
         if not isinstance(tag_id, str) or not tag_id:
             raise ArgumentTypeError(
                 "OutputTag tag_id must not be None or empty string",
-                detail=f"it is {tag_id!r}",
+                detail=f"got {tag_id!r}",
             )
         if isinstance(type_info, list):
             type_info = RowTypeInfo(type_info)
         elif type_info is not None and not isinstance(type_info, TypeInformation):
             raise ArgumentTypeError(
                 "OutputTag type_info must be None, list or TypeInformation",
-                detail=f"it is {type_info!r}",
+                detail=f"got {type_info!r}",
             )
         self.tag_id = tag_id
         self.type_info: TypeInformation | None = type_info

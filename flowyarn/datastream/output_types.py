@@ -40,7 +40,7 @@ def declared_type(output_type: Any) -> TypeInformation | None:
     if not isinstance(output_type, TypeInformation):
         raise ArgumentTypeError(
             "output_type must be None, list or TypeInformation",
-            detail=f"it is {output_type!r}",
+            detail=f"got {output_type!r}",
             hint="for example output_type=Types.STRING()",
         )
     return output_type

@@ -68,8 +68,8 @@ class RichFunction(Function):
         if self._runtime_context is None:
             raise ProgramError(
                 f"{type(self).__name__} has no runtime context",
-                detail="it has one from open() on",
-                hint="an open() of your own must call super().open(runtime_context)",
+                detail="the runtime context is not available until open() is called",
+                hint="if you override open(), call super().open(runtime_context)",
             )
         return self._runtime_context
 

@@ -22,9 +22,11 @@ class MemorySize:
 
     def __init__(self, bytes_size: int = 0) -> None:
         if not isinstance(bytes_size, int):
-            raise ArgumentTypeError(f"a memory size is a number of bytes, not {bytes_size!r}")
+            raise ArgumentTypeError(
+                f"memory size must be an integer number of bytes, got {bytes_size!r}"
+            )
         if bytes_size < 0:
-            raise ArgumentValueError(f"a memory size is not negative: {bytes_size}")
+            raise ArgumentValueError(f"memory size must not be negative, got {bytes_size}")
         self._bytes = bytes_size
 
     @staticmethod
@@ -218,7 +220,9 @@ class SlotSharingGroup:
         def set_external_resource(self, name: str, value: float) -> SlotSharingGroup.Builder:
             """Set the amount of an external resource. A value of 0 removes the resource."""
             if value < 0:
-                raise ArgumentValueError(f"external resource {name} is not negative: {value}")
+                raise ArgumentValueError(
+                    f"external resource {name} must not be negative, got {value}"
+                )
             if value == 0:
                 self._external_resources.pop(name, None)
             else:

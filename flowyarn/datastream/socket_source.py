@@ -42,11 +42,13 @@ class SocketTextStreamFunction(SourceFunction):
 
     def __init__(self, host: str, port: int, delimiter: str = "\n", max_retries: int = 0) -> None:
         if not 0 < port < 65_536:
-            raise ValueError(f"{port} is no port number")
+            raise ValueError(f"port must be between 1 and 65535, got {port}")
         if not delimiter:
-            raise ValueError("the delimiter is empty")
+            raise ValueError("delimiter must not be empty")
         if max_retries < -1:
-            raise ValueError(f"max_retries is 0 or more, or -1 for ever, not {max_retries}")
+            raise ValueError(
+                f"max_retries must be non-negative, or -1 to retry indefinitely, got {max_retries}"
+            )
         self.host = host
         self.port = port
         self.delimiter = delimiter
@@ -86,7 +88,7 @@ class SocketTextStreamFunction(SourceFunction):
                     return
                 raise InputError(
                     f"{problem} {self.host}:{self.port}: {socket_error.strerror or socket_error}",
-                    hint="does the server run (nc -lk PORT)? max_retry says how often to try again",
+                    hint="check that the server is running (nc -lk PORT), or increase max_retry",
                 ) from socket_error
             retries += 1
             self._wake.wait(RETRY_S)

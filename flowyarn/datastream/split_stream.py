@@ -20,7 +20,7 @@ class SplitStream(DataStream):
         A record that matches several names is emitted only once.
         """
         if not names:
-            raise ArgumentValueError("select takes at least one name")
+            raise ArgumentValueError("select requires at least one output name")
         split = self._settable("select")
         assert isinstance(split.spec, specs.SplitSpec)
         if len(names) > 1:

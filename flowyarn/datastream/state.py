@@ -322,7 +322,7 @@ class StateDescriptor(ABC):  # noqa: B024
 
     def __init__(self, name: str, type_info: TypeInformation) -> None:
         if not isinstance(name, str) or not name:
-            raise ArgumentTypeError(f"a state's name is a text that is not empty, not {name!r}")
+            raise ArgumentTypeError(f"state name must be a non-empty string, got {name!r}")
         self.name = name
         self.type_info = type_info
         self._ttl_config: StateTtlConfig | None = None
@@ -430,7 +430,7 @@ class ReducingStateDescriptor(StateDescriptor):
         else:
             raise ArgumentTypeError(
                 "the input must be a ReduceFunction or a callable function",
-                detail=f"it is {reduce_function!r}",
+                detail=f"got {reduce_function!r}",
             )
 
     def get_reduce_function(self) -> Any:
@@ -457,7 +457,7 @@ class AggregatingStateDescriptor(StateDescriptor):
         super().__init__(name, state_type_info)
         if not isinstance(agg_function, AggregateFunction):
             raise ArgumentTypeError(
-                "the input must be an AggregateFunction", detail=f"it is {agg_function!r}"
+                "the input must be an AggregateFunction", detail=f"got {agg_function!r}"
             )
         self._agg_function = agg_function
 

@@ -89,7 +89,9 @@ class EmbeddedRocksDBStateBackend(StateBackend):
         urls = [urlsplit(path) for path in paths]
         for url in urls:
             if url.scheme not in ("", "file"):
-                raise ArgumentValueError(f"a path of RocksDB must be local, not {url.geturl()!r}")
+                raise ArgumentValueError(
+                    f"RocksDB storage path must be local, got {url.geturl()!r}"
+                )
         self._paths = [url.path.rstrip("/") or "/" for url in urls]
 
     def get_db_storage_paths(self) -> list[str] | None:
@@ -112,7 +114,7 @@ class EmbeddedRocksDBStateBackend(StateBackend):
             ArgumentTypeError: If `options` is not a `PredefinedOptions` member.
         """
         if not isinstance(options, PredefinedOptions):
-            raise ArgumentTypeError(f"not PredefinedOptions: {options!r}")
+            raise ArgumentTypeError(f"options must be a PredefinedOptions member, got {options!r}")
         self._predefined = options
 
     def get_predefined_options(self) -> PredefinedOptions:
@@ -150,15 +152,16 @@ class EmbeddedRocksDBStateBackend(StateBackend):
             ArgumentValueError: If the number is not positive.
         """
         if number_of_transfering_threads <= 0:
-            raise ArgumentValueError("the number of transfer threads must be above 0")
+            raise ArgumentValueError("the number of transfer threads must be positive")
         self._transfer_threads = number_of_transfering_threads
 
     def _configure(self, configuration: Configuration) -> None:
         if self._options is not None:
             raise ProgramError(
-                "an options factory of RocksDB is a Java class: there is no JVM here",
+                "a RocksDB options factory is a Java class, and flowyarn has no JVM",
                 detail=f"class: {self._options}",
-                hint="leave set_options() out; the options state.backend.rocksdb.* tune memory",
+                hint="remove the set_options() call and tune memory with the "
+                "state.backend.rocksdb.* options",
             )
         configuration.set_string("state.backend.type", "rocksdb")
         if self._paths:
@@ -246,7 +249,7 @@ class FsStateBackend(StateBackend):
     ) -> None:
         if checkpoint_directory_uri is None:
             raise ArgumentValueError(
-                "the parameter 'checkpoint_directory_uri' is required: it is None"
+                "the parameter 'checkpoint_directory_uri' is required, got None"
             )
         self._storage = FileSystemCheckpointStorage(
             checkpoint_directory_uri,
@@ -314,7 +317,7 @@ class RocksDBStateBackend(EmbeddedRocksDBStateBackend):
         elif checkpoint_data_uri is not None:
             self._checkpoint_backend = FsStateBackend(checkpoint_data_uri)
         else:
-            raise ArgumentValueError("the parameter 'checkpoint_data_uri' is required: it is None")
+            raise ArgumentValueError("the parameter 'checkpoint_data_uri' is required, got None")
 
     def get_checkpoint_backend(self) -> StateBackend:
         """Return the backend that provides the checkpoint storage."""
@@ -357,7 +360,7 @@ class CustomStateBackend(StateBackend):
 
     def __init__(self, backend: object = None) -> None:
         raise ProgramError(
-            "a custom state backend is a Java class: there is no JVM here",
+            "a custom state backend is a Java class, and flowyarn has no JVM",
             hint="use HashMapStateBackend or EmbeddedRocksDBStateBackend",
         )
 

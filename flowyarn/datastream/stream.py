@@ -157,7 +157,7 @@ class DataStream(StreamSettings, Generic[T]):
             ProgramError: If this stream is a partitioning, a union or a side output.
         """
         if timeout_millis < -1:
-            raise ArgumentValueError(f"timeout of buffer must be at least -1, not {timeout_millis}")
+            raise ArgumentValueError(f"buffer timeout must be at least -1, got {timeout_millis}")
         self._settable("buffer timeout").buffer_timeout_ms = timeout_millis
         return self
 
@@ -331,7 +331,7 @@ class DataStream(StreamSettings, Generic[T]):
             [10, 20]
         """
         if not callable(func):
-            raise ArgumentTypeError(f"map_batches takes a callable, not {func!r}")
+            raise ArgumentTypeError(f"map_batches requires a callable, got {func!r}")
         output = OutputType(declared_type(output_type), output_type is not None)
         return self._operator("Map Batches", specs.MapBatchesSpec(function=func), output)
 
@@ -369,8 +369,7 @@ class DataStream(StreamSettings, Generic[T]):
             0 <= field_index < len(fields) for field_index in field_indexes
         ):
             raise ArgumentValueError(
-                f"project takes positions of fields from 0 to {len(fields) - 1}, "
-                f"not {field_indexes}"
+                f"project requires field positions from 0 to {len(fields) - 1}, got {field_indexes}"
             )
         output = OutputType(
             Types.TUPLE([fields[field_index] for field_index in field_indexes]), False
@@ -397,7 +396,7 @@ class DataStream(StreamSettings, Generic[T]):
             [20, 40]
         """
         if not callable(selector):
-            raise ArgumentTypeError(f"split takes a callable, not {selector!r}")
+            raise ArgumentTypeError(f"split requires a callable, got {selector!r}")
         from flowyarn.datastream.split_stream import SplitStream
 
         step = self._operator("Split", specs.SplitSpec(selector=selector), self._same_type())
@@ -433,8 +432,9 @@ class DataStream(StreamSettings, Generic[T]):
         """
         if watermark_strategy.alignment is not None:
             raise ProgramError(
-                "watermark alignment was asked for behind a source, where nothing can be held back",
-                hint="give the strategy to env.from_source(...)",
+                "watermark alignment is not supported downstream of a source, because only "
+                "sources can be paused",
+                hint="pass the strategy to env.from_source(...)",
             )
         spec = specs.TimestampsAndWatermarksSpec(strategy=watermark_strategy)
         return self._operator("Timestamps/Watermarks", spec, self._same_type())
@@ -465,7 +465,7 @@ class DataStream(StreamSettings, Generic[T]):
         inputs = [self._plain()._transformation]
         for stream in streams:
             if stream._env is not self._env:
-                raise ProgramError("streams of two environments cannot be united")
+                raise ProgramError("cannot union streams from two environments")
             inputs.append(stream._plain()._transformation)
         types = {id(item.output_type): item.output_type for item in inputs}
         first = inputs[0].output_type
@@ -517,7 +517,7 @@ class DataStream(StreamSettings, Generic[T]):
         if isinstance(ds, BroadcastStream):
             return BroadcastConnectedStream(self, ds, ds.broadcast_state_descriptors)
         if not isinstance(ds, DataStream):
-            raise ArgumentTypeError(f"a stream is connected with a stream, not with {ds!r}")
+            raise ArgumentTypeError(f"a stream can only be connected with a stream, got {ds!r}")
         return ConnectedStreams(self, ds)
 
     def join(self, other: DataStream) -> JoinedStreams:
@@ -601,7 +601,7 @@ class DataStream(StreamSettings, Generic[T]):
             ProgramError: If this stream is a partitioning, a union or a side output.
         """
         if not isinstance(output_tag, OutputTag):
-            raise ArgumentTypeError(f"get_side_output takes an OutputTag, not {output_tag!r}")
+            raise ArgumentTypeError(f"get_side_output requires an OutputTag, got {output_tag!r}")
         return DataStream(
             self._env,
             SideOutputTransformation(
@@ -686,7 +686,7 @@ class DataStream(StreamSettings, Generic[T]):
         else:
             raise ArgumentTypeError(
                 "parameter partitioner should be type of Partitioner or a callable function",
-                detail=f"it is {partitioner!r}",
+                detail=f"got {partitioner!r}",
             )
         return self._partition(PartitionerKind.CUSTOM, key_spec(key_selector), partition)
 
@@ -808,7 +808,7 @@ class DataStream(StreamSettings, Generic[T]):
             if not isinstance(descriptor, MapStateDescriptor):
                 raise ArgumentTypeError(
                     "broadcast_state_descriptor must be MapStateDescriptor",
-                    detail=f"it is {descriptor!r}",
+                    detail=f"got {descriptor!r}",
                 )
         return BroadcastStream(stream, descriptors)
 
@@ -937,8 +937,8 @@ class DataStream(StreamSettings, Generic[T]):
 
         if not isinstance(sink, Sink):
             raise ArgumentTypeError(
-                f"sink_to takes a Sink, not {sink!r}",
-                hint="a SinkFunction goes to add_sink()"
+                f"sink_to requires a Sink, got {sink!r}",
+                hint="use add_sink() for a SinkFunction"
                 if isinstance(sink, SinkFunction)
                 else None,
             )
@@ -1116,8 +1116,9 @@ class DataStream(StreamSettings, Generic[T]):
             not supported
         """
         raise ProgramError(
-            "cache() is not supported: nothing keeps a stream's records between two jobs",
-            hint="write them once (write_as_text, FileSink) and read them in the later job",
+            "cache() is not supported: records are not retained between jobs",
+            hint="write the records to files (write_as_text, FileSink) and read them in the "
+            "later job",
         )
 
     # ----------------------------------------------------------------------------------- internals
@@ -1213,5 +1214,5 @@ def _checked_stream(other: Any) -> DataStream:
         ArgumentTypeError: If `other` is not a `DataStream`.
     """
     if not isinstance(other, DataStream):
-        raise ArgumentTypeError(f"a stream is joined with a stream, not with {other!r}")
+        raise ArgumentTypeError(f"a stream can only be joined with a stream, got {other!r}")
     return other

@@ -242,8 +242,8 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
             pipeline = self._pipeline(job_name)
             if not any(getattr(step, "is_sink", False) for step in pipeline.sinks):
                 log.warning(
-                    "no stream of this job ends in a sink (print(), sink_to() ...): "
-                    "what its last functions give is dropped"
+                    "The job has no sink, such as print() or sink_to(); the output of its last "
+                    "operators is discarded"
                 )
             # As in Flink, clear the transformations even if the submission fails, so that the next
             # `execute()` starts with an empty job.
@@ -266,7 +266,8 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
         if not sinks:
             raise ProgramError(
                 "no operators defined in streaming topology. Cannot execute.",
-                hint="end a stream in a sink: print(), write_as_text(), sink_to(), add_sink() ...",
+                hint="add a sink, for example with print(), write_as_text(), sink_to() or "
+                "add_sink()",
             )
         options, warnings = effective_options(self._configuration, self._client_options)
         for text in warnings:
@@ -298,7 +299,7 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
 
 _INCREMENTAL = "execution.checkpointing.incremental"
 
-_ONE_PLAN = "a query has one plan, and its operators nothing to tune"
+_ONE_PLAN = "a query has only one plan, and its operators have no tuning options"
 #: Prefixes of Flink's tuning options for table operators. They do not affect query results.
 _PLANNERS = (
     "async-lookup.",
@@ -319,15 +320,15 @@ _PLANNERS = (
 #: Maps option prefixes of missing or unnecessary features to the reason for ignoring them. The
 #: reason is logged as a warning.
 _NOT_YET = {
-    "execution.checkpointing.": "checkpoints have no such options yet",
-    "state.backend.type": "state lives in memory (hashmap)",
-    "state.": "state backends have no such options here",
+    "execution.checkpointing.": "these checkpointing options are not supported yet",
+    "state.backend.type": "state is stored in memory (hashmap)",
+    "state.": "these state backend options are not supported",
     "table.optimizer.": _ONE_PLAN,
     **dict.fromkeys([f"table.exec.{prefix}" for prefix in _PLANNERS], _ONE_PLAN),
     "table.generated-code.": _ONE_PLAN,
-    "table.dynamic-table-options.enabled": "OPTIONS behind a table are always understood",
-    "sql-client.": "rows are printed as they come",
-    "taskmanager.memory.": "what memory there is, is said by whoever starts the cluster",
+    "table.dynamic-table-options.enabled": "OPTIONS hints on tables are always enabled",
+    "sql-client.": "rows are always printed as they arrive",
+    "taskmanager.memory.": "TaskManager memory is configured when the cluster is started",
 }
 
 
@@ -372,7 +373,8 @@ def effective_options(
         and merged.get("state.backend.type", "hashmap") == "hashmap"
     ):
         ignored_warnings.append(
-            f"{_INCREMENTAL} is for the state backend rocksdb: hashmap writes all state"
+            f"{_INCREMENTAL} requires the rocksdb state backend; hashmap writes all state in "
+            "every checkpoint"
         )
     return merged, ignored_warnings + warnings
 

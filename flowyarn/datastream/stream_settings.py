@@ -70,7 +70,7 @@ class StreamSettings:
         if not isinstance(self._transformation, OperatorTransformation):
             step_name = self._transformation.name.lower()
             raise ProgramError(
-                f"set {what} for a stream that is only a {step_name} is not supported",
+                f"setting {what} on a {step_name} is not supported",
                 detail="a partitioning, a union or a side output is not an operator",
                 hint="call it on the operator before or after it",
             )
@@ -99,7 +99,7 @@ class StreamSettings:
             ProgramError: If this stream is a partitioning, a union or a side output.
         """
         if not isinstance(uid, str) or not uid:
-            raise ArgumentTypeError(f"a uid is a text that is not empty, not {uid!r}")
+            raise ArgumentTypeError(f"uid must be a non-empty string, got {uid!r}")
         self._settable("uid").uid = uid
         return self
 
@@ -116,8 +116,8 @@ class StreamSettings:
         """
         if not _UID_HASH.fullmatch(uid_hash):
             raise ArgumentValueError(
-                f"a uid hash is 32 hex digits, not {uid_hash!r}",
-                hint="use uid(...) for a name of your own",
+                f"uid hash must be 32 hex digits, got {uid_hash!r}",
+                hint="use uid(...) to set an arbitrary string as the ID",
             )
         self._settable("uid hash").uid_hash = uid_hash.lower()
         return self
@@ -138,7 +138,7 @@ class StreamSettings:
         if step.fixed_parallelism and check_parallelism(parallelism) != 1:
             raise ArgumentValueError(
                 "the parallelism of a non-parallel operator must be 1",
-                detail=f"{step.name} was asked to have {parallelism}",
+                detail=f"the requested parallelism of {step.name} is {parallelism}",
             )
         step.parallelism = check_parallelism(parallelism)
         return self
@@ -160,7 +160,7 @@ class StreamSettings:
         if step.fixed_parallelism and max_parallelism != 1:
             raise ArgumentValueError(
                 "the maximum parallelism of a non-parallel operator must be 1",
-                detail=f"{step.name} was asked to have {max_parallelism}",
+                detail=f"the requested maximum parallelism of {step.name} is {max_parallelism}",
             )
         step.max_parallelism = max_parallelism
         return self

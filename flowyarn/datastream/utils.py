@@ -29,12 +29,12 @@ class ResultTypeQueryable(ABC):
 
 def create_hadoop_configuration(config: object) -> NoReturn:
     """Raise `NoJvmError`. This function exists because PyFlink programs import it."""
-    raise no_jvm("a configuration of Hadoop's classes")
+    raise no_jvm("creating a Hadoop Configuration object")
 
 
 def create_java_properties(config: object) -> NoReturn:
     """Raise `NoJvmError`. This function exists because PyFlink programs import it."""
-    raise no_jvm("an object of Java's")
+    raise no_jvm("creating a Java Properties object")
 
 
 def milliseconds(time: Any) -> int:
@@ -51,4 +51,6 @@ def milliseconds(time: Any) -> int:
         if hasattr(time, method):
             value: int = getattr(time, method)()
             return value
-    raise ArgumentTypeError(f"not an amount of time: {time!r}", hint="for example Time.seconds(5)")
+    raise ArgumentTypeError(
+        f"expected a duration, got {time!r}", hint="for example Time.seconds(5)"
+    )

@@ -316,8 +316,8 @@ class _EventTime:
             raise ProgramError(
                 f"{type(self).__name__} was given a record without timestamp",
                 detail=f"the record: {short(element)}",
-                hint="call assign_timestamps_and_watermarks(...) before the window, or use windows "
-                "of processing time",
+                hint="call assign_timestamps_and_watermarks(...) before the window, or use "
+                "processing-time windows",
             )
         return timestamp
 
@@ -714,7 +714,8 @@ class _DynamicSession(MergingWindowAssigner[Any, TimeWindow]):
         gap = self._gap(element)
         if gap <= 0:
             raise ArgumentValueError(
-                "dynamic session time gap must satisfy 0 < gap", detail=f"gap {gap} of {element!r}"
+                "dynamic session time gap must satisfy 0 < gap",
+                detail=f"gap {gap} for record {element!r}",
             )
         return [TimeWindow(time, time + gap)]
 
@@ -770,4 +771,4 @@ def _ms(time: Time | None) -> int:
 
 def _check_counts(*counts: int) -> None:
     if any(count <= 0 for count in counts):
-        raise ArgumentValueError(f"a window's size and slide must be more than 0, not {counts}")
+        raise ArgumentValueError(f"window size and slide must be positive, got {counts}")

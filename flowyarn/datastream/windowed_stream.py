@@ -56,7 +56,7 @@ class _Windowed:
     ) -> None:
         if not isinstance(window_assigner, WindowAssigner):
             raise ArgumentTypeError(
-                f"window takes a WindowAssigner, not {window_assigner!r}",
+                f"window assigner must be a WindowAssigner, got {window_assigner!r}",
                 hint="for example TumblingEventTimeWindows.of(Time.seconds(5))",
             )
         self._keyed_stream = keyed_stream
@@ -92,7 +92,7 @@ class _Windowed:
             [3, 10]
         """
         if not isinstance(trigger, Trigger):
-            raise ArgumentTypeError(f"not a Trigger: {trigger!r}")
+            raise ArgumentTypeError(f"expected a Trigger, got {trigger!r}")
         if isinstance(self._window_assigner, MergingWindowAssigner) and not trigger.can_merge():
             raise ArgumentTypeError(
                 "a merging window assigner cannot be used with a trigger that does not support "
@@ -160,7 +160,7 @@ class _Windowed:
             []
         """
         if not isinstance(output_tag, OutputTag):
-            raise ArgumentTypeError(f"not an OutputTag: {output_tag!r}")
+            raise ArgumentTypeError(f"expected an OutputTag, got {output_tag!r}")
         self._late_data_output_tag = output_tag
         return self
 
@@ -181,7 +181,7 @@ class _Windowed:
             [7]
         """
         if not isinstance(evictor, Evictor):
-            raise ArgumentTypeError(f"not an Evictor: {evictor!r}")
+            raise ArgumentTypeError(f"expected an Evictor, got {evictor!r}")
         self._evictor = evictor
         return self
 
@@ -417,7 +417,7 @@ class _Windowed:
         if not isinstance(window_function, function_class):
             raise ArgumentTypeError(
                 f"window_function should be a {function_class.__name__}",
-                detail=f"it is {window_function!r}",
+                detail=f"got {window_function!r}",
             )
         return self._window(None, window_function, self._output(window_function, output_type))
 
@@ -449,7 +449,7 @@ class _Windowed:
         if not isinstance(process_window_function, function_class):
             raise ArgumentTypeError(
                 f"process_window_function should be a {function_class.__name__}",
-                detail=f"it is {process_window_function!r}",
+                detail=f"got {process_window_function!r}",
             )
         output = self._output(process_window_function, output_type)
         return self._window(None, process_window_function, output)
@@ -465,7 +465,7 @@ class _Windowed:
         if not isinstance(function, self._function_kinds):
             names = " or ".join(function_class.__name__ for function_class in self._function_kinds)
             raise ArgumentTypeError(
-                f"window_function should be a {names}", detail=f"it is {function!r}"
+                f"window_function should be a {names}", detail=f"got {function!r}"
             )
         method = "apply" if isinstance(function, self._function_kinds[0]) else "process"
         return output_type_of(function, method, output_type, many=True)

@@ -212,7 +212,7 @@ class ProcessingTimeoutTrigger(Trigger[Any, Any]):
         Raises:
             AssertionError: Always.
         """
-        raise AssertionError("a ProcessingTimeoutTrigger cannot merge")
+        raise AssertionError("ProcessingTimeoutTrigger does not support merging windows")
 
     def clear(self, window: Any, ctx: Trigger.TriggerContext) -> None:
         """Delete the timeout timer and clear the nested trigger's state.

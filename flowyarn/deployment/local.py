@@ -32,7 +32,7 @@ class LocalExecutor:
         listener = job_listener()
         listener.before(pipeline)
         built = build_job(pipeline, embedded=True)
-        listener.submitted(built.graph.job_id, "It runs embedded, without a cluster.")
+        listener.submitted(built.graph.job_id, "The job runs embedded, without a cluster.")
         cluster = MiniCluster(pipeline.configuration)
         client = cluster.submit(built, attached=attached)
         cluster.closing.append(partial(_tell_if_suspended, cluster, listener))

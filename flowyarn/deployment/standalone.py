@@ -156,7 +156,7 @@ class Daemons:
             )
         finally:
             os.close(handle)
-        hint = f"its log is {base}.log"
+        hint = f"see the log file {base}.log"
         deadline = time.monotonic() + START_S
         while not ready.exists():
             if process.poll() is not None:
@@ -168,7 +168,7 @@ class Daemons:
                 )
             if time.monotonic() > deadline:
                 process.terminate()
-                raise ClusterError(f"{self.kind} did not come up within {START_S:g} s", hint=hint)
+                raise ClusterError(f"{self.kind} did not start within {START_S:g} s", hint=hint)
             time.sleep(_LOOK_S)
         ready.unlink()
         self._keep([*pids, process.pid])
@@ -276,7 +276,10 @@ def _on_host(host: str, name: str, action: str, properties: Mapping[str, str], t
     options = shlex.split(os.environ.get("FLOW_SSH_OPTS", ""))
     result = subprocess.run(["ssh", "-n", *options, host, "--", shlex.join(command)], check=False)
     if result.returncode:
-        raise ClusterError(f"{name} on {host}: {action} failed", detail="ssh or flow says why")
+        raise ClusterError(
+            f"{name} on {host}: {action} failed",
+            detail="see the output of ssh or flow for the cause",
+        )
 
 
 def _as_options(properties: Mapping[str, str]) -> list[str]:

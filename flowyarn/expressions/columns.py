@@ -136,7 +136,7 @@ class Evaluation:
     @singledispatchmethod
     def value(self, node: Node) -> Value:
         """Evaluate an expression node for all records."""
-        raise AssertionError(f"{node} is no part of an expression")
+        raise AssertionError(f"{node} is not an expression node")
 
     @value.register
     def _(self, node: Constant) -> Value:
@@ -166,7 +166,7 @@ class Evaluation:
             return record[node.field]
         if isinstance(record, Lists) and isinstance(node.field, int):
             return record.item(node.field)
-        raise NotVectorizable(f"{node.field!r} is taken from a {kind_of(record)}")
+        raise NotVectorizable(f"cannot get {node.field!r} from a {kind_of(record)}")
 
     @value.register
     def _(self, node: Named) -> Value:
@@ -192,17 +192,17 @@ class Evaluation:
         items = self.value(node.items)
         if isinstance(items, Lists):
             if np.any(items.lengths != node.count):
-                raise RowFallbackRequired("a list that cannot be unpacked")
+                raise RowFallbackRequired("a list has the wrong length for unpacking")
             return items
         if not isinstance(items, Record | tuple):
-            raise NotVectorizable(f"a {kind_of(items)} is unpacked")
+            raise NotVectorizable(f"cannot unpack a {kind_of(items)}")
         if len(items.fields if isinstance(items, Record) else items) != node.count:
-            raise NotVectorizable("a record of another length is unpacked")
+            raise NotVectorizable("a record has the wrong length for unpacking")
         return items
 
     @value.register
     def _(self, node: NewRow) -> Value:
-        raise NotVectorizable("a Row that is not the result")
+        raise NotVectorizable("a Row is supported only as the result")
 
     def makes_rows(self, node: NewRow) -> bool:
         """Return whether the constructor name in `node` refers to the `Row` class."""
@@ -275,7 +275,7 @@ class Evaluation:
         if not {"int", "float"}.issuperset(kinds):
             raise NotVectorizable(f"{kinds[0]} {operator} {kinds[1]}")
         if operator in ("/", "//", "%") and np.any(_numbers(right) == 0):
-            raise RowFallbackRequired("a division by zero")
+            raise RowFallbackRequired("division by zero")
         if kinds == ("int", "int"):
             return _of_integers(operator, left, right)
         if operator == "//":
@@ -285,7 +285,7 @@ class Evaluation:
     @value.register
     def _(self, node: Call) -> Value:
         if self._outer(node.name) is not getattr(builtins, node.name):
-            raise NotVectorizable(f"{node.name} is not Python's own")
+            raise NotVectorizable(f"{node.name} is not the Python builtin")
         arguments = [full(self.value(argument), self._length) for argument in node.arguments]
         value, kind = arguments[0], kind_of(arguments[0])
         if node.name == "str":
@@ -314,7 +314,7 @@ class Evaluation:
             return value
         if node.name == "int" and kind == "float":
             if not np.all(np.abs(value) < EXACT):
-                raise RowFallbackRequired("int() of a number that is too large, or none")
+                raise RowFallbackRequired("int() of a number that is too large or NaN")
             return Integers(value.astype(np.int64), -EXACT, EXACT)
         raise NotVectorizable(f"{node.name}() of {kind}")
 
@@ -347,7 +347,7 @@ class Evaluation:
             return Lists(selected.items, offsets_of(lengths))
         items = self.value(node.items if isinstance(node, Each | All) else node)
         if not isinstance(items, Lists):
-            raise NotVectorizable(f"the items of a {kind_of(items)}")
+            raise NotVectorizable(f"cannot iterate over a {kind_of(items)}")
         if isinstance(node, Each) and items.offsets[-1]:
             record_of = np.repeat(np.arange(self._length), items.lengths)
             records = self._for(record_of, items.items).records(node.records)
@@ -388,7 +388,7 @@ class Evaluation:
             return pc.not_equal(value, "").to_numpy(zero_copy_only=False)
         if value_kind == "list":
             return value.lengths != 0
-        raise NotVectorizable(f"the truth of a {value_kind}")
+        raise NotVectorizable(f"the truth value of a {value_kind}")
 
     def _compare(self, operator: str, left: Value, right: Value) -> Any:
         compare_numbers, compare_strings, swapped_operator = _COMPARE[operator]
@@ -473,7 +473,7 @@ def outer_names(function: FunctionType) -> Callable[[str], Any]:
         for names in (function.__globals__, vars(builtins)):
             if name in names:
                 return names[name]
-        raise RowFallbackRequired(f"there is no {name}")
+        raise RowFallbackRequired(f"{name} is not defined")
 
     return find
 

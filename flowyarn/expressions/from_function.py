@@ -94,7 +94,7 @@ def expression_of(function: Any) -> Expression:
         UnsupportedFunction: If the function uses unsupported syntax or its source is unavailable.
     """
     if type(function) is not FunctionType:
-        raise UnsupportedFunction("it is no plain function")
+        raise UnsupportedFunction("the callable is not a plain function")
     node = _syntax_of(function.__code__)
     arguments = node.args
     if (
@@ -104,7 +104,9 @@ def expression_of(function: Any) -> Expression:
         or arguments.posonlyargs
         or arguments.defaults
     ):
-        raise UnsupportedFunction("it has other parameters than its records")
+        raise UnsupportedFunction(
+            "the function has default values or parameters other than plain positional ones"
+        )
     parameters = [argument.arg for argument in arguments.args]
     yields = inspect.isgeneratorfunction(function)
     code = function.__code__
@@ -196,7 +198,7 @@ class _Reader:
                 no = self._branch().returned([*statement.orelse, *body[index + 1 :]])
                 return _after(variables, IfElse(test, yes, no))
             variables += self._assigned(statement)
-        raise UnsupportedFunction("it may return nothing")
+        raise UnsupportedFunction("the function may not return a value")
 
     def records(self, body: list[ast.stmt]) -> Node:
         """Translate statements that yield records or return them in a list."""
@@ -205,7 +207,7 @@ class _Reader:
             if isinstance(statement, ast.If | ast.For | ast.Return) or _is_yield(statement):
                 return _after(variables, self._records_of(statement, body[index + 1 :]))
             variables += self._assigned(statement)
-        raise UnsupportedFunction("it may yield nothing")
+        raise UnsupportedFunction("the function has a branch without a yield")
 
     def _records_of(self, statement: ast.stmt, rest: list[ast.stmt]) -> Node:
         match statement:
@@ -249,7 +251,7 @@ class _Reader:
             case ast.List(elts=[record]):
                 return One(self.read(record))
             case ast.List(elts=records):
-                raise _in_the_way(items, f"a list of {len(records)}")
+                raise _in_the_way(items, f"a list of {len(records)} elements")
         return All(self.read(items))
 
     def _comprehended(self, record: ast.expr, loops: list[ast.comprehension]) -> Node:
@@ -304,7 +306,7 @@ class _Reader:
         if node.id in self._names:
             return self._names[node.id]
         if node.id in self._scope.variables:
-            raise _in_the_way(node, f"{node.id} before it has a value")
+            raise _in_the_way(node, f"unassigned variable {node.id}")
         return FreeVariable(node.id)
 
     @read.register
@@ -358,7 +360,7 @@ class _Reader:
         if isinstance(right, ast.Tuple | ast.List):
             if not all(isinstance(element, ast.Constant) for element in right.elts):
                 # `in` matches NaN by identity, whereas comparing each element with `==` would not.
-                raise _in_the_way(right, f"a search in {ast.unparse(right)}")
+                raise _in_the_way(right, f"a membership test on {ast.unparse(right)}")
             value = self.read(left)
             comparison: Node = Constant(False)
             for element in right.elts:
@@ -433,7 +435,7 @@ def _after(variables: list[Named], result: Node) -> Node:
 
 
 def _in_the_way(node: ast.AST, what: str) -> UnsupportedFunction:
-    return UnsupportedFunction(f"{what} in line {getattr(node, 'lineno', '?')}")
+    return UnsupportedFunction(f"cannot vectorize {what} in line {getattr(node, 'lineno', '?')}")
 
 
 # ------------------------------------------------------------------------------------- the source
@@ -445,7 +447,7 @@ def _syntax_of(code: CodeType) -> ast.Lambda | ast.FunctionDef:
     # The recompiled file must contain a code object with equal bytecode, constants, names and
     # positions.
     if code not in codes:
-        raise UnsupportedFunction("its source has changed, or is not there")
+        raise UnsupportedFunction("the function's source has changed or is unavailable")
     spots = [spot for spot in code.co_positions() if None not in spot and spot[3] != 0]
 
     def holds(node: ast.Lambda | ast.FunctionDef) -> bool:
@@ -459,7 +461,7 @@ def _syntax_of(code: CodeType) -> ast.Lambda | ast.FunctionDef:
         node for node in nodes if getattr(node, "name", "<lambda>") == code.co_name and holds(node)
     ]
     if not spots or not candidates:
-        raise UnsupportedFunction("its source was not found")
+        raise UnsupportedFunction("the function's source was not found")
     # Choose the innermost function at that position.
     return max(candidates, key=lambda node: (node.lineno, node.col_offset))
 
@@ -472,7 +474,7 @@ def _compiled(path: str) -> tuple[set[CodeType], list[ast.Lambda | ast.FunctionD
         tree = ast.parse(text, path)
         module = compile(tree, path, "exec", dont_inherit=True)
     except (SyntaxError, ValueError) as error:
-        raise UnsupportedFunction("its source cannot be read") from error
+        raise UnsupportedFunction("the function's source cannot be compiled") from error
     nodes = [node for node in ast.walk(tree) if isinstance(node, ast.Lambda | ast.FunctionDef)]
     return set(_codes(module)), nodes
 

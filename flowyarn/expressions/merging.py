@@ -65,10 +65,10 @@ def merges(function: Any, key_field: int | str | None) -> bool:
 def _result_of(method: Any) -> Node:
     function = method.__func__ if isinstance(method, MethodType) else None
     if not isinstance(function, FunctionType):
-        raise UnsupportedFunction("it is no method")
+        raise UnsupportedFunction("the callable is not a Python method")
     expression = expression_of(function)
     if expression.is_many:
-        raise UnsupportedFunction("it gives a list or a generator")
+        raise UnsupportedFunction("the method returns a list or a generator")
     result: Node = _plain(expression.result)
     return result
 

@@ -36,7 +36,7 @@ def parsed(texts: pa.Array, kind: str) -> Value:
     """Evaluate `int(string)` or `float(string)` on a column, depending on `kind`."""
     pattern, arrow_type = _PARSED[kind]
     if not pc.all(pc.match_substring_regex(texts, pattern)).as_py():
-        raise RowFallbackRequired(f"{kind}() of a text that is no plain number")
+        raise RowFallbackRequired(f"{kind}() argument is not a plain decimal number")
     return read_column(texts.cast(arrow_type))
 
 
@@ -46,13 +46,13 @@ def text_of(value: Value) -> pa.Array:
     if value_kind == "int":
         return pa.array(value.values).cast(pa.string())
     if value_kind != "str":
-        raise NotVectorizable(f"the text of a {value_kind}")
+        raise NotVectorizable(f"cannot convert a value of type {value_kind} to a string")
     return value
 
 
 def _split(texts: pa.Array, separator: str | None = None, most: int = -1) -> Lists:
     if separator == "":
-        raise RowFallbackRequired("an empty separator")
+        raise RowFallbackRequired("the separator is empty")
     if separator is not None:
         split = pc.split_pattern(texts, separator, max_splits=most if most >= 0 else None)
         return Lists(split.flatten(), split.offsets.to_numpy().astype(np.int64))
@@ -68,7 +68,7 @@ def _split(texts: pa.Array, separator: str | None = None, most: int = -1) -> Lis
 def _cased(change: Callable[..., Any]) -> Callable[[pa.Array], pa.Array]:
     def changed(texts: pa.Array) -> pa.Array:
         if not pc.all(pc.string_is_ascii(texts)).as_py():
-            raise RowFallbackRequired("letters of other scripts")
+            raise RowFallbackRequired("a string contains non-ASCII characters")
         return change(texts)
 
     return changed
@@ -91,7 +91,7 @@ def _tested(test: Callable[..., Any]) -> Callable[..., Array]:
 
 def _replaced(texts: pa.Array, old: str, new: str) -> pa.Array:
     if old == "":
-        raise RowFallbackRequired("nothing is replaced")
+        raise RowFallbackRequired("the substring to replace is empty")
     return pc.replace_substring(texts, old, new)
 
 

@@ -49,7 +49,7 @@ class Integers:
 
     def __init__(self, values: Array, low: int, high: int) -> None:
         if low < -LONG or high >= LONG:
-            raise RowFallbackRequired("integers of more than 64 bits")
+            raise RowFallbackRequired("integers may exceed 64 bits")
         self.values = values
         self.low = low
         self.high = high
@@ -83,7 +83,7 @@ class Lists:
         """Return the item at `index` of each list."""
         lengths = self.lengths
         if not np.all(lengths > index if index >= 0 else lengths >= -index):
-            raise RowFallbackRequired("a list is too short")
+            raise RowFallbackRequired("list index out of range")
         return chosen(self.items, (self.offsets[:-1] if index >= 0 else self.offsets[1:]) + index)
 
     def chosen(self, which: Array) -> Lists:
@@ -135,7 +135,7 @@ class Record:
     def __getitem__(self, position: int) -> Value:
         if position not in self._read:
             if self._readable is not None and not self._readable[position]:
-                raise NotVectorizable("a field is in an encoded form")
+                raise NotVectorizable("cannot read an encoded field")
             self._read[position] = read_column(self.fields[position])
         return self._read[position]
 
@@ -171,7 +171,7 @@ def read_column(column: Value) -> Value:
         column = column.dictionary_decode()
     arrow_type = column.type
     if column.null_count:
-        raise RowFallbackRequired("there are nulls")
+        raise RowFallbackRequired("the column contains nulls")
     if pa.types.is_integer(arrow_type) and arrow_type != pa.uint64():
         values = column.to_numpy().astype(np.int64, copy=False)
         low, high = (int(values.min()), int(values.max())) if len(values) else (0, 0)
@@ -182,7 +182,7 @@ def read_column(column: Value) -> Value:
         return column.to_numpy(zero_copy_only=False)
     if pa.types.is_string(arrow_type) or pa.types.is_large_string(arrow_type):
         return column.cast(pa.string()) if pa.types.is_large_string(arrow_type) else column
-    raise NotVectorizable(f"a column of the type {arrow_type}")
+    raise NotVectorizable(f"unsupported column type {arrow_type}")
 
 
 def kind_of(value: Value) -> str:
@@ -207,7 +207,7 @@ def full(value: Value, length: int) -> Value:
     """Broadcast a constant to `length` rows. A column is returned unchanged."""
     if type(value) is int:
         if not -LONG <= value < LONG:
-            raise NotVectorizable("an integer of more than 64 bits")
+            raise NotVectorizable("an integer constant exceeds 64 bits")
         return Integers(np.full(length, value, np.int64), value, value)
     if type(value) in (float, bool):
         return np.full(length, value)
@@ -236,7 +236,7 @@ def to_arrow(value: Value, length: int) -> pa.Array:
         return pa.array(value)
     if isinstance(value, pa.Array):
         return value
-    raise NotVectorizable("a record inside of records")
+    raise NotVectorizable("nested records and lists are not supported")
 
 
 def chosen(value: Value, which: Array) -> Value:
@@ -259,7 +259,7 @@ def merged(mask: Array, yes: Value, no: Value) -> Value:
         return tuple([merged(mask, a, b) for a, b in zip(yes, no, strict=True)])
     value_kind = kind_of(yes)
     if value_kind != kind_of(no) or value_kind not in ("int", "float", "bool", "str"):
-        raise NotVectorizable(f"{value_kind} or {kind_of(no)}, as the record says")
+        raise NotVectorizable(f"cannot combine branches of type {value_kind} and {kind_of(no)}")
     count = int(np.count_nonzero(mask))
     yes, no = full(yes, count), full(no, len(mask) - count)
     if value_kind == "str":

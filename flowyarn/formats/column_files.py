@@ -49,7 +49,7 @@ class ColumnarRowFormat(BulkFormat):
     ) -> None:
         type_info = type_info_of(row_type)
         if not isinstance(type_info, RowTypeInfo):
-            raise TypeError(f"records of columns are described by a row type, not {row_type}")
+            raise TypeError(f"a columnar format requires a row type, got {row_type}")
         check_readable(type_info)
         self.type_info = type_info
         self.batch_size = batch_size
@@ -114,7 +114,7 @@ class ColumnFileReader(FileSplitReader):
                     raise
             raise InputError(
                 f"{self.split.path} cannot be read as {self.kind}: {error}",
-                hint="the file is damaged, was not written to its end, or is of another format",
+                hint="the file is corrupt, incomplete or in a different format",
             ) from error
 
     def _read(self) -> Iterator[Block]:
@@ -185,7 +185,7 @@ class ColumnFileReader(FileSplitReader):
         if missing:
             raise InputError(
                 f"{self.split.path} has no column {', '.join(missing)}",
-                detail=f"its columns: {', '.join(in_file)}",
+                detail=f"available columns: {', '.join(in_file)}",
             )
         return [file_names[key] for key in keys]
 
@@ -228,9 +228,9 @@ class ColumnFileReader(FileSplitReader):
         except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
             name, declared = self._names[index], self._form.type_info.get_field_types()[index]
             raise InputError(
-                f"the column {name} of {self.split.path} does not hold values of type {declared}",
+                f"cannot read column {name} of {self.split.path} as type {declared}",
                 detail=str(error),
-                hint="declare the column as the file has it",
+                hint="declare the column with the type that it has in the file",
             ) from error
 
     def close(self) -> None:

@@ -138,7 +138,7 @@ def _options(properties: Any) -> dict[str, Any]:
         if name not in _PROPERTIES:
             raise ConfigurationError(
                 f"OrcBulkWriters: the property {name} is not supported",
-                hint=f"there are {', '.join(_PROPERTIES)}",
+                hint=f"supported properties: {', '.join(_PROPERTIES)}",
             )
         option, convert = _PROPERTIES[name]
         try:

@@ -125,7 +125,8 @@ class ParquetBulkWriters:
         codec = str(properties.get("parquet.compression", "SNAPPY")).upper()
         if codec not in _CODECS:
             raise ConfigurationError(
-                f"parquet.compression cannot be {codec!r}", hint=f"there are {', '.join(_CODECS)}"
+                f"parquet.compression cannot be {codec!r}",
+                hint=f"supported codecs: {', '.join(_CODECS)}",
             )
         return ParquetWriterFactory(row_type, codec)
 

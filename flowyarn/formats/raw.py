@@ -81,5 +81,5 @@ class _Writer(BulkWriter):
 
 def _checked(row_type: RowTypeInfo) -> RowTypeInfo:
     if row_type.get_field_types() != [Types.STRING()]:
-        raise SqlError("files of the format raw have one column, of STRING")
+        raise SqlError("the raw file format requires exactly one column of type STRING")
     return row_type

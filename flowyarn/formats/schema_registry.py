@@ -36,10 +36,10 @@ def id_in(head: bytes) -> int:
     """
     if len(head) < HEAD_BYTES or head[0]:
         raise InputError(
-            "a message does not say which schema of the registry it has",
-            detail=f"it begins with {head.hex(' ') or 'nothing'}, not with 00 and four bytes more",
-            hint="a message that was written without a registry needs a schema without one, "
-            "AvroDeserializationSchema or ProtobufDeserializationSchema",
+            "the message has no schema registry header",
+            detail=f"expected 00 followed by a 4-byte schema ID, got {head.hex(' ') or 'nothing'}",
+            hint="for messages written without a schema registry, use AvroDeserializationSchema "
+            "or ProtobufDeserializationSchema",
         )
     return int.from_bytes(head[1:])
 
@@ -71,16 +71,14 @@ class SchemaRegistry:
             from confluent_kafka.schema_registry import SchemaRegistryClient
         except ImportError as error:
             raise ConfigurationError(
-                "schema registries need a client that is not installed",
+                "the schema registry client is not installed",
                 detail=str(error),
                 hint="pip install 'flowyarn[schema-registry]'",
             ) from error
         try:
             return SchemaRegistryClient(self._configs)
         except (ValueError, TypeError, OSError) as error:
-            raise ConfigurationError(
-                f"the schema registry cannot be used as configured: {error}"
-            ) from error
+            raise ConfigurationError(f"invalid schema registry configuration: {error}") from error
 
     def avro_schema(self, schema_id: int) -> Any:
         """Fetch and parse the Avro schema with the ID `schema_id`.
@@ -91,7 +89,7 @@ class SchemaRegistry:
         """
         from fastavro import parse_schema
 
-        with self._asked(InputError, f"schema {schema_id} cannot be had") as client:
+        with self._asked(InputError, f"cannot fetch schema {schema_id}") as client:
             definitions = _with_references(client, client.get_schema(schema_id), set())
         named: dict[str, Any] = {}
         return [parse_schema(json.loads(text), named_schemas=named) for text in definitions][-1]
@@ -111,7 +109,7 @@ class SchemaRegistry:
 
     def registering(self, subject: str) -> AbstractContextManager[Any]:
         """Return a context manager for a client that raises the same errors as `register`."""
-        return self._asked(OutputError, f"the schema cannot be registered as {subject}")
+        return self._asked(OutputError, f"cannot register the schema under subject {subject}")
 
     @contextmanager
     def _asked(self, refused: type[InputError | OutputError], what: str) -> Iterator[Any]:
@@ -129,7 +127,7 @@ class SchemaRegistry:
                 raise refused(f"{what}: {error.error_message}", detail=self._url) from error
             login = error.http_status_code in (401, 403)
             raise ServiceError(
-                f"the schema registry at {self._url} refuses to answer",
+                f"the schema registry at {self._url} rejected the request",
                 detail=str(error),
                 hint="check basic.auth.user.info" if login else None,
             ) from error

@@ -120,7 +120,7 @@ class JobManagerAddress:
                 job_id=str(fields.get("job-id") or ""),
             )
         except (KeyError, TypeError) as error:
-            raise ValueError(f"no {error} in it") from error
+            raise ValueError(f"missing or invalid field: {error}") from error
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -160,7 +160,7 @@ class JobResult:
                 result=dict(fields["result"]),
             )
         except (KeyError, TypeError) as error:
-            raise ValueError(f"no {error} in it") from error
+            raise ValueError(f"missing or invalid field: {error}") from error
 
 
 T = TypeVar("T", JobManagerAddress, JobResult)
@@ -372,7 +372,7 @@ def remove_results(filesystem: AbstractFileSystem, base: str, before_ms: int) ->
 def _object(text: str | bytes) -> dict[str, Any]:
     parsed = json.loads(text)
     if not isinstance(parsed, dict):
-        raise ValueError("it is not an object")
+        raise ValueError("expected a JSON object")
     return parsed
 
 
@@ -380,4 +380,6 @@ def _checked(kind: type[T], text: bytes, url: str) -> T:
     try:
         return kind.from_json(text)
     except ValueError as error:
-        raise ClusterError(f"{url} has a file that is not flowyarn's", detail=str(error)) from error
+        raise ClusterError(
+            f"{url} contains a file that is not in flowyarn's format", detail=str(error)
+        ) from error

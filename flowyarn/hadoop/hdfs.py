@@ -215,13 +215,13 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
         detail = first if " " in first else None
         return HdfsNotFoundError(f"{path} does not exist on HDFS", detail=detail)
     if isinstance(error, FileExistsError):
-        return HdfsExistsError(f"{path} exists already on HDFS", detail=first)
+        return HdfsExistsError(f"{path} already exists on HDFS", detail=first)
     if "SafeModeException" in text or "safe mode" in text:
         return SafeModeError(
             "HDFS is in safe mode",
-            detail=f"the NameNode takes no changes now; {path} was to be changed",
-            hint="it leaves safe mode by itself soon after its start; "
-            "`hdfs dfsadmin -safemode get` tells",
+            detail=f"cannot modify {path} because the NameNode is currently read-only",
+            hint="the NameNode leaves safe mode automatically soon after startup; check with "
+            "`hdfs dfsadmin -safemode get`",
         )
     if _NOT_BELIEVED.search(text):
         return _not_believed(path, first)
@@ -231,46 +231,46 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
         )
     if "QuotaExceededException" in text:
         return HdfsQuotaError(
-            f"a quota of HDFS leaves no room for {path}",
+            f"HDFS quota exceeded for {path}",
             detail=first,
-            hint="`hdfs dfs -count -q -h DIRECTORY` shows quotas and what is used of them",
+            hint="`hdfs dfs -count -q -h DIRECTORY` shows the quotas and their usage",
         )
     if "No fs.defaultFS" in text:
         return ConfigurationError(
-            f"which HDFS is meant by {path}/ is not known",
-            detail="HADOOP_CONF_DIR names no directory with a core-site.xml that has fs.defaultFS",
-            hint="set it, or name the NameNode: hdfs://HOST:8020/...",
+            f"cannot determine which HDFS cluster {path}/ refers to",
+            detail="HADOOP_CONF_DIR does not point to a directory whose core-site.xml sets "
+            "fs.defaultFS",
+            hint="set HADOOP_CONF_DIR, or specify the NameNode: hdfs://HOST:8020/...",
         )
     if "No NameNode hosts found" in text:
         return ConfigurationError(
             f"the NameNodes of {path} are not known",
             detail="hdfs-site.xml has no dfs.ha.namenodes for that nameservice",
-            hint="HADOOP_CONF_DIR must be the directory of the cluster's configuration; a "
-            "NameNode's "
-            "own address has a port: hdfs://HOST:8020/...",
+            hint="set HADOOP_CONF_DIR to the cluster's configuration directory; to address a "
+            "NameNode directly, include its port: hdfs://HOST:8020/...",
         )
     if isinstance(error, OSError):
         return ClusterUnreachableError(
             f"HDFS cannot be reached for {path}",
             detail=first,
-            hint="is the NameNode up? fs.defaultFS in core-site.xml says where it is",
+            hint="check that the NameNode is running; its address is fs.defaultFS in core-site.xml",
         )
-    return ClusterError(f"HDFS refused {path}", detail=first)
+    return ClusterError(f"HDFS rejected the request for {path}", detail=first)
 
 
 def _not_believed(path: str, first: str) -> ClusterError:
     """Return the error for a missing Kerberos ticket or, in a container, an invalid token."""
     if FILE_VARIABLE not in os.environ:
         return refused(GssError(first))
-    message = f"this application's token for HDFS has expired, or there is none for {path}"
+    message = f"this application's token for HDFS has expired, or it has no token for {path}"
     if RENEWED_VARIABLE in os.environ:
-        hint = "the JobManager gets new ones; its log says why it has none"
+        hint = "the JobManager obtains new tokens; check its log for the cause of the failure"
         return HdfsTokenError(message, detail=first, hint=hint)
     return HdfsTokenGoneError(
         message,
         detail=first,
-        hint=f"with {KEYTAB_KEY} an application gets new ones; other file systems than the default "
-        "one are named in security.kerberos.access.hadoopFileSystems",
+        hint=f"set {KEYTAB_KEY} so that the application can obtain new tokens; list file systems "
+        "other than the default in security.kerberos.access.hadoopFileSystems",
     )
 
 
@@ -285,10 +285,10 @@ def _hint_of_denial(denial: str) -> str:
     # directory.
     if 'access=WRITE, inode="/user"' in denial:
         return (
-            "this user has no home directory on HDFS; its administrator makes one: "
-            "hdfs dfs -mkdir /user/NAME, then hdfs dfs -chown NAME /user/NAME"
+            "this user has no home directory on HDFS; ask an administrator to create it: hdfs "
+            "dfs -mkdir /user/NAME, then hdfs dfs -chown NAME /user/NAME"
         )
-    return "HADOOP_USER_NAME names the user where HDFS does not ask for Kerberos"
+    return "if HDFS does not use Kerberos, set HADOOP_USER_NAME to select the user"
 
 
 def _other(url: str) -> AbstractFileSystem:
@@ -410,6 +410,6 @@ def after_safe_mode(request: Callable[[], T]) -> T:
             if waited_s >= max(retry_timeout_s(), SAFE_MODE_TIMEOUT_S):
                 raise
         if not waited_s:
-            say("HDFS is in safe mode: waiting until it takes changes")
+            say("HDFS is in safe mode; waiting until it accepts writes")
         time.sleep(_PAUSE_MS / 1000)
         waited_s += _PAUSE_MS / 1000

@@ -548,7 +548,9 @@ class Source(ABC):
         """
         name = type(self).__name__
         if self.boundedness is not Boundedness.BOUNDED:
-            raise ProgramError(f"{name} cannot be read a second time to the same end")
+            raise ProgramError(
+                f"{name} is unbounded and cannot be replayed to a fixed end position"
+            )
         if not (self.side_effect_free or is_allowed(name)):
             raise ReadOnlyError(
                 f"source {name} cannot be used in read-only mode",
@@ -835,7 +837,7 @@ class Sink(ABC):
         Raises:
             AssertionError: If the subclass does not override this method.
         """
-        raise AssertionError(f"{type(self).__name__} holds nothing back")
+        raise AssertionError(f"{type(self).__name__} does not support deferred commits")
 
     def check_job(self, configuration: Mapping[str, str]) -> None:  # noqa: B027
         """Check that the sink supports the job's configuration before the job is submitted.

@@ -70,7 +70,7 @@ class _Inflater(io.RawIOBase):
                 buffer[: len(out)] = out
                 return len(out)
             if not data:
-                raise EOFError("the compressed stream ends too early")
+                raise EOFError("the compressed stream is truncated")
         return 0
 
     def close(self) -> None:

@@ -15,4 +15,4 @@ class DiscardingSink(Sink):
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
         """Never called, because `sink_to` handles this sink without a writer."""
-        raise AssertionError("a DiscardingSink runs as an operator of the engine's own")
+        raise AssertionError("DiscardingSink runs as a built-in operator and has no writer")

@@ -124,7 +124,9 @@ class FileSourceBuilder:
         self._format = file_format
         self._paths = tuple(str(path) for path in paths)
         if not all(self._paths) or not paths:
-            raise ConfigurationError("a file source needs at least one path, and no empty one")
+            raise ConfigurationError(
+                "a file source needs at least one path, and paths must not be empty"
+            )
         self._interval_ms: int | None = None
         self._files = FileEnumeratorProvider()
 
@@ -140,7 +142,7 @@ class FileSourceBuilder:
         interval_ms = discovery_interval.to_millis()
         if interval_ms <= 0:
             raise ConfigurationError(
-                f"the discovery interval must be positive, not {discovery_interval}"
+                f"the discovery interval must be positive, got {discovery_interval}"
             )
         self._interval_ms = interval_ms
         return self

@@ -145,7 +145,7 @@ def _translated(what: str, path: str, error_class: type[FlowyarnError]) -> Itera
             f"{path} does not exist",
             detail=f"while {what}" + (f": there is no directory {directory}" if directory else ""),
             hint="the path must be reachable from where the job runs"
-            + (f"; it was looked for in {os.getcwd()}" if not _absolute(path) else ""),
+            + (f"; the working directory is {os.getcwd()}" if not _absolute(path) else ""),
         ) from error
     except (OSError, EOFError) as error:
         reason = getattr(error, "strerror", None) or str(error)
@@ -433,7 +433,7 @@ def _copy_beginning(path: str, length: int, file: BinaryIO) -> None:
         while length > 0:
             data = part.read(min(length, _COPIED_BYTES))
             if not data:
-                raise OutputError(f"{path} lacks {length} bytes that were written to it")
+                raise OutputError(f"{path} is missing {length} bytes that were written to it")
             write_all(file, data)
             length -= len(data)
 
@@ -448,7 +448,7 @@ def _end_writing(path: str) -> None:
     limit = time.monotonic() + _RECOVERY_S_MAX
     while not hdfs.take_from_writer(filesystem, path):
         if time.monotonic() > limit:
-            raise OutputError(f"HDFS does not close {path}, whose writer is gone")
+            raise OutputError(f"timed out waiting for HDFS to recover the lease on {path}")
         time.sleep(0.1)
 
 

@@ -102,8 +102,9 @@ def copy_of(parts: Sequence[Part], path: str, context: SinkWriterContext) -> Par
         if missing_path is None:
             raise
         raise StateError(
-            f"the results that the checkpoint has in {missing_path} are gone",
-            detail="the job that wrote them has ended since, or somebody has removed the file",
+            f"the output file {missing_path} that the checkpoint refers to no longer exists",
+            detail="the job that wrote the file has ended since the checkpoint, or the file was "
+            "removed",
             hint="start from another checkpoint, or from a savepoint",
         ) from None
     return Part(copy, sum(part.length for part in parts), closed=True)
@@ -129,7 +130,7 @@ def complete(file: Pending) -> None:
         if not remaining_parts and not fs.exists(file.target):
             check_directory(file)
             # The file was already committed, and a consumer has removed it since.
-            logger.warning("a file is gone that was to be completed path=%s", file.target)
+            logger.warning("Cannot commit a file that no longer exists path=%s", file.target)
 
 
 def show_beginning(file: Pending) -> None:
@@ -174,9 +175,10 @@ def _name(path: str, file: Pending) -> None:
     elif not fs.rename_anew(path, file.target):
         if not fs.have_same_content(path, file.target):
             raise OutputTargetError(
-                f"{file.target} was made by somebody else while the job ran: it stays",
+                f"{file.target} was created by another writer while the job ran and is not "
+                "overwritten",
                 detail=f"the job's results are in {path}",
-                hint="move them to where you want them",
+                hint="move the results to the desired location",
             )
         fs.remove(path)  # the file was already published, so this copy is redundant
 
@@ -190,8 +192,9 @@ def check_directory(file: Pending) -> None:
     directory = _directory_of(file.parts[0])
     if fs.directory_id(directory) != file.directory_id:
         raise OutputError(
-            f"{file.target} cannot be completed: it was written on another machine",
-            detail=f"{directory} is another directory there than where the JobManager runs",
+            f"cannot commit {file.target}: it was written on another machine",
+            detail=f"{directory} is not the same directory on that machine and on the "
+            "JobManager's machine",
             hint="write to a directory that all machines share",
         )
 

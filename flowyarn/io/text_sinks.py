@@ -136,8 +136,8 @@ class _OneFileSink(Sink, ABC):
     def _check(self, target: str, context: SinkWriterContext) -> None:
         if fs.is_directory(target):
             raise OutputTargetError(
-                f"cannot write the file {target}: a directory has that name",
-                hint="name another file, or remove the directory",
+                f"cannot write the file {target}: a directory with that name exists",
+                hint="choose another path, or remove the directory",
             )
         if self.overwrite:
             if context.parallelism > 1:
@@ -163,9 +163,9 @@ class _OneFileSink(Sink, ABC):
 
 def _exists(target: str) -> OutputTargetError:
     return OutputTargetError(
-        f"{target} exists already and is not overwritten",
-        hint="remove it, name another file, or pass overwrite=True "
-        "(a table has 'write-mode' = 'OVERWRITE')",
+        f"{target} already exists and is not overwritten",
+        hint="remove it, choose another path, or pass overwrite=True (for a table, set "
+        "'write-mode' = 'OVERWRITE')",
     )
 
 
@@ -419,7 +419,7 @@ class _GrowingWriter(_TextWriter):
         self._ended = False
 
     def _open(self) -> BinaryIO:
-        assert not self._ended, "written to after the end of the input"
+        assert not self._ended, "write after the end of the input"
         if self._file is None:
             if not self._replaces and fs.exists(self._target):
                 raise _exists(self._target)  # the file was created after `_check`
@@ -434,9 +434,10 @@ class _GrowingWriter(_TextWriter):
                     fs.flush(file)
                 elif not fs.sync(file):
                     raise OutputTargetError(
-                        f"a stream without an end cannot be written to {self._target}",
-                        detail="what is in a checkpoint would be lost there if the job fails",
-                        hint="write it with a FileSink",
+                        f"an unbounded stream cannot be written to {self._target}",
+                        detail="checkpointed output would be lost on this file system if the job "
+                        "fails",
+                        hint="use a FileSink instead",
                     )
         if end_of_input:
             self._ended = True

@@ -72,7 +72,7 @@ class KubernetesApi:
             from kubernetes import client, config
         except ImportError as error:
             raise ConfigurationError(
-                "Kubernetes needs a client that is not installed",
+                "the Kubernetes client library is not installed",
                 detail=str(error),
                 hint="pip install 'flowyarn[kubernetes]'",
             ) from error
@@ -88,10 +88,11 @@ class KubernetesApi:
                 config.load_incluster_config(client_configuration=settings)
             except config.ConfigException as error:
                 raise ConfigurationError(
-                    "no Kubernetes cluster is configured here",
+                    "no Kubernetes cluster is configured",
                     detail=str(problem),
-                    hint="`kubectl cluster-info` has to work; KUBECONFIG or "
-                    f"{options.KUBERNETES_CONFIG_FILE.key} names another file than ~/.kube/config",
+                    hint="check that `kubectl cluster-info` works; set KUBECONFIG or "
+                    f"{options.KUBERNETES_CONFIG_FILE.key} to use a file other than "
+                    "~/.kube/config",
                 ) from error
         settings.retries = False  # callers decide whether to retry
         return cls(client.ApiClient(settings), configuration.get(options.KUBERNETES_NAMESPACE))
@@ -212,17 +213,17 @@ def _refusal(status: int | None, text: str | bytes) -> KubernetesError:
         pass
     hint = None
     if status == 401:
-        hint = "log in to the cluster, until `kubectl get pods` works"
+        hint = "log in to the cluster and check that `kubectl get pods` works"
     elif status == 403 and "quota" not in text:
-        hint = "who administers the cluster can allow it; examples/kubernetes/rbac.yaml says what"
-    error = KubernetesError(f"Kubernetes refuses: {text}", hint=hint)
+        hint = "ask the cluster administrator for the permissions in examples/kubernetes/rbac.yaml"
+    error = KubernetesError(f"Kubernetes rejected the request: {text}", hint=hint)
     error.status = status or 0
     return error
 
 
 def _unreachable(error: Exception) -> ClusterUnreachableError:
     return ClusterUnreachableError(
-        "Kubernetes' API server does not answer",
+        "the Kubernetes API server is not responding",
         detail=str(error),
-        hint="`kubectl cluster-info` shows where it should be",
+        hint="run `kubectl cluster-info` to check its address",
     )

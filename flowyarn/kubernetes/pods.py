@@ -37,7 +37,7 @@ def end_reason(pod: Mapping[str, Any]) -> str:
         if ended:
             deleted = "deletionTimestamp" in pod["metadata"]
             return "the pod was deleted" if deleted else _end(ended, pod)
-    return "it has ended" if status.get("phase") in ("Succeeded", "Failed") else ""
+    return "the pod has terminated" if status.get("phase") in ("Succeeded", "Failed") else ""
 
 
 def waiting_reason(pod: Mapping[str, Any]) -> str:
@@ -47,15 +47,15 @@ def waiting_reason(pod: Mapping[str, Any]) -> str:
         if condition["type"] == "PodScheduled" and condition["status"] == "False":
             # The first sentence has the reason; the rest is about pods that could be evicted.
             message = str(condition.get("message") or condition.get("reason") or "")
-            return f"no node for the pod: {_one_line(message.partition('. ')[0])}"
+            return f"cannot schedule the pod: {_one_line(message.partition('. ')[0])}"
     if status.get("phase") == "Running" and is_ready(pod):
         return ""
     node = node_of(pod)
     if not node:
-        return "Kubernetes looks for a node"
+        return "waiting for the pod to be scheduled"
     if any((container.get("state") or {}).get("running") for container in _containers(pod)):
         return f"the process is starting on {node}"
-    return f"{node} is fetching the image, or making the container"
+    return f"{node} is pulling the image or creating the container"
 
 
 def node_of(pod: Mapping[str, Any]) -> str:
@@ -93,7 +93,7 @@ def _end(ended: Mapping[str, Any], pod: Mapping[str, Any]) -> str:
         ]
         limit = next(filter(None, limits), "its limit")
         role = pod["metadata"].get("labels", {}).get("component", "taskmanager")
-        return f"killed for memory: the pod may use {limit} ({role}.memory.process.size)"
+        return f"out of memory: the pod exceeded {limit} ({role}.memory.process.size)"
     code = ended.get("exitCode")
     summary = "killed" if code == _KILLED else f"ended with exit code {code}"
     return _joined(summary, _last_error(str(ended.get("message") or "")))

@@ -33,7 +33,7 @@ def say_if_missing(logger: logging.Logger) -> None:
     """Warn, once per process that runs jobs, if the pure Python fallback is in use."""
     if kernel is None:
         logger.warning(
-            "flowyarn's compiled part is not there (%s): "
-            "Rows, and records that are copied, take up to three times the CPU",
+            "The compiled extension of flowyarn is not available (%s); processing Rows and "
+            "copying records uses up to three times as much CPU",
             missing,
         )

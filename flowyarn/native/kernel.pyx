@@ -39,7 +39,7 @@ cdef class RowFields:
     def __init__(self, *args, **kwargs):
         if kwargs:
             if args:
-                raise ValueError("a Row takes positional or named values, not both")
+                raise ValueError("a Row accepts positional or named values, not both")
             self._fields = list(kwargs)
             self._values = list(kwargs.values())
         else:
@@ -78,7 +78,7 @@ cdef class RowFields:
         if type(item) is not str:
             return self._values[item]
         if self._fields is None:
-            raise ValueError(f"{item!r}: the row has no field names")
+            raise ValueError(f"cannot access field {item!r}: the row has no field names")
         index = self._position(item)
         return self._values[<object>index if index >= 0 else self._fields.index(item)]
 

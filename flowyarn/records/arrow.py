@@ -148,7 +148,7 @@ def columns_from_rows(rows: Sequence[Any], type_info: TypeInformation) -> pa.Rec
     try:
         columns = _columns(rows, plan)
         if _infinities(columns.columns):
-            raise OverflowError("a number became infinite, or was")
+            raise OverflowError("a number is infinite or overflowed to infinity")
         return columns
     except (pa.ArrowException, TypeError, ValueError, OverflowError, AttributeError) as error:
         if plan.convert is None:
@@ -156,7 +156,7 @@ def columns_from_rows(rows: Sequence[Any], type_info: TypeInformation) -> pa.Rec
         converted = plan.convert(list(rows))
         if converted is rows:
             raise TypeMismatchError(
-                f"records cannot become columns of {plan.schema}", detail=str(error)
+                f"cannot convert records to columns with schema {plan.schema}", detail=str(error)
             ) from error
         return _columns(converted, plan)
 
@@ -164,21 +164,21 @@ def columns_from_rows(rows: Sequence[Any], type_info: TypeInformation) -> pa.Rec
 def _columns(rows: Sequence[Any], plan: _Plan) -> pa.RecordBatch:
     if plan.is_row:
         if any([row._fields is not None and row._fields != plan.names for row in rows]):
-            raise TypeError("fields in another order")
+            raise TypeError("row fields do not match the declared names and order")
         if any([row._row_kind is not RowKind.INSERT for row in rows]):
             raise TypeMismatchError(
-                "a Row that updates or deletes cannot become columns",
-                hint="keep changelogs in rows: use Python functions and row formats",
+                "cannot convert an update or delete Row to columns",
+                hint="process changelogs as rows, with Python functions and row formats",
             )
         rows = [row._values for row in rows]
     elif plan.is_tuple and not all([isinstance(row, tuple) for row in rows]):
-        raise TypeError("not tuples")
+        raise TypeError("records are not tuples")
     if not (plan.is_row or plan.is_tuple):
         columns: list[Any] = [rows]
     else:
         columns = list(zip(*rows, strict=True)) if rows else [() for _ in plan.names]
         if len(columns) != len(plan.names):
-            raise TypeError("not as many fields as declared")
+            raise TypeError("the number of fields does not match the declared type")
     arrays = [
         pa.array(column if encode is None else encode(list(column)), field.type)
         for column, encode, field in zip(columns, plan.to_arrow, plan.schema, strict=True)
@@ -201,7 +201,7 @@ def cast_column(column: pa.Array, wanted: pa.DataType) -> pa.Array:
     )
     converted = pc.cast(column, options=options)
     if _infinities([converted]) > _infinities([column], pa.float64()):
-        raise pa.ArrowInvalid(f"a number of the column does not fit into the type {wanted}")
+        raise pa.ArrowInvalid(f"a value in the column is out of range for type {wanted}")
     return converted
 
 
@@ -263,7 +263,7 @@ def _encode_one(type_info: TypeInformation) -> Callable[[Any], Any] | None:
 def _encode_text(kind: type) -> Callable[[Any], str]:
     def encode(value: Any) -> str:
         if not isinstance(value, kind):
-            raise TypeError(f"{value!r} is no {kind.__name__}")
+            raise TypeError(f"{value!r} is not of type {kind.__name__}")
         return str(value)
 
     return encode

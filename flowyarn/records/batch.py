@@ -165,7 +165,7 @@ class RecordBatch:
         if self._columns is None:
             from flowyarn.records.arrow import columns_from_rows
 
-            assert self._rows is not None and self.type_info is not None, "no type, no columns"
+            assert self._rows is not None and self.type_info is not None, "columns require a type"
             self._columns = columns_from_rows(self._rows, self.type_info)
         return self._columns
 
@@ -212,7 +212,7 @@ class RecordBatch:
         if rows is None:
             # If the batch has both rows and columns, only rows are selected. Columns are recomputed
             # on demand.
-            assert self._columns is not None, "one of two faces"
+            assert self._columns is not None, "a batch must have rows or columns"
             columns = _columns_at(self._columns, indices)
         return RecordBatch(
             None if rows is None else _at(rows, indices),

@@ -116,7 +116,7 @@ def _error(mismatch: _Mismatch, records: list[Any], declared: TypeInformation) -
     value = mismatch.value
     field = f" in {mismatch.path.lstrip('.')}" if mismatch.path else ""
     message = f"{short(value)} ({type(value).__name__}){field} is not of type {mismatch.expected}"
-    hint = "declare the type that the function returns, or return what was declared"
+    hint = "declare the type that the function returns, or return values of the declared type"
     if mismatch.too_large:
         message = f"{short(value)}{field} does not fit into the type {mismatch.expected}"
         hint = (
@@ -183,9 +183,10 @@ def check_readable(type_info: RowTypeInfo) -> None:
     for name, declared in pairs:
         if _holds_objects(declared):
             raise ConfigurationError(
-                f"the column {name} cannot be read from files as {declared}",
-                detail="its values would be pickled objects, which run what their writer wants",
-                hint="declare what the column holds: Types.PRIMITIVE_ARRAY(Types.BYTE()) are bytes",
+                f"cannot read column {name} from files as {declared}",
+                detail="its values would be pickled objects, and unpickling can run arbitrary code",
+                hint="declare a specific column type, such as "
+                "Types.PRIMITIVE_ARRAY(Types.BYTE()) for bytes",
             )
 
 

@@ -167,7 +167,7 @@ class RowType(DataType):
         """
         if isinstance(field, str):
             if data_type is None:
-                raise ValueError(f"the type of {field!r} is missing")
+                raise ValueError(f"missing data type for field {field!r}")
             field = RowField(field, data_type)
         object.__setattr__(self, "parameters", (*self.fields, field))
         return self
@@ -461,7 +461,7 @@ class DataTypes:
         """
         last = lower_resolution or upper_resolution
         if last.in_months != upper_resolution.in_months:
-            raise ValueError(f"no interval is in {upper_resolution.unit} and {last.unit}")
+            raise ValueError(f"an interval cannot combine {upper_resolution.unit} and {last.unit}")
         return DataType("INTERVAL_YEAR_MONTH" if last.in_months else "INTERVAL_DAY_TIME")
 
     @staticmethod

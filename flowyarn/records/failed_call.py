@@ -85,7 +85,7 @@ class FailedCall:
             msgspec.convert(data, _Schema)
             check_literals(data)
         except (ValueError, msgspec.ValidationError, RecursionError) as error:
-            raise InputError("this is no failed call", detail=str(error)) from error
+            raise InputError("not a valid failed call", detail=str(error)) from error
         self.said: dict[str, Any] = data
 
     @classmethod
@@ -101,7 +101,7 @@ class FailedCall:
         try:
             return cls(path.read_text())
         except (OSError, UnicodeDecodeError) as error:
-            raise InputError(f"{path} cannot be read", detail=str(error)) from error
+            raise InputError(f"cannot read {path}", detail=str(error)) from error
 
     def summary(self) -> str:
         """Return a one-line summary with the time, the operator, the key and the error."""
@@ -126,14 +126,19 @@ class FailedCall:
         yield f"  operator  {data['operator']}"
         for name, value in [*zip(data["names"], data["arguments"], strict=False)]:
             if not (type(value) is dict and "$part" in value):
-                changed = " (as the function left it)" if name in data.get("changed", ()) else ""
+                changed = (
+                    " (as modified by the function)" if name in data.get("changed", ()) else ""
+                )
                 yield f"  {name:9} {shown(value)}{changed}"
         if "key" in data:
             yield f"  key       {shown(data['key'])}"
         for name, _, _, value in data.get("state", ()):
             yield f"  state     {name} = {shown(value)}"
         if data.get("state") and not data.get("state_is_before"):
-            yield "            (as the function left it; the next failure has it as it was before)"
+            yield (
+                "            (state after the call; the next failure records the state "
+                "before the call)"
+            )
         for name, timers in data.get("timers", {}).items():
             if timers:
                 yield f"  timers    {name.rpartition('/')[2]}: {[time for time, _ in timers]}"

@@ -65,7 +65,7 @@ class OpaqueValue:
         self.text = text
 
     def __repr__(self) -> str:
-        return f"<{self.text}, kept as text only>"
+        return f"<{self.text}, recorded as text only>"
 
 
 def plain(value: Any, values_max: int = VALUES_MAX, parts: Mapping[str, Any] = NO_PARTS) -> Any:
@@ -289,7 +289,7 @@ def set_attribute(target: Any, name: str, value: Any) -> None:
 
 def no_class(module: str, name: str) -> Any:
     """Reject every class lookup. This is the `find_class` for callers that only inspect data."""
-    raise LookupError(f"{module}.{name} is not to be looked for")
+    raise LookupError(f"cannot load {module}.{name} because class lookup is disabled")
 
 
 def restored(
@@ -333,7 +333,7 @@ class _Reader:
         if not isinstance(kind, type) or any(
             "__del__" in vars(base) or "__call__" in vars(base) for base in kind.__mro__
         ):
-            raise ValueError(f"{module}.{path} is not a class of data")
+            raise ValueError(f"{module}.{path} is not a data-only class")
         return kind
 
     def restored(self, tree: Any) -> Any:

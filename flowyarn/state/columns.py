@@ -144,7 +144,7 @@ class Column:
         self._keys.add(other._keys)
         if self._by_key is None or other._by_key is None:
             self._take_for_maps()
-            assert self._values is not None, "made just now"
+            assert self._values is not None, "set by the previous call"
             self._values.add(other._any_value())
             return
         same = not self._by_key or self._by_key.keys() == other._by_key.keys()

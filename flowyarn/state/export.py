@@ -28,7 +28,8 @@ def write(state: SavepointState, path: str) -> None:
     ending = path.rpartition(".")[2].lower()
     if ending not in _WRITERS:
         raise UsageError(
-            f"{path}: in which format?", hint=f"end it in one of .{', .'.join(_WRITERS)}"
+            f"cannot determine the output format of {path}",
+            hint=f"use one of the extensions .{', .'.join(_WRITERS)}",
         )
     if exists(path):
         reject_write(f"overwrite {path}")

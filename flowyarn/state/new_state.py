@@ -80,8 +80,8 @@ class NewState:
 
         if not hasattr(self.table, "__arrow_c_stream__"):
             raise StateError(
-                f"state {self.name!r} cannot be made of a {type(self.table).__name__}",
-                hint="give it a pyarrow.Table or RecordBatchReader, or a DataFrame",
+                f"cannot create state {self.name!r} from a {type(self.table).__name__}",
+                hint="pass a pyarrow.Table, a RecordBatchReader or a DataFrame",
             )
         reader = pa.RecordBatchReader.from_stream(self.table)
         names = reader.schema.names
@@ -90,13 +90,13 @@ class NewState:
         if missing:
             raise StateError(
                 f"the table of state {self.name!r} has no column {missing[0]!r}",
-                detail=f"it has {', '.join(names)}",
-                hint='say which columns it is: key="user", value="count"',
+                detail=f"available columns: {', '.join(names)}",
+                hint='specify the columns, for example key="user", value="count"',
             )
         if "window" in names and not pa.types.is_null(reader.schema.field("window").type):
             raise StateError(
-                f"state {self.name!r} belongs to windows, and cannot be written",
-                hint="drop the column `window` if it is another one",
+                f"cannot write state {self.name!r}: window state is not supported",
+                hint="if the `window` column is unrelated to window state, drop it",
             )
         return reader
 
@@ -172,7 +172,7 @@ class NewState:
         except TypeMismatchError as error:
             subject = "a key of state" if is_key else "state"
             error.message = f"{subject} {self.name!r}: {error.message}"
-            error.hint = "cast the column, or declare the type that it has"
+            error.hint = "cast the column, or declare its actual type"
             raise
 
 

@@ -29,8 +29,10 @@ def check_readable(directory: str, sections: Iterable[StateSection]) -> None:
     for section in sections:
         if section.content not in _CONTENTS:
             raise StateError(
-                f"{directory} is a checkpoint with files of {section.content}: they are no tables",
-                hint="start the job from it and take a savepoint, which has all of its state",
+                f"{directory} is a checkpoint with {section.content} files, which cannot be read "
+                "as tables",
+                hint="start the job from this checkpoint and take a savepoint, then read the "
+                "savepoint",
             )
 
 
@@ -56,5 +58,5 @@ def pieces_of(directory: str, sections: Iterable[StateSection]) -> Iterator[Piec
                     yield from read_pieces(file, from_message(section, ""))
         except StateError as error:
             error.detail = "\n".join(filter(None, (f"the file is {path}", error.detail)))
-            error.hint = "copy the savepoint again, if it is a copy: it is not whole"
+            error.hint = "the savepoint is incomplete or corrupt; if it is a copy, copy it again"
             raise

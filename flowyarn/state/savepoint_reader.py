@@ -102,7 +102,7 @@ class SavepointReader:
                 for state in states:
                     state.check()
                 state_names = [candidate.name for candidate in states]
-                suffix = "" if operator is None else f" of {operator}"
+                suffix = "" if operator is None else f" in operator {operator}"
                 raise _unknown(f"{self.path} has no state {name!r}{suffix}", name, state_names)
         if kind is not None:
             matching = [candidate for candidate in matching if candidate.kind == kind]
@@ -111,9 +111,9 @@ class SavepointReader:
         if not matching:
             raise StateError(f"{self.path} has no such state")
         raise StateError(
-            f"{len(matching)} states of {self.path} could be meant",
+            f"{len(matching)} states in {self.path} match",
             detail="\n".join(str(candidate) for candidate in matching[:10]),
-            hint="name operator and state",
+            hint="specify the operator and the state name",
         )
 
 
@@ -134,9 +134,9 @@ def find_operator(content: CheckpointMetadata, name: str) -> OperatorMetadata:
         operator_names = [operator.uid or operator.name for operator in content.operators]
         raise _unknown(f"the savepoint has no operator {name!r}", name, operator_names)
     raise StateError(
-        f"{len(matching)} operators are called {name!r}, and have no uid",
-        detail=f"their ids: {', '.join(candidate.id for candidate in matching)}",
-        hint="give the id in place of the name",
+        f"{len(matching)} operators without a uid are named {name!r}",
+        detail=f"operator IDs: {', '.join(candidate.id for candidate in matching)}",
+        hint="specify the operator ID instead of the name",
     )
 
 
@@ -145,7 +145,7 @@ def _unknown(message: str, name: str, known: list[str]) -> StateError:
     near = difflib.get_close_matches(name, known, n=1)
     return StateError(
         message,
-        detail=f"it has {', '.join(known)}" if known else "it has none",
+        detail=f"available: {', '.join(known)}" if known else "available: none",
         hint=f"did you mean {near[0]}?" if near else None,
     )
 

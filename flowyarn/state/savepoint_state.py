@@ -113,9 +113,10 @@ class SavepointState:
                 ]
             except (pa.ArrowException, TypeError, ValueError, OverflowError) as error:
                 raise StateError(
-                    f"{self} has values that Arrow does not take",
+                    f"{self} contains values that cannot be converted to Arrow",
                     detail=str(error),
-                    hint="read it as JSON: `rows()`, or `flow savepoint inspect` without -o",
+                    hint="read the state as JSON with `rows()`, or with `flow savepoint inspect` "
+                    "without -o",
                 ) from error
             yield pa.RecordBatch.from_arrays(arrays, schema=schema)
 
@@ -168,7 +169,7 @@ class SavepointState:
         try:
             yield
         except RecursionError as error:
-            raise StateError(f"{self} has objects that hold themselves") from error
+            raise StateError(f"{self} contains objects with circular references") from error
 
     def write(self, path: str) -> None:
         """Export the state to a Parquet, CSV or JSON Lines file.

@@ -94,8 +94,8 @@ class SavepointWriter:
         """
         if not 1 <= max_parallelism <= MAX_PARALLELISM_MAX:
             raise StateError(
-                f"a job's parallelism can be at most 1 to {MAX_PARALLELISM_MAX:,}, "
-                f"not {max_parallelism}"
+                f"max_parallelism must be between 1 and {MAX_PARALLELISM_MAX:,}, got "
+                f"{max_parallelism}"
             )
         content = CheckpointMetadata(
             job_id=random_id(), job_name="a table", checkpoint_id=1, savepoint=True
@@ -274,8 +274,8 @@ class SavepointWriter:
         files = files_of(path)
         if files.names(path):
             raise StateError(
-                f"there is something in {path} already",
-                hint="a savepoint gets a directory of its own",
+                f"directory {path} is not empty",
+                hint="write each savepoint to a new or empty directory",
             )
         content = CheckpointMetadata()
         content.CopyFrom(self._content)
@@ -310,7 +310,7 @@ def _described(
     items = descriptor.type_info
     if kind in ("list", "union") and isinstance(items, ListTypeInfo):
         return "items", (None, items.elem_type)
-    raise StateError(f"there is no {kind} state of a {type(descriptor).__name__}")
+    raise StateError(f"{kind} state is not supported for a {type(descriptor).__name__}")
 
 
 def _listed(columns: _Columns) -> tuple[str, ...]:

@@ -26,7 +26,7 @@ def cache_directory(name: str) -> Path:
         base = Path(tempfile.gettempdir(), f"flowyarn-cache-{os.getuid()}")
         if not _make_private(base):
             raise ClusterError(
-                f"the directory {base} belongs to another user, or others can write it",
+                f"the directory {base} belongs to another user or is writable by other users",
                 hint="remove it, or set XDG_CACHE_HOME to a directory of your own",
             )
     directory = base / name

@@ -66,5 +66,5 @@ class ManualClock:
         Args:
             by_ms: The duration in milliseconds. Must not be negative.
         """
-        assert by_ms >= 0, "time does not go back"
+        assert by_ms >= 0, "the clock cannot move backward"
         self._now_ms += by_ms

@@ -35,8 +35,8 @@ _loading = threading.RLock()
 _SEARCH_DEPTH_MAX = 8
 
 _HINT = (
-    "create such objects (connections, locks, open files, threads) in open(), "
-    "in the task, rather than where the job is written"
+    "create objects such as connections, locks, open files and threads in open(), which runs in "
+    "the task, rather than in the code that defines the job"
 )
 
 
@@ -66,7 +66,7 @@ def dumps(
     # Pickling runs `__reduce__` and `__getstate__` of user classes, which may raise anything.
     except Exception as error:
         path, culprit = _find_culprit(obj)
-        where = f"it is held as {path}" if path else "it is the object itself"
+        where = f"referenced through {path}" if path else "the object itself cannot be pickled"
         raise SerializationError(
             f"{what} cannot be {purpose}: {_describe(culprit)} cannot be pickled",
             detail=f"{where}\n{type(error).__name__}: {error}",

@@ -84,8 +84,11 @@ def program_traceback(error: BaseException) -> str:
     )
     text = "".join(formatted.format()).rstrip("\n")
     if isinstance(error, ModuleNotFoundError) and (error.name or "").split(".")[0] == "pyflink":
-        text += "\nHint: `flow run` runs the program as it is; for `python` import flowyarn where"
-        text += " it imports pyflink: the names are the same"
+        text += (
+            "\nHint: `flow run` runs the program unchanged; to run it with `python`, import "
+            "flowyarn"
+        )
+        text += " instead of pyflink (the names are the same)"
     return text
 
 

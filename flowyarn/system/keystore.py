@@ -43,14 +43,14 @@ def read_identity(
         else:
             keystore = pkcs12.load_pkcs12(data, _bytes(password))
             if keystore.key is None or keystore.cert is None:
-                raise ValueError("there is no private key with its certificate in it")
+                raise ValueError("the keystore contains no private key with a certificate")
             key = keystore.key
             chain = [keystore.cert, *keystore.additional_certs]
             certificates = b"".join(entry.certificate.public_bytes(Encoding.PEM) for entry in chain)
     except (ValueError, TypeError) as error:
         raise _unusable(path, option, error) from error
     if not certificates:
-        raise _unusable(path, option, ValueError("there is no certificate in it"))
+        raise _unusable(path, option, ValueError("the file contains no certificate"))
     plain = key.private_bytes(
         Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
@@ -81,7 +81,7 @@ def read_authorities(path: str, password: str | None, option: str) -> bytes:
         chain = [entry for entry in (store.cert, *store.additional_certs) if entry is not None]
         certificates = b"".join(entry.certificate.public_bytes(Encoding.PEM) for entry in chain)
     if not certificates:
-        raise _unusable(path, option, ValueError("there is no certificate in it"))
+        raise _unusable(path, option, ValueError("the file contains no certificate"))
     return certificates
 
 
@@ -98,7 +98,7 @@ def _read(path: str, option: str) -> bytes:
         ) from error
     if data.startswith(_JKS):
         raise ConfigurationError(
-            f"{option}: {path} is in Java's old format",
+            f"{option}: {path} is in the unsupported JKS format",
             hint="convert it: keytool -importkeystore -srckeystore OLD -destkeystore NEW "
             "-deststoretype pkcs12",
         )
@@ -114,7 +114,7 @@ def _certificates_in(data: bytes) -> bytes:
 
 def _unusable(path: str, option: str, error: Exception) -> ConfigurationError:
     return ConfigurationError(
-        f"{option}: {path} is of no use",
+        f"{option}: {path} cannot be loaded",
         detail=str(error) or type(error).__name__,
-        hint="give a PEM file or a PKCS #12 keystore, and its password where it has one",
+        hint="specify a PEM file or a PKCS #12 keystore, and its password if it has one",
     )

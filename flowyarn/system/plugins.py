@@ -54,7 +54,8 @@ class Plugins:
             except (ImportError, AttributeError) as error:
                 package = entry.dist.name if entry.dist is not None else "a package"
                 raise ConfigurationError(
-                    f"{package} has {name!r} for {self.group}, and it cannot be loaded",
+                    f"{package} provides the plugin {name!r} for {self.group}, but it cannot be "
+                    "loaded",
                     detail=f"{entry.value}: {error}",
                     hint=f"pip install --upgrade {package}" if entry.dist is not None else None,
                 ) from error

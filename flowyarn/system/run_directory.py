@@ -132,8 +132,8 @@ def own_directory(directory: Path, *, make: bool = True) -> Path:
         return directory
     if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.getuid():
         raise ClusterError(
-            f"{directory} is not a directory of this user's",
-            detail="others could change what is kept there",
+            f"{directory} is not a directory owned by the current user",
+            detail="other users could modify its contents",
             hint=f"remove it (rm -r {directory})",
         )
     if status.st_mode & 0o077:

@@ -85,7 +85,7 @@ class Catalog:
             SqlError: If that session already has a catalog with this name.
         """
         if name in catalogs.catalog_names():
-            raise SqlError(f"there is a catalog {name!r} already")
+            raise SqlError(f"catalog {name!r} already exists")
         catalogs.databases[name] = self._catalogs.databases_of(self._name)
         if self._name in self._catalogs.outside:
             catalogs.outside[name] = self._catalogs.outside[self._name]

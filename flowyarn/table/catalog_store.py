@@ -43,12 +43,13 @@ class CatalogStore:
         path = self._configuration.get(options.TABLE_CATALOG_PATH)
         if path is None:
             raise ConfigurationError(
-                f"{options.TABLE_CATALOG_STORE.key} = file needs {options.TABLE_CATALOG_PATH.key}"
+                f"{options.TABLE_CATALOG_STORE.key} = file requires "
+                f"{options.TABLE_CATALOG_PATH.key}"
             )
         if not fs.is_directory(path):
             raise ConfigurationError(
-                f"{options.TABLE_CATALOG_PATH.key}: there is no directory {path}",
-                hint="make it first",
+                f"{options.TABLE_CATALOG_PATH.key}: directory {path} does not exist",
+                hint="create the directory first",
             )
         return path
 
@@ -82,11 +83,13 @@ class CatalogStore:
         try:
             catalog_options = yaml.load(text, yaml.BaseLoader)
         except (yaml.YAMLError, RecursionError) as error:
-            raise ConfigurationError(f"{path} is not YAML", detail=str(error)) from error
+            raise ConfigurationError(f"{path} is not valid YAML", detail=str(error)) from error
         if not isinstance(catalog_options, dict) or not all(
             isinstance(value, str) for value in catalog_options.values()
         ):
-            raise ConfigurationError(f"{path} has no options: `key: value` was expected")
+            raise ConfigurationError(
+                f"{path} does not contain catalog options: expected `key: value` pairs"
+            )
         return catalog_options
 
     def keep(self, name: str, catalog: Mapping[str, str]) -> None:

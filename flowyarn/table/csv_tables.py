@@ -120,7 +120,7 @@ class CsvTableSink(TableSink):
         write_mode: int | None = None,
     ) -> None:
         if write_mode not in (None, WriteMode.NO_OVERWRITE, WriteMode.OVERWRITE):
-            raise ProgramError(f"there is no write mode {write_mode!r}", hint="WriteMode.OVERWRITE")
+            raise ProgramError(f"unknown write mode {write_mode!r}", hint="WriteMode.OVERWRITE")
         options = {
             "path": os.fspath(path),
             "field-delimiter": field_delimiter,

@@ -39,7 +39,7 @@ def load_pandas() -> Any:
         import pandas
     except ModuleNotFoundError as error:
         raise ConfigurationError(
-            "DataFrames need the package pandas", hint="pip install 'flowyarn[pandas]'"
+            "DataFrame support requires the pandas package", hint="pip install 'flowyarn[pandas]'"
         ) from error
     return pandas
 

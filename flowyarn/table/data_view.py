@@ -125,7 +125,10 @@ class _Removing(Iterator[Any]):
     def remove(self) -> None:
         """Remove the most recently returned entry from the map."""
         if self._last is None:
-            raise ProgramError("remove() needs an entry", hint="call next(...) first")
+            raise ProgramError(
+                "remove() was called before the iterator returned an entry",
+                hint="call next(...) first",
+            )
         self._entries.remove(self._last[0])
 
 

@@ -134,7 +134,9 @@ def chosen_columns(names: Sequence[str], node: Call) -> list[str]:
         if isinstance(name, int) and 0 < name <= len(names):
             return name - 1
         if name not in names:
-            raise ProgramError(f"there is no column {name!r}", hint=f"there are {', '.join(names)}")
+            raise ProgramError(
+                f"column {name!r} does not exist", hint=f"available columns: {', '.join(names)}"
+            )
         return names.index(name)
 
     chosen: list[int] = []

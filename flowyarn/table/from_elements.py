@@ -50,7 +50,7 @@ def table_of(
 def _fields_of(rows: Sequence[tuple[Any, ...]], names: Any) -> tuple[RowField, ...]:
     """Infer the column types from the values in the rows."""
     if not rows:
-        raise ProgramError("from_elements needs at least one element, or a DataTypes.ROW")
+        raise ProgramError("from_elements requires at least one element or a DataTypes.ROW schema")
     names = list(names or [f"_{number + 1}" for number in range(len(rows[0]))])
     columns = zip(names, zip(*rows, strict=True), strict=True)
     return tuple([RowField(name, type_of_values(values)) for name, values in columns])

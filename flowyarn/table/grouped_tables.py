@@ -124,7 +124,7 @@ class WindowedTable:
         keys = as_expressions(fields)
         window = Name((self._window.name,))
         if window not in [key.node for key in keys]:
-            raise ProgramError(f"group by the window {self._window.name!r}, too")
+            raise ProgramError(f"group_by must include the window {self._window.name!r}")
         return WindowGroupedTable(self._table, self._window, keys)
 
 

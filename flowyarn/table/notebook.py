@@ -150,7 +150,7 @@ def look(result: TableResult) -> str:
     more = "so far; execute() shows how they change" if result.with_kinds else "or more"
     client = result.get_job_client()
     if client is not None and (restarts := client.progress().last_restarts):
-        more = f"so far; the job fails, and is started again: {restarts[-1].cause}"
+        more = f"so far; the job failed and is being restarted: {restarts[-1].cause}"
     _end(result)
     with reader.lock:
         return contents.html(f" {more}")
@@ -186,7 +186,7 @@ def follow(result: TableResult) -> Contents:
         FlowyarnError: If the query fails.
     """
     contents = Contents(result.fields, newest=result.with_kinds)
-    handle = show(contents, ", it begins")
+    handle = show(contents, ", starting")
     reader = _Reader(contents, result.collect(), None)
     start_s = time.monotonic()
     suffix = ""

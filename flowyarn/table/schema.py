@@ -91,7 +91,7 @@ class Schema:
 
         def _with(self, column: Column) -> Schema.Builder:
             if column.name in [existing.name for existing in self._schema.columns]:
-                raise ProgramError(f"there are two columns {column.name!r}")
+                raise ProgramError(f"duplicate column name {column.name!r}")
             self._schema = replace(self._schema, columns=(*self._schema.columns, column))
             return self
 
@@ -101,7 +101,8 @@ class Schema:
                 data_type = parse_type(data_type)
             if not isinstance(data_type, DataType):
                 raise ProgramError(
-                    f"column {column_name!r} has no data type", hint="for example DataTypes.INT()"
+                    f"column {column_name!r} does not have a valid data type",
+                    hint="pass a data type such as DataTypes.INT()",
                 )
             return self._with(Column(column_name, data_type))
 

@@ -64,7 +64,7 @@ class StatementSet:
             SqlError: If the statement is invalid or is not an INSERT.
         """
         if not isinstance(node, Insert):
-            raise text.error("an INSERT was expected", node.position)
+            raise text.error("expected an INSERT statement", node.position)
         self._insertions.append(InsertBinder(self._session, text).insertion(node))
         return self
 
@@ -121,7 +121,7 @@ class StatementSet:
             SqlError: If the set is empty.
         """
         if not self._insertions:
-            raise SqlError("there is nothing to insert")
+            raise SqlError("statement set contains no INSERT statements")
         insertions = list(self._insertions)
         self._insertions.clear()
         return self._session.insert(insertions, job_name)

@@ -249,7 +249,9 @@ def as_expression(value: Any) -> Expression:
         parser = _Parser(_Text(value))
         return parser.whole(parser.item)
     if not isinstance(value, Expression):
-        raise ProgramError(f"{value!r} is no expression", hint='columns are named by col("name")')
+        raise ProgramError(
+            f"{value!r} is not an expression", hint='use col("name") to reference a column'
+        )
     return value
 
 

@@ -362,7 +362,10 @@ class Table(Queried):
             [3, 4]
         """
         if not isinstance(window, GroupWindow):
-            raise ProgramError(f"{window!r} is no window", hint="end it in .alias('w')")
+            raise ProgramError(
+                f"expected a group window, got {window!r}",
+                hint="finish the window definition with .alias('w')",
+            )
         return WindowedTable(self, window)
 
     def over_window(self, *over_windows: OverWindow) -> OverWindowedTable:

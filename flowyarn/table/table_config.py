@@ -88,7 +88,9 @@ class TableConfig:
             ConfigurationError: If `sql_dialect` is any other dialect.
         """
         if sql_dialect is not SqlDialect.DEFAULT:
-            raise ConfigurationError("only Flink's own dialect of SQL is understood, not Hive's")
+            raise ConfigurationError(
+                "the Hive SQL dialect is not supported; use Flink's default dialect"
+            )
 
     def set_python_executable(self, python_exec: str) -> None:
         """Set the Python interpreter that runs user-defined functions.
@@ -115,7 +117,7 @@ class TableConfig:
             time_zone(name)
         except (KeyError, ValueError) as error:
             raise ConfigurationError(
-                f"there is no time zone {name!r}", hint="such as UTC, or Europe/Berlin"
+                f"unknown time zone {name!r}", hint="use a name such as UTC or Europe/Berlin"
             ) from error
         return name
 

@@ -538,14 +538,14 @@ class TableEnvironment:
         catalog, database, name = self._catalogs.path(parse_path(table_path))
         if not dropped and catalog in self._catalogs.outside and self._has(table_path):
             owner = self._catalogs.owner(catalog)
-            assert owner is not None, "it is outside"
+            assert owner is not None, "an external catalog always has a backend"
             owner.drop(database, name)
             dropped = True
         return self._dropped(dropped, table_path, ignore_if_not_exists)
 
     def _dropped(self, known: bool, path: str, ignore: bool) -> bool:
         if not (known or ignore):
-            raise SqlError(f"there is no table or view {path!r}")
+            raise SqlError(f"table or view {path!r} does not exist")
         return known
 
     def drop_temporary_view(self, view_path: str) -> bool:
@@ -824,7 +824,7 @@ class TableEnvironment:
         """
         catalog = self._catalogs.current[0]
         if not self._catalogs.has_database(catalog, database_name):
-            raise SqlError(f"there is no database {database_name!r}")
+            raise SqlError(f"database {database_name!r} does not exist")
         self._catalogs.current = catalog, database_name
 
     # ------------------------------------------------------------------------------ functions
@@ -893,8 +893,8 @@ class TableEnvironment:
             not supported
         """
         raise NoJvmError(
-            f"{function_class_name} is a class of Java, and there is no JVM",
-            hint="write it in Python: @udf(result_type=...)",
+            f"cannot load Java class {function_class_name}: there is no JVM",
+            hint="implement the function in Python with @udf(result_type=...)",
         )
 
     create_java_function = create_java_temporary_function
@@ -1101,7 +1101,7 @@ class StreamTableEnvironment(TableEnvironment):
         is_upsert = changelog_mode == ChangelogMode.upsert()
         if is_upsert and not schema.primary_key:
             raise ProgramError(
-                "updates without the rows that they replace need a primary key",
+                "upsert changelog mode requires a primary key",
                 hint='Schema.new_builder().primary_key("id").build()',
             )
         keys = schema.primary_key if is_upsert else ()
@@ -1130,7 +1130,7 @@ class StreamTableEnvironment(TableEnvironment):
         translation = self._session.translation()
         if translation.updates(table._relation):
             raise SqlError(
-                "the table's rows may change, and a stream of rows cannot say it",
+                "cannot convert an updating table to an insert-only stream",
                 hint="use to_changelog_stream(table)",
             )
         return translation.rows(table._relation, local_times=True)

@@ -52,7 +52,7 @@ class TableSchema:
             TypeError: If `field` is neither a string nor an integer.
         """
         if not isinstance(field, int | str):
-            raise TypeError(f"expected the name or position of a column, not {field!r}")
+            raise TypeError(f"expected a column name or index, got {field!r}")
         name = self.get_field_name(field) if isinstance(field, int) else field
         matching_types = [column.data_type for column in self._row if column.name == name]
         return matching_types[0] if matching_types else None

@@ -156,7 +156,9 @@ class AggregateFunction(UserDefinedFunction):
         Raises:
             ProgramError: If the subclass does not override this method.
         """
-        raise ProgramError(f"{type(self).__name__}.retract is needed: rows of its input may change")
+        raise ProgramError(
+            f"{type(self).__name__}.retract must be implemented because the input is updating"
+        )
 
     def merge(self, accumulator: Any, accumulators: Sequence[Any]) -> None:
         """Merge other accumulators into an accumulator.
@@ -170,7 +172,7 @@ class AggregateFunction(UserDefinedFunction):
         Raises:
             ProgramError: If the subclass does not override this method.
         """
-        raise ProgramError(f"{type(self).__name__}.merge is needed for these windows")
+        raise ProgramError(f"{type(self).__name__}.merge must be implemented for this window type")
 
     def get_result_type(self) -> DataType | str | None:
         """Return the result type as a `DataType` or an SQL type string.
@@ -202,7 +204,9 @@ class TableAggregateFunction(AggregateFunction):
         """
 
     def get_value(self, accumulator: Any) -> Any:
-        raise ProgramError(f"{type(self).__name__} gives rows: flat_aggregate(...)")
+        raise ProgramError(
+            f"{type(self).__name__} is a table aggregate function; use flat_aggregate(...)"
+        )
 
 
 # ---------------------------------------------------------------------------------------- wrappers
@@ -231,7 +235,7 @@ class FunctionWrapper:
         if not (callable(function) or isinstance(function, UserDefinedFunction)):
             raise ArgumentTypeError(
                 "Invalid function: not a function or callable (__call__ is not defined)",
-                detail=f"it is {function!r}",
+                detail=f"got {function!r}",
             )
         self.function = function
         self.vectorized = vectorized
@@ -241,7 +245,8 @@ class FunctionWrapper:
             if deterministic not in (None, self._deterministic):
                 raise ArgumentValueError(
                     f"Inconsistent deterministic: {deterministic} and {self._deterministic}",
-                    hint=f"say it once, by {type(function).__name__}.is_deterministic()",
+                    hint="omit the deterministic argument and use only "
+                    f"{type(function).__name__}.is_deterministic()",
                 )
         self.name = name or getattr(function, "__name__", type(function).__name__)
         self.input_types = None if input_types is None else list(map(as_type, _listed(input_types)))
@@ -315,7 +320,7 @@ class ScalarFunctionWrapper(FunctionWrapper):
         if result_type is None:
             raise ProgramError(
                 f"the result type of {self.name} is missing",
-                hint="for example result_type=DataTypes.STRING()",
+                hint="pass a result type, for example result_type=DataTypes.STRING()",
             )
         self.result_type = as_type(result_type)
         self._result = declared(self.result_type, self.name)
@@ -344,14 +349,21 @@ class ScalarFunctionWrapper(FunctionWrapper):
             columns = list(zip(*rows, strict=True))
         arguments = [column_of(*pair) for pair in zip(self._types, columns, strict=True)]
         results = getattr(self.function, "eval", self.function)(*arguments)
-        hint = "a function with func_type='pandas' gives a Series as long as its arguments"
+        hint = (
+            "a function with func_type='pandas' must return a Series of the same length as "
+            "its arguments"
+        )
         if isinstance(results, np.ndarray | list):
             results = pd.Series(results)
         if not isinstance(results, pd.DataFrame | pd.Series):
-            raise ProgramError(f"{self.name} gives one {type(results).__name__} for all", hint=hint)
+            raise ProgramError(
+                f"{self.name} returned a single {type(results).__name__} instead of one value "
+                "per row",
+                hint=hint,
+            )
         if len(results) != count:
             raise ProgramError(
-                f"{self.name} gives {len(results)} values for {count} rows", hint=hint
+                f"{self.name} returned {len(results)} values for {count} rows", hint=hint
             )
         values: Iterable[Any] = python_values(results)
         if isinstance(results, pd.DataFrame):
@@ -525,7 +537,9 @@ def as_type(given: DataType | str) -> DataType:
     if isinstance(given, str):
         return parse_type(given)
     if not isinstance(given, DataType):
-        raise ProgramError(f"{given!r} is no data type", hint="for example DataTypes.INT()")
+        raise ProgramError(
+            f"{given!r} is not a data type", hint="use a type such as DataTypes.INT()"
+        )
     return given
 
 
@@ -723,7 +737,7 @@ def udaf(
         if isinstance(instance, type):
             instance = instance()
         if not isinstance(instance, AggregateFunction):
-            raise ProgramError(f"{function!r} is no AggregateFunction")
+            raise ProgramError(f"{function!r} is not an AggregateFunction")
         return AggregateFunctionWrapper(instance, input_types, result_type, name)
 
     return wrap if f is None else wrap(f)
@@ -762,12 +776,12 @@ def udtaf(
             the result type is missing or a declared type is invalid.
     """
     if _check_kind(func_type):
-        raise ProgramError("functions that give rows of a group have no func_type='pandas'")
+        raise ProgramError("table aggregate functions do not support func_type='pandas'")
 
     def wrap(function: Any) -> TableAggregateFunctionWrapper:
         instance = function() if isinstance(function, type) else function
         if not isinstance(instance, TableAggregateFunction):
-            raise ProgramError(f"{function!r} is no TableAggregateFunction")
+            raise ProgramError(f"{function!r} is not a TableAggregateFunction")
         return TableAggregateFunctionWrapper(instance, input_types, result_type, name)
 
     return wrap if f is None else wrap(f)

@@ -40,7 +40,7 @@ def _length(value: Expression | str) -> Expression:
         length = as_expression(value)
         if isinstance(length.node, Literal):
             return length
-    raise ProgramError(f"{value!r} is no length of a window", hint="lit(10).minutes")
+    raise ProgramError(f"{value!r} is not a valid window length", hint="lit(10).minutes")
 
 
 class GroupWindow:
@@ -75,7 +75,7 @@ class _Open:
     def alias(self, alias: str) -> GroupWindow:
         """Assign an alias and return the completed window."""
         if self._time is None:
-            raise ProgramError(f"the window {alias!r} has no time: call on(...)")
+            raise ProgramError(f"window {alias!r} has no time attribute: call on(...)")
         if (self._kind == "HOP") != (len(self._lengths) == 2):
             raise ProgramError(f"the sliding window {alias!r} has no slide: call every(...)")
         lengths = [length.node for length in self._lengths]
@@ -84,8 +84,9 @@ class _Open:
             return GroupWindow(alias, Call(ROW_WINDOWS, (self._time.node, lengths[0], lengths[-1])))
         if not all(isinstance(value, datetime.timedelta) for value in values):
             raise ProgramError(
-                f"the window {alias!r} has no length",
-                hint="lit(10).minutes, or row_interval(10); of sessions a time",
+                f"window {alias!r} has an invalid length",
+                hint="use lit(10).minutes or row_interval(10); session windows require a time "
+                "interval",
             )
         return GroupWindow(alias, Call(self._kind, (self._time.node, *lengths)))
 
@@ -217,7 +218,7 @@ class OverWindowPartitionedOrdered:
         """Set the end of the window, which must be CURRENT_ROW or CURRENT_RANGE."""
         node = _limit(following)
         if not isinstance(node, Name) or node.parts[0] not in ("$current_row", "$current_range"):
-            raise ProgramError("a window ends at CURRENT_ROW or CURRENT_RANGE")
+            raise ProgramError("an over window must end at CURRENT_ROW or CURRENT_RANGE")
         return self
 
     def alias(self, alias: str) -> OverWindow:

@@ -175,7 +175,7 @@ def check_operator(
                     Counter(set(expected_counts)),
                 )
             lost, extra = expected_counts - actual_counts, actual_counts - expected_counts
-            assert not lost and not extra, f"seed {seed}, rescaled: lost {lost}, too much {extra}"
+            assert not lost and not extra, f"seed {seed}, rescaled: lost {lost}, unexpected {extra}"
     return expected
 
 

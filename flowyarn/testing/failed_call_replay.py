@@ -58,8 +58,8 @@ def call_again(
     if not matches:
         raise ProgramError(
             f"the program has no operator {call_data['operator']!r}",
-            detail=f"it has {', '.join(operator.name for operator in operators)}",
-            hint="a uid(...) keeps an operator the same whatever else changes",
+            detail=f"available operators: {', '.join(operator.name for operator in operators)}",
+            hint="set uid(...) so that the operator keeps its ID when the program changes",
         )
     blob: OperatorBlob = loads(load_blob(matches[0].blob))
     vertex = next(operator for operator in graph.vertices if matches[0] in operator.operators)
@@ -182,8 +182,9 @@ class FailedCallReplay:
         if isinstance(part := getattr(blob.spec, "method", None), str):
             return method_of(blob.spec.function, part)  # type: ignore[attr-defined]
         raise ProgramError(
-            f"operator {self._said['operator']!r} has no function {name} here",
-            detail=f"it has {', '.join(dict.fromkeys(other for other, _ in functions))}",
+            f"operator {self._said['operator']!r} has no function {name} in this program",
+            detail="available functions: "
+            f"{', '.join(dict.fromkeys(other for other, _ in functions))}",
         )
 
     def state(self) -> dict[str, Any]:

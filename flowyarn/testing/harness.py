@@ -71,7 +71,7 @@ class _Mailbox:
 
     def wait(self) -> None:
         """Wait until there is mail."""
-        assert self.wait_for(MAIL_SECONDS_MAX), "nothing came by mail"
+        assert self.wait_for(MAIL_SECONDS_MAX), "timed out waiting for a mailbox action"
 
     def wait_for(self, seconds: float) -> bool:
         """Wait up to `seconds` for mail, and return whether any arrived."""
@@ -295,7 +295,7 @@ class OperatorHarness:
         """
         transformation = stream._transformation
         assert isinstance(transformation, OperatorTransformation), (
-            f"{transformation.name} is no operator"
+            f"{transformation.name} is not an operator"
         )
         return cls(
             transformation.spec,
@@ -437,7 +437,7 @@ class OperatorHarness:
     def __exit__(self, error: type[BaseException] | None, *_: object) -> None:
         self.chain.close()
         if error is None:
-            self._fed.check("given to a function, against the promise of pipeline.object-reuse")
+            self._fed.check("passed to a function, which pipeline.object-reuse forbids")
             self.output.check_unchanged()
 
     def process_elements(

@@ -86,10 +86,10 @@ class CollectingOutput:
             AssertionError: If the batch contains watermarks, or its numbers of timestamps and
                 records differ.
         """
-        assert not batch.watermarks, "marks do not leave a chain"
+        assert not batch.watermarks, "a batch that leaves a chain must not contain watermarks"
         stamps = batch.timestamps
         if stamps is not None:
-            assert len(stamps) == len(batch), "timestamps are parallel to the records"
+            assert len(stamps) == len(batch), "a batch must have one timestamp per record"
         self._shipped.remember(batch.rows())
         for index, row in enumerate(batch.rows()):
             stamp = None if stamps is None or stamps[index] == NO_TIMESTAMP else stamps[index]

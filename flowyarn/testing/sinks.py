@@ -94,7 +94,7 @@ def check_sink(
     if guarantee is not DeliveryGuarantee.EXACTLY_ONCE:
         expected_counts, actual_counts = Counter(set(expected_counts)), Counter(set(actual_counts))
     lost, extra = expected_counts - actual_counts, actual_counts - expected_counts
-    assert not lost and not extra, f"seed {seed}: lost {_shown(lost)}, too much {_shown(extra)}"
+    assert not lost and not extra, f"seed {seed}: lost {_shown(lost)}, unexpected {_shown(extra)}"
 
 
 class _Checkpoint(NamedTuple):
@@ -130,7 +130,7 @@ class _Coordination:
 
     def send_event(self, subtask_index: int, payload: bytes) -> None:
         """Fail, because a sink coordinator never sends events to its writers."""
-        raise AssertionError("an event to a writer")
+        raise AssertionError("unexpected event from the coordinator to a writer")
 
     def fail_job(self, error: BaseException) -> None:
         """Record a commit failure, which `settle` raises."""

@@ -66,7 +66,7 @@ def check_source(source: Source, expected: Iterable[Any], seed: int = 0) -> None
     finally:
         run.close()
     lost, extra = expected_counts - actual_counts, actual_counts - expected_counts
-    assert not lost and not extra, f"seed {seed}: lost {_shown(lost)}, too much {_shown(extra)}"
+    assert not lost and not extra, f"seed {seed}: lost {_shown(lost)}, extra {_shown(extra)}"
 
 
 def _shown(records: Counter[str]) -> str:
@@ -174,7 +174,7 @@ class SourceRun:
 
     def call_later(self, delay_ms: int, action: object) -> None:
         """Reject the call, because only watermark alignment needs timers."""
-        raise AssertionError("a source alone aligns no watermarks")
+        raise AssertionError("watermark alignment is not supported in a source check")
 
     # ---------------------------------------------------------------------------------- Simulation
 
@@ -215,7 +215,7 @@ class SourceRun:
             if self._step():
                 deadline_s = time.monotonic() + RETRY_TIMEOUT_S
             assert time.monotonic() < deadline_s, (
-                f"the source gives nothing more: {len(self.records)} of {count} records came"
+                f"the source stalled after emitting {len(self.records)} of {count} records"
             )
         for _ in range(MORE_STEPS if is_unbounded else 0):
             self._step()

@@ -23,7 +23,7 @@ class DeployedProgram:
         try:
             self.graph = JobGraph.FromString((directory / "job_graph").read_bytes())
         except FileNotFoundError as error:
-            raise InputError(f"there is no program in {directory}") from error
+            raise InputError(f"no program found in {directory}") from error
 
     def blob(self, digest: str) -> bytes:
         """Return the blob that the JobGraph references by `digest`.
@@ -35,8 +35,8 @@ class DeployedProgram:
             return (self._directory / "blobs" / digest).read_bytes()
         except FileNotFoundError as error:
             raise InputError(
-                "a file of the program was too large to be kept with the failed call",
-                hint="name the program itself: flow debug JOB job.py",
+                "a program file was too large to be stored with the failed call",
+                hint="specify the program explicitly: flow debug JOB job.py",
             ) from error
 
     def enter(self, work_dir: Path) -> dict[str, str]:
@@ -54,9 +54,10 @@ class DeployedProgram:
         local_version = f"{sys.version_info.major}.{sys.version_info.minor}"
         if environment.python_version not in ("", local_version):
             raise ProgramError(
-                f"the job runs on Python {environment.python_version}, and this is Python "
+                f"the job uses Python {environment.python_version}, but this is Python "
                 f"{local_version}",
-                hint="run `flow debug` with that one, or name the program: flow debug JOB job.py",
+                hint="run `flow debug` with the job's Python version, or specify the program: "
+                "flow debug JOB job.py",
             )
         slot_environment.prepare(environment, self.blob, work_dir)
         if environment.program:

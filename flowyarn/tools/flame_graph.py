@@ -45,8 +45,8 @@ all.onclick = ({{ target }}) => {{
 </svg>
 """
 _TITLE: Final = (
-    "{name}: {seconds:g} s. Orange: your functions; yellow: libraries; grey: flowyarn. "
-    "A click makes a call wide, one on the first row all."
+    "{name}: {seconds:g} s. Orange: your functions; yellow: libraries; gray: flowyarn. Click a "
+    "call to zoom in, or the first row to reset."
 )
 
 

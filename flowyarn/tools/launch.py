@@ -137,7 +137,8 @@ def _find_program(said: ProgramOptions, application: bool) -> tuple[Program, Seq
     if application and str(Path(program.target).parent) in ("/dev", "/dev/fd"):
         raise UsageError(
             "a program that runs on the cluster must be a file",
-            detail=f"it travels there with its neighbours, and {program.target} has none",
+            detail="the program is shipped with the other files in its directory, but "
+            f"{program.target} is not a regular file",
         )
     return program, (*said.first_arguments, *arguments)
 
@@ -168,28 +169,28 @@ def _check(where: Target, yarn: YarnOptions, application: bool) -> None:
     """Reject options that do not apply to the target."""
     if application and where.name not in APPLICATIONS:
         raise UsageError(
-            f"main() cannot run on the cluster at the target {where.name}",
+            f"target {where.name} does not support running main() on the cluster",
             hint=f"flow run-application -t {' or -t '.join(APPLICATIONS)}",
         )
     if yarn.given and where.name not in (YARN_PER_JOB, YARN_APPLICATION):
         raise UsageError(
-            f"{', '.join(yarn.given)}: there is no new cluster on YARN to which they apply",
-            hint="-m yarn-cluster brings one up for the job",
+            f"{', '.join(yarn.given)}: only valid when starting a new YARN cluster",
+            hint="pass -m yarn-cluster to start a cluster for the job",
         )
 
 
 def _embedded_and_detached() -> UsageError:
     return UsageError(
-        "-d: an embedded job cannot be left alone",
-        detail="no cluster is named, so the job would run in the process that submits it",
-        hint="start a cluster with `flow cluster start`, or name one with -m host:port",
+        "-d: an embedded job cannot run detached",
+        detail="no cluster is specified, so the job would run in the submitting process",
+        hint="start a cluster with `flow cluster start`, or specify one with -m host:port",
     )
 
 
 def _program_and_arguments(said: ProgramOptions) -> tuple[str | None, Sequence[str]]:
     """Return the program and its arguments. With -py or -pym, PROGRAM is the first argument."""
     if said.python is not None and said.module is not None:
-        raise UsageError("-py and -pym name two programs", hint="give one of them")
+        raise UsageError("-py and -pym are mutually exclusive", hint="pass only one of them")
     if said.python is None and said.module is None:
         return said.program, said.arguments
     rest = said.arguments if said.program is None else (said.program, *said.arguments)
@@ -273,5 +274,7 @@ def build_submission(
     cluster = replace(cluster, properties={**cluster.properties, **DETACHED})
     code = launch(program, cluster, yarn, job_file=str(path), allowed=allowed)
     if code or not path.exists():
-        raise ProgramError("the program has given no job", detail="its own error stands above")
+        raise ProgramError(
+            "the program did not produce a job", detail="see the program's error above"
+        )
     return Submission(*read_job(path))

@@ -75,11 +75,11 @@ def find_target(
     jobmanager, target_name = cluster.jobmanager, cluster.target or cluster.executor
     if target_name not in (None, YARN_CLUSTER, *_TARGETS):
         raise UsageError(
-            f"there is no target {target_name!r}",
-            hint=f"targets are {', '.join(_TARGETS)}; -m host:port names a cluster",
+            f"unknown target {target_name!r}",
+            hint=f"use one of {', '.join(_TARGETS)}, or specify a cluster with -m host:port",
         )
     if jobmanager and target_name == LOCAL:
-        raise UsageError("-m names a cluster and -t local says that there is none")
+        raise UsageError("-m cannot be combined with -t local")
     overrides = {**cluster.properties, **yarn.properties, **(extra or {})}
     if yarn.application_id:
         overrides[_APPLICATION_ID] = yarn.application_id
@@ -138,8 +138,8 @@ def _session(values: dict[str, str], said: Mapping[str, str]) -> Target:
     if target := _last_session(values, said):
         return target
     raise ClusterError(
-        "no session on YARN is named, and none was started here",
-        hint=f"start one with `yarn-session -d`, or name one with -yid or -D {_APPLICATION_ID}",
+        "no YARN session is specified, and none was started on this machine",
+        hint=f"start one with `yarn-session -d`, or specify one with -yid or -D {_APPLICATION_ID}",
     )
 
 
@@ -169,13 +169,13 @@ def _last_session(values: dict[str, str], said: Mapping[str, str]) -> Target | N
         raise ClusterError(
             f"{path} is stale: {error.message}",
             detail="\n".join(filter(None, [error.detail, error.recovery])),
-            hint=f"delete the file (rm {path}), start a session (yarn-session -d), or say where to "
-            "go with -m or -t",
+            hint=f"delete the file (rm {path}), start a session (yarn-session -d), or select a "
+            "cluster with -m or -t",
         ) from error
     except FlowyarnError as error:
         # The session may still exist, so only suggest how to select another cluster.
-        error.detail = "\n".join(filter(None, [error.detail, f"{path} leads to that cluster"]))
-        error.hint = f"{error.hint or 'try again'}; or say where else to go with -m or -t"
+        error.detail = "\n".join(filter(None, [error.detail, f"{path} points to that cluster"]))
+        error.hint = f"{error.hint or 'try again'}; or select another cluster with -m or -t"
         raise
     return Target(YARN_SESSION, values)
 
@@ -206,9 +206,9 @@ def whole_id(client: RestClient, job_id: str) -> str:
     if len(matching) == 1:
         return matching[0]
     raise UsageError(
-        f"{len(matching) or 'no'} jobs of the cluster have an id that begins with {job_id}",
+        f"{len(matching) or 'no'} jobs on the cluster have an ID that starts with {job_id}",
         detail="\n".join(matching),
-        hint="`flow list -a` shows the ids",
+        hint="run `flow list -a` to show the job IDs",
     )
 
 
@@ -224,13 +224,13 @@ def cluster_client(cluster: ClusterOptions, yarn: YarnOptions | None = None) -> 
     if target.name == LOCAL:
         if cluster.target or cluster.executor:
             raise ConfigurationError(
-                "embedded jobs cannot be reached from outside",
-                detail="-t local was given: such a job lives in the process that started it",
-                hint="press Ctrl-C there to end it",
+                "embedded jobs cannot be reached from another process",
+                detail="with -t local, a job runs in the process that started it",
+                hint="press Ctrl-C in that process to stop the job",
             )
         raise ClusterError(
-            "no cluster is named, and none runs on this machine",
-            hint="start one with `flow cluster start`, or name one with -m host:port",
+            "no cluster is specified, and none is running on this machine",
+            hint="start one with `flow cluster start`, or specify one with -m host:port",
         )
     from flowyarn.client.connect import connect
 

@@ -46,6 +46,6 @@ class JavaNames:
 def no_jvm(what: str) -> NoJvmError:
     """Return the error for a feature that requires a JVM."""
     return NoJvmError(
-        f"{what} is not possible: there is no JVM",
-        hint="docs/concepts/differences.md says what there is in place of Java's",
+        f"{what} is not supported: there is no JVM",
+        hint="see docs/concepts/differences.md for alternatives to Java features",
     )

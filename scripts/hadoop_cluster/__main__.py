@@ -81,16 +81,18 @@ def _parser() -> argparse.ArgumentParser:
     data = Path(os.environ.get("XDG_DATA_HOME") or "~/.local/share")
     parser = argparse.ArgumentParser(
         prog="scripts/hadoop",
-        description="A real Hadoop on this machine: HDFS, and YARN with two or more nodes.",
-        epilog='Then: eval "$(scripts/hadoop env)" puts yarn, hdfs and hadoop on the PATH.',
+        description="Run a real Hadoop cluster on this machine: HDFS, and YARN with two or more "
+        "nodes.",
+        epilog='After starting, run eval "$(scripts/hadoop env)" to put yarn, hdfs and hadoop on '
+        "the PATH.",
     )
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
-    text = "fetch Hadoop's jars into ~/.cache (start does so, too)"
+    text = "download Hadoop's jars into ~/.cache (start also does this)"
     _add_release(commands.add_parser("install", help=text, description=text))
     for name, text in (
-        ("start", "install on first use, start what does not run, wait until all serves"),
-        ("stop", "stop what was started, containers too; data stay"),
-        ("status", "what runs (exit code 3: not all of it)"),
+        ("start", "install on first use, start missing daemons, and wait until all are ready"),
+        ("stop", "stop all daemons and containers without deleting data"),
+        ("status", "show the daemons' status (exit code 3 if any is not running)"),
         ("env", "print shell exports: HADOOP_CONF_DIR, PATH with yarn, hdfs, hadoop"),
     ):
         command = commands.add_parser(name, help=text, description=text)
@@ -98,8 +100,8 @@ def _parser() -> argparse.ArgumentParser:
             "--home",
             type=Path,
             default=Path(os.environ.get("FLOWYARN_HADOOP_HOME") or data / "flowyarn" / "hadoop"),
-            help="the cluster's directory; one cluster each "
-            "(default: $FLOWYARN_HADOOP_HOME, else %(default)s)",
+            help="cluster directory, one per cluster (default: $FLOWYARN_HADOOP_HOME, else "
+            "%(default)s)",
         )
         if name == "status":
             command.add_argument("--json", action="store_true", help="print JSON")
@@ -109,7 +111,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _add_release(command: argparse.ArgumentParser) -> None:
-    text = f"of Hadoop, e.g. 3.3.6 (default: {distribution.RELEASE})"
+    text = f"Hadoop version, e.g. 3.3.6 (default: {distribution.RELEASE})"
     command.add_argument("--release", metavar="VERSION", help=text)
 
 
@@ -118,49 +120,50 @@ def _add_start_options(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--https",
         action=argparse.BooleanOptionalAction,
-        help="web pages by HTTPS only, with certificates of an authority of the cluster's own",
+        help="serve web endpoints over HTTPS only, with certificates from the cluster's own CA",
     )
     command.add_argument(
         "--kerberos",
         nargs="?",
         choices=(WEB, RPC, "off"),
         const=WEB,
-        help="users prove who they are by Kerberos: `echo alice | kinit alice` (bob is another "
-        "one); with `rpc` web pages are open all the same",
+        help="enable Kerberos authentication; log in with `echo alice | kinit alice` (bob is a "
+        "second user); with `rpc`, web endpoints remain unauthenticated",
     )
     command.add_argument(
         "--ha",
         action=argparse.BooleanOptionalAction,
-        help="two NameNodes and two ResourceManagers, each pair with one that serves",
+        help="run NameNode and ResourceManager as active/standby pairs",
     )
     command.add_argument(
         "--token-life",
         type=int,
         metavar="SECONDS",
-        help="how long delegation tokens of HDFS live, with Kerberos (default: a week)",
+        help="lifetime of HDFS delegation tokens with Kerberos, in seconds (default: one week)",
     )
-    command.add_argument("--nodes", type=int, metavar="N", help="NodeManagers (default: 2)")
+    command.add_argument(
+        "--nodes", type=int, metavar="N", help="number of NodeManagers (default: 2)"
+    )
     command.add_argument(
         "--ports-from",
         type=int,
         metavar="PORT",
-        help=f"the first of {len(USUAL_PORTS)} ports (default: Hadoop's usual ones, or free ones "
-        "if any is taken)",
+        help=f"first of {len(USUAL_PORTS)} consecutive ports (default: Hadoop's standard ports, "
+        "or free ports if any is in use)",
     )
     command.add_argument(
         "--node-memory",
         type=int,
         metavar="MIB",
-        help="what a NodeManager offers to containers, in MiB (default: 6144)",
+        help="container memory per NodeManager, in MiB (default: 6144)",
     )
     command.add_argument(
         "--hide",
         type=Path,
         action="append",
         metavar="DIR",
-        help="a directory that containers shall not see; may be repeated (always: this checkout, "
-        "the "
-        "home directory, virtual environments, /tmp)",
+        help="directory to hide from containers; may be repeated (always hidden: this checkout, "
+        "the home directory, virtual environments, /tmp)",
     )
 
 

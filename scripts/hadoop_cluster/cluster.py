@@ -61,8 +61,8 @@ class Cluster:
                 and settings != replace(previous, nodes=settings.nodes)
             ):
                 raise HadoopError(
-                    "the cluster runs with other ports, memory, hidden directories, or of another "
-                    "kind",
+                    "the cluster is already running with different ports, memory, hidden "
+                    "directories or other settings",
                     "stop it first (scripts/hadoop stop)",
                 )
             names = wanted(settings)
@@ -165,7 +165,8 @@ class Cluster:
         if used is not None:
             raise HadoopError(
                 f"{used[0]}:{used[1]} is taken by another process",
-                f"stop that, or name the first of {len(USUAL_PORTS)} free ports with --ports-from",
+                f"stop that process, or specify the first of {len(USUAL_PORTS)} free ports with "
+                "--ports-from",
             )
 
     def _check_disk(self) -> None:
@@ -173,8 +174,8 @@ class Cluster:
         if usage.free < max(_DISK_FREE_MIN, usage.total * _DISK_FREE_SHARE_MIN):
             raise HadoopError(
                 f"the disk of {self._home.path} is full ({usage.free // 1024**2} MiB free of "
-                f"{usage.total // 1024**2}): Hadoop would not use it",
-                "free some of it, or name a directory on another disk with --home",
+                f"{usage.total // 1024**2}), so Hadoop would not use it",
+                "free some space, or specify a directory on another disk with --home",
             )
 
     def _isolated(self, running: dict[str, Process]) -> bool:
@@ -195,7 +196,7 @@ class Cluster:
         while reason := probe.missing():
             for name in sorted({*wanted(settings)} - self._daemons.running().keys()):
                 log, complaint = self._daemons.log(name), self._daemons.complaint(name)
-                raise HadoopError(f"the {name} ended: {complaint}", f"its log is {log}")
+                raise HadoopError(f"the {name} exited: {complaint}", f"its log is {log}")
             if time.monotonic() > deadline:
                 raise HadoopError(
                     f"Hadoop did not come up within {START_TIMEOUT:.0f} s: {reason}",

@@ -40,11 +40,15 @@ def settled(
     settings = before or Settings(nodes=2, ports={}, node_memory_mib=6144)
     if nodes is not None:
         if not 1 <= nodes <= NODES_MAX:
-            raise HadoopError(f"{nodes} NodeManagers were asked for, of 1 to {NODES_MAX}")
+            raise HadoopError(
+                f"cannot start {nodes} NodeManagers: the number must be from 1 to {NODES_MAX}"
+            )
         settings = replace(settings, nodes=nodes)
     if node_memory_mib is not None:
         if node_memory_mib < 1024:
-            raise HadoopError(f"{node_memory_mib} MiB are too few for a NodeManager, of 1024")
+            raise HadoopError(
+                f"NodeManager memory must be at least 1024 MiB, got {node_memory_mib}"
+            )
         settings = replace(settings, node_memory_mib=node_memory_mib)
     if hidden is not None:
         settings = replace(settings, hidden=tuple(str(directory.resolve()) for directory in hidden))
@@ -60,7 +64,9 @@ def settled(
         settings = replace(settings, release=release)
     if first_port is not None:
         if not _PORT_MIN <= first_port <= _PORT_MAX:
-            raise HadoopError(f"{first_port} is no port to start from ({_PORT_MIN} to {_PORT_MAX})")
+            raise HadoopError(
+                f"invalid first port {first_port}: must be from {_PORT_MIN} to {_PORT_MAX}"
+            )
         settings = replace(settings, ports=ports_from(first_port))
     elif not settings.ports:
         settings = replace(settings, ports=_chosen_ports(settings))
@@ -73,7 +79,7 @@ def _chosen_ports(settings: Settings) -> dict[str, int]:
         return dict(USUAL_PORTS)
     ports = free_ports(settings.nodes, settings.masters)
     print(
-        f"note: {used[0]}:{used[1]} is taken; this cluster has ports from {min(ports.values())} on",
+        f"note: {used[0]}:{used[1]} is in use; using ports starting at {min(ports.values())}",
         file=sys.stderr,
     )
     return ports

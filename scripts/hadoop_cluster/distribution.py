@@ -101,9 +101,9 @@ def java_home() -> Path:
             versions.append(f"Java {version} in {candidate}")
     versions_note = f" (found: {', '.join(dict.fromkeys(versions))})" if versions else ""
     raise HadoopError(
-        f"Hadoop needs a Java from {_JAVA_OLDEST} to {_JAVA_NEWEST}, and none was "
+        f"Hadoop requires Java {_JAVA_OLDEST} to {_JAVA_NEWEST}, but no such version was "
         f"found{versions_note}",
-        "install one (apt-get install openjdk-17-jre-headless) or name it in JAVA_HOME",
+        "install Java (apt-get install openjdk-17-jre-headless) or set JAVA_HOME",
     )
 
 
@@ -120,7 +120,7 @@ def jars(release: str) -> Path:
     try:
         cache.mkdir(parents=True, exist_ok=True)
     except OSError as error:
-        raise HadoopError(f"{cache} cannot be made: {error.strerror}") from error
+        raise HadoopError(f"cannot create {cache}: {error.strerror}") from error
     with (cache / ".hadoop.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not directory.is_dir():
@@ -147,7 +147,9 @@ def additions(release: str) -> Path:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if directory.is_dir():
             return directory
-        print(f"fetching its native library (once, 60 MB) into {directory} ...", file=sys.stderr)
+        print(
+            f"fetching Hadoop's native library (once, 60 MB) into {directory} ...", file=sys.stderr
+        )
         with tempfile.TemporaryDirectory(dir=directory.parent, prefix=".hadoop-") as name:
             staging = Path(name, "made")
             for artifact in (f"org.apache.hadoop:hadoop-mapreduce-client-core:{release}", _NATIVE):
@@ -238,7 +240,7 @@ def _maven(work: Path, goal: str, *arguments: str) -> None:
     maven = shutil.which("mvn")
     if maven is None:
         raise HadoopError(
-            "Maven (mvn) was not found on the PATH, which fetches the jars of Hadoop",
+            "Maven (mvn) was not found on the PATH; it is required to fetch Hadoop's jars",
             "install it (apt-get install maven)",
         )
     plugin = f"org.apache.maven.plugins:maven-dependency-plugin:3.6.1:{goal}"
@@ -253,13 +255,13 @@ def _maven(work: Path, goal: str, *arguments: str) -> None:
             timeout=_FETCH_TIMEOUT,
         )
     except subprocess.TimeoutExpired as error:
-        raise HadoopError(f"mvn did not end within {_FETCH_TIMEOUT} s") from error
+        raise HadoopError(f"mvn did not finish within {_FETCH_TIMEOUT} s") from error
     if run.returncode != 0:
         lines = [line.replace("[ERROR]", "").strip() for line in run.stdout.splitlines()]
-        reason = next((line for line in lines if line), "it printed nothing")
+        reason = next((line for line in lines if line), "no output")
         raise HadoopError(
             f"mvn could not fetch Hadoop: {reason[:300]}",
-            "it needs repo.maven.apache.org, or a mirror in ~/.m2/settings.xml",
+            "Maven needs access to repo.maven.apache.org, or a mirror in ~/.m2/settings.xml",
         )
 
 

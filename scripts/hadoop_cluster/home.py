@@ -102,15 +102,16 @@ class Home:
         if not self.path.exists():
             return
         if not self.path.is_dir():
-            raise HadoopError(f"{self.path} is no directory", "name another one with --home")
+            raise HadoopError(f"{self.path} is not a directory", "specify a directory with --home")
         if self.path.stat().st_uid != os.getuid():
             raise HadoopError(
-                f"{self.path} belongs to another user", "name a directory of your own with --home"
+                f"{self.path} belongs to another user",
+                "specify a directory that you own with --home",
             )
         if not self._marker.exists() and any(self.path.iterdir()):
             raise HadoopError(
-                f"{self.path} holds something else than a cluster of this tool",
-                "name an empty or a new directory with --home",
+                f"{self.path} is not empty and does not contain a cluster created by this tool",
+                "specify an empty or new directory with --home",
             )
 
     @property
@@ -139,7 +140,7 @@ class Home:
             if not self._marker.exists():
                 self._marker.write_text("{}")
         except OSError as error:
-            raise HadoopError(f"{self.path} cannot be written: {error.strerror}") from error
+            raise HadoopError(f"cannot write to {self.path}: {error.strerror}") from error
 
     def settings(self) -> Settings | None:
         """Return the saved settings, or None if the cluster has never been started."""
@@ -198,5 +199,6 @@ def free_ports(nodes: int, masters: int = 1) -> dict[str, int]:
         if taken(ports := ports_from(base), nodes, masters) is None:
             return ports
     raise HadoopError(
-        "no free ports were found", f"name the first of {len(USUAL_PORTS)} with --ports-from"
+        "no free ports were found",
+        f"specify the first of {len(USUAL_PORTS)} free ports with --ports-from",
     )

@@ -126,7 +126,7 @@ class Realm:
     def server(self, run: Path) -> list[str]:
         """Return the command that starts the KDC."""
         program = shutil.which("krb5kdc", path=self.environ["PATH"])
-        assert program is not None, "made first"
+        assert program is not None, "make() must be called first"
         return [program, "-n", "-r", REALM, "-P", str(run / "krb5kdc.pid")]
 
     def log_in(self) -> None:
@@ -143,7 +143,7 @@ def _install() -> None:
     packages = " ".join(_PACKAGES)
     if os.getuid() != 0 or shutil.which("apt-get") is None:
         raise HadoopError(
-            "Kerberos' own programs are not installed", f"install them (apt-get install {packages})"
+            "the Kerberos tools are not installed", f"install them (apt-get install {packages})"
         )
     print(f"installing {packages} (once) ...", file=sys.stderr)
     _run([str(Path(__file__).parents[1] / "install-packages"), *_PACKAGES], {})
@@ -159,5 +159,5 @@ def _run(command: list[str], environ: dict[str, str], commands: str = "") -> Non
         text=True,
     )
     if result.returncode != 0:
-        last = (result.stdout.strip().splitlines() or ["it said nothing"])[-1]
+        last = (result.stdout.strip().splitlines() or ["no output"])[-1]
         raise HadoopError(f"{command[0]} failed: {last}")

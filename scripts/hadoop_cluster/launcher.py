@@ -185,19 +185,20 @@ class Launcher:
         reason = why_not(self._view(self._home.path / "tmp"))
         if reason and account.is_needed():
             raise HadoopError(
-                f"root may not run a Hadoop whose nodes cannot be isolated ({reason}): every user "
-                "of this machine may run commands as its daemons",
+                f"cannot run Hadoop as root without node isolation ({reason}): any user of this "
+                "machine could run commands as its daemons",
                 "start it as an ordinary user",
             )
         if reason and self._settings.kerberos:
             raise HadoopError(
-                f"a cluster with Kerberos needs nodes that may be isolated ({reason})",
-                "run this as root, or let users make namespaces (kernel.unprivileged_userns_clone)",
+                f"a cluster with Kerberos requires node isolation, which is unavailable ({reason})",
+                "run as root, or allow unprivileged user namespaces "
+                "(kernel.unprivileged_userns_clone)",
             )
         if reason:
             print(
-                f"note: NodeManagers see this machine's files, for they may not be isolated "
-                f"({reason})",
+                "note: NodeManagers can see this machine's files because isolation is "
+                f"unavailable ({reason})",
                 file=sys.stderr,
             )
         return not reason

@@ -54,7 +54,7 @@ class Probe:
             if node["state"] == "UNHEALTHY":
                 raise HadoopError(
                     f"NodeManager {node['id']} is unhealthy: {node['healthReport'].strip()}",
-                    "its disk is too full, perhaps; --home names another one",
+                    "its disk may be too full; use --home to choose a directory on another disk",
                 )
         count = sum(node["state"] == "RUNNING" for node in nodes)
         if count < self._settings.nodes:
@@ -88,7 +88,7 @@ class Probe:
             result = self._run("hdfs", "dfs", *command)
             if result is None or result.returncode != 0:
                 last_line = result.stderr.strip().splitlines()[-1:] if result is not None else []
-                raise HadoopError(f"HDFS cannot be written to: {''.join(last_line) or 'no answer'}")
+                raise HadoopError(f"cannot write to HDFS: {''.join(last_line) or 'no answer'}")
 
     def _run(self, *command: str) -> subprocess.CompletedProcess[str] | None:
         """Run a Hadoop command and return its result, or None if it times out."""
@@ -155,4 +155,4 @@ class Probe:
         try:
             self._opener.open(urllib.request.Request(url, method="PUT"), timeout=30).close()
         except (OSError, ValueError) as error:
-            raise HadoopError(f"HDFS cannot be written to: {error}") from error
+            raise HadoopError(f"cannot write to HDFS: {error}") from error

@@ -159,7 +159,7 @@ def _keytool(java: Path, *arguments: object) -> None:
             text=True,
         )
     except OSError as error:
-        raise HadoopError(f"{command[0]} cannot be run: {error.strerror}") from error
+        raise HadoopError(f"cannot run {command[0]}: {error.strerror}") from error
     if result.returncode != 0:
-        last = (result.stdout.strip().splitlines() or ["it said nothing"])[-1]
+        last = (result.stdout.strip().splitlines() or ["no output"])[-1]
         raise HadoopError(f"keytool failed: {last}")

@@ -18,41 +18,50 @@ from tests.chaos.trial import Trial
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/chaos", description=__doc__)
-    parser.add_argument("--minutes", type=float, default=1, help="how long (default: 1)")
-    parser.add_argument("--faults", type=int, default=0, help="go on until there were so many")
-    parser.add_argument("--seed", type=int, default=1, help="of the first trial (default: 1)")
-    parser.add_argument("--calm", action="store_true", help="break nothing")
-    parser.add_argument("--keep", action="store_true", help="keep logs and output of all trials")
     parser.add_argument(
-        "--masters", action="store_true", help="two JobManagers and ZooKeeper, which break, too"
+        "--minutes", type=float, default=1, help="minimum duration in minutes (default: 1)"
+    )
+    parser.add_argument(
+        "--faults", type=int, default=0, help="continue until this many faults were injected"
+    )
+    parser.add_argument("--seed", type=int, default=1, help="seed of the first run (default: 1)")
+    parser.add_argument("--calm", action="store_true", help="inject no faults")
+    parser.add_argument("--keep", action="store_true", help="keep the logs and output of all runs")
+    parser.add_argument(
+        "--masters",
+        action="store_true",
+        help="use two JobManagers and ZooKeeper, and inject faults into them too",
     )
     parser.add_argument(
         "--hadoop",
         metavar="HOME",
         default="",
-        help="with --masters, on the HDFS of `scripts/hadoop start --home HOME`: its NameNode, too",
+        help="with --masters, use the HDFS started by `scripts/hadoop start --home HOME` and "
+        "inject NameNode faults too",
     )
     parser.add_argument(
-        "--kafka", action="store_true", help="from Kafka to Kafka, whose three brokers break, too"
+        "--kafka",
+        action="store_true",
+        help="run a Kafka-to-Kafka job and inject faults into the three brokers too",
     )
     parser.add_argument(
         "--databases",
         action="store_true",
-        help="copy and follow a table of PostgreSQL, MariaDB or MySQL while it changes",
+        help="snapshot a changing PostgreSQL, MariaDB or MySQL table and capture its changes",
     )
     parser.add_argument(
         "--lake",
         action="store_true",
-        help="write to an Iceberg and a Delta table, to which another program writes, too",
+        help="write to an Iceberg table and a Delta table that have a concurrent writer",
     )
     parser.add_argument(
         "--reboot",
         action="store_true",
-        help="SIGTERM to all processes, and all are started again; or a machine sleeps",
+        help="simulate reboots (SIGTERM and restart all processes) and suspended machines",
     )
     options = parser.parse_args()
     if options.faults and options.calm:
-        parser.error("--calm makes no faults")
+        parser.error("--faults cannot be combined with --calm")
     end = time.monotonic() + options.minutes * 60
     kind: Callable[..., Trial | DatabaseTrial] = KafkaTrial if options.kafka else Trial
     if options.lake:
@@ -72,7 +81,7 @@ def main() -> int:
         faults += trial.faults
         seed += 1
     which = ", ".join(map(str, wrong)) or "none"
-    print(f"{seed - options.seed} trials with {faults} faults, wrong: {which}")
+    print(f"{seed - options.seed} runs with {faults} faults, failed seeds: {which}")
     return 1 if wrong else 0
 
 

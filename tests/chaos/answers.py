@@ -35,7 +35,10 @@ def _rows(file: Path) -> Iterator[tuple[int, ...]]:
 def difference(expected: Iterable[Hashable], actual: Iterable[Hashable]) -> Iterator[str]:
     """Yield descriptions of missing and unexpected rows, with examples."""
     wanted, got = Counter(expected), Counter(actual)
-    for what, rows in (("missing", wanted - got), ("too many", got - wanted)):
+    for what, rows in (("missing", wanted - got), ("unexpected", got - wanted)):
         if rows:
             examples = ", ".join(map(str, sorted(rows)[:EXAMPLES]))
-            yield f"{rows.total()} {what} of {wanted.total()}, as {examples}"
+            yield (
+                f"{rows.total()} {what} ({wanted.total()} expected in total), for example "
+                f"{examples}"
+            )

@@ -42,7 +42,7 @@ class DatabaseTrial:
         texts = self._chance.random() < 0.5
         parallelism = self._chance.randint(1, 3)
         print(
-            f"seed {self.seed}, {kind}, keys are {'texts' if texts else 'numbers'}, parallelism "
+            f"seed {self.seed}, {kind}, key type: {'texts' if texts else 'numbers'}, parallelism "
             f"{parallelism}, {self.faults} kills",
             flush=True,
         )
@@ -58,7 +58,7 @@ class DatabaseTrial:
                     cluster, table, directory, parallelism, self.faults, self._chance
                 )
             except AssertionError as error:
-                print(f"    WRONG, see {directory}: {error}", flush=True)
+                print(f"    FAILED, see {directory}: {error}", flush=True)
                 return [str(error)]
             finally:
                 cluster.stop()

@@ -25,8 +25,8 @@ from flowyarn.errors import FlowyarnError
 #: Some faults wait until a new checkpoint matches one of these patterns, for at most `_MOMENT_S`
 #: seconds.
 _MOMENTS: Final = {
-    "chk-*": ", as a checkpoint begins",
-    "chk-*/_metadata": ", as a checkpoint is complete",
+    "chk-*": ", at the start of a checkpoint",
+    "chk-*/_metadata": ", at the completion of a checkpoint",
 }
 _MOMENT_S: Final = 4.0
 #: Duration ranges in seconds for a suspended process and a full disk. Heartbeats time out after 4
@@ -156,7 +156,7 @@ class Faults:
                 process.send_signal(signal.SIGCONT)
 
         process.send_signal(signal.SIGSTOP)
-        self._tell(f"{what} {process.pid} sleeps {self._later(_SLEEP_S, wake):.1f} s")
+        self._tell(f"{what} {process.pid} suspended for {self._later(_SLEEP_S, wake):.1f} s")
 
     def _job_managers(self) -> list[subprocess.Popen[bytes]]:
         return [self._cluster.job_manager]

@@ -23,10 +23,13 @@ def together(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
     )
     seen = Counter(number for row in rows for number in row[1:])
     if seen and max(seen.values()) > 1:
-        yield f"in two windows: {[number for number, count in seen.items() if count > 1][:5]}"
+        yield (
+            "records in more than one window: "
+            f"{[number for number, count in seen.items() if count > 1][:5]}"
+        )
     for key, *numbers in rows:
         if len(numbers) != COUNT_WINDOW or any(all_records[one].key != key for one in numbers):
-            yield f"window of {key}: {numbers}"
+            yield f"invalid window for key {key}: {numbers}"
 
 
 def multiplied(all_records: list[Record], outputs: Outputs) -> Iterator[str]:

@@ -48,8 +48,8 @@ class KafkaFaults(Faults):
             broker.signal(signal.SIGKILL if killed else signal.SIGSTOP)
             mend = Thread(target=_start, args=[broker]).start if killed else partial(_wake, broker)
             away_s = self._later(_AWAY_S, mend)
-            what = "is killed, and away" if killed else "sleeps"
-            self._tell(f"the broker at {broker.port} {what} for {away_s:.1f} s")
+            what = "is killed and stays down" if killed else "sleeps"
+            self._tell(f"broker on port {broker.port} {what} for {away_s:.1f} s")
 
 
 def _start(broker: KafkaServer) -> None:

@@ -88,7 +88,7 @@ class OtherWriter:
         finally:
             self._ended.set()
             thread.join(_RETRY_TIMEOUT_S)
-        assert not thread.is_alive(), "the other writer hangs"
+        assert not thread.is_alive(), "the concurrent writer did not stop in time"
         if errors:
             raise errors[0]
 
@@ -184,13 +184,13 @@ class LakeTrial(Trial):
         for name, place in places.items():
             others = [(OTHERS, number) for number in self._other.numbers[name]]
             rows = read_by_duckdb(name, place.removeprefix("file://"))
-            self._say(f"{name}: {len(rows)} rows, {len(others)} of them by the other writer")
+            self._say(f"{name}: {len(rows)} rows, {len(others)} of them from the concurrent writer")
             found += [f"{name}: {one}" for one in difference([*copies, *others], rows)]
         some = [(key, number) for key, number in copies if number % MERGED_EVERY == 0]
         rows = read_by_duckdb("delta", merged(self.directory))
         found += [f"merged: {one}" for one in difference(some, rows)]
         self._say(
-            f"{table.last_sequence_number} snapshots were made, {len(table.snapshots())} left"
+            f"{table.last_sequence_number} snapshots created, {len(table.snapshots())} retained"
         )
         scans = [table.scan(snapshot_id=one.snapshot_id) for one in table.snapshots()]
         paths = {one.file.file_path for scan in scans for one in scan.plan_files()}

@@ -186,7 +186,7 @@ class MasterTrial(Trial):
     def _left(self) -> list[str]:
         if not self._remote:
             return super()._left()
-        deadline, left = time.monotonic() + REMOVED_S, ["HDFS does not answer"]
+        deadline, left = time.monotonic() + REMOVED_S, ["HDFS is not responding"]
         while left and time.monotonic() < deadline:
             time.sleep(0.2)
             with suppress(FlowyarnError):

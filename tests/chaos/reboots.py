@@ -68,7 +68,7 @@ class Reboots(Faults):
         for process in family:
             process.send_signal(signal.SIGSTOP)
         night_s = self._later(_NIGHT_S, wake)
-        self._tell(f"the machine of TaskManager {manager.pid} sleeps {night_s:.1f} s")
+        self._tell(f"machine of TaskManager {manager.pid} suspended for {night_s:.1f} s")
 
 
 def _family(manager: subprocess.Popen[bytes]) -> list[psutil.Process]:

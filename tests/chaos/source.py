@@ -137,6 +137,8 @@ def arguments() -> tuple[str, PacedSource]:
     parser = argparse.ArgumentParser()
     parser.add_argument("--out", required=True)
     parser.add_argument("--records", type=int, required=True)
-    parser.add_argument("--per-second", type=int, required=True, help="of each reader")
+    parser.add_argument(
+        "--per-second", type=int, required=True, help="records per second for each reader"
+    )
     options = parser.parse_args()
     return options.out, PacedSource(options.records, options.per_second)

@@ -17,7 +17,10 @@ def sums(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
     for key, count, total, number in rows:
         expected = before[key][0] + 1, before[key][1] + all_records[number].value
         if (count, total) != expected or all_records[number].key != key:
-            yield f"{(key, count, total, number)} comes after {before[key]}"
+            yield (
+                f"{(key, count, total, number)} is inconsistent with the previous count and "
+                f"sum {before[key]}"
+            )
             return
         before[key] = count, total
 
@@ -65,7 +68,10 @@ def _only_tardy(all_records: list[Record], late: Iterable[int]) -> Iterator[str]
     """Check that only `tardy` records are late. Faults must not make any others late."""
     wrong = Counter(late) - Counter(one.number for one in all_records if one.tardy)
     if wrong:
-        yield f"{wrong.total()} that were not late, or twice, as {sorted(wrong)[:EXAMPLES]}"
+        yield (
+            f"{wrong.total()} late records are unexpected or duplicated, for example "
+            f"{sorted(wrong)[:EXAMPLES]}"
+        )
 
 
 def pairs(all_records: list[Record], outputs: Outputs) -> Iterator[str]:

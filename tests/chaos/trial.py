@@ -80,8 +80,8 @@ class Trial:
         interval = self._chance.choice(self.intervals)
         incremental = bool(self.seed // 4 % 2)
         self._say(
-            f"seed {self.seed}, {self._job}, state in {backend}, {inline} of it inline at most, "
-            f"a checkpoint every {interval}" + ", incremental" * incremental
+            f"seed {self.seed}, {self._job}, state backend {backend}, inline threshold {inline}, "
+            f"checkpoint interval {interval}" + ", incremental" * incremental
         )
         options = (
             f"{_CLUSTER}state.backend.type: {backend}\n"
@@ -101,7 +101,7 @@ class Trial:
             cluster.stop()
         wrong += _processes_left(str(cluster.directory))
         if wrong:
-            self._say(f"WRONG, seed {self.seed}; logs and output are in {self.directory}")
+            self._say(f"FAILED, seed {self.seed}; logs and output are in {self.directory}")
             print(*(f"    {one}" for one in wrong), sep="\n", flush=True)
         else:
             self._say("right")
@@ -136,16 +136,16 @@ class Trial:
                 )
             code = client.wait(_END_S)
         except subprocess.TimeoutExpired:
-            return [f"the job has not ended {_END_S:g} s after the last fault"]
+            return [f"the job did not finish within {_END_S:g} s of the last fault"]
         finally:
             client.kill()
             client.wait()
         restarts = re.findall(r"^restarted (from .*?) \((\d+)", log.read_text(), re.MULTILINE)
         last, count = restarts[-1] if restarts else ("", 0)
         self.faults = faults.count
-        self._say(f"ended after {faults.count} faults and {count} restarts, the last {last}")
+        self._say(f"ended after {faults.count} faults and {count} restarts; last restart: {last}")
         if code != 0:
-            return [f"flow run returned {code}:", *log.read_text().splitlines()[-20:]]
+            return [f"flow run exited with code {code}:", *log.read_text().splitlines()[-20:]]
         return self._problems(out) + self._left()
 
     def _arguments(self, out: Path) -> list[Any]:
@@ -183,5 +183,5 @@ def _processes_left(directory: str) -> list[str]:
     for process in psutil.process_iter():
         with suppress(psutil.Error, OSError):
             if process.environ().get("TMPDIR") == directory:
-                left.append(f"still runs: {process.pid} {' '.join(process.cmdline())}")
+                left.append(f"still running: {process.pid} {' '.join(process.cmdline())}")
     return left

@@ -41,12 +41,12 @@ def test_apply_reconciles_session_with_manifest(user: User) -> None:
     pages.write_text(good.replace("visit * 7", "visit // 0"))
     plan, told = apply(code=1)
     assert plan == {"visits": "upgrade", "orders": "upgrade", "revenue": "keep"}
-    assert told.count("ZeroDivisionError") == told.count("the old version runs on") == 2
+    assert told.count("ZeroDivisionError") == told.count("the old version is running") == 2
     pages.write_text(good)
     assert apply()[0] == {"visits": "upgrade", "orders": "upgrade", "revenue": "keep"}
     manifest.write_text("name: shop\njobs: {}\n")
     plan, told = apply("--prune")
-    assert set(plan.values()) == {"stop"} and told.count("is stopped") == 3
+    assert set(plan.values()) == {"stop"} and told.count("stopped job") == 3
     stopped = user.yarn_session("-id", found[0], stdin="stop\n")
     assert stopped.returncode == 0, stopped.stderr
     assert user.hadoop.wait_for_state(found[0])["finalStatus"] == "SUCCEEDED"

@@ -101,8 +101,8 @@ def test_unknown_queue_error_lists_available_queues(user: User) -> None:
     ):
         said = refused(user, command)
         assert said.splitlines()[:2] == [
-            "error: YARN has no queue nope",
-            "it has: default, small",
+            "error: YARN queue nope does not exist",
+            "available queues: default, small",
         ]
 
 
@@ -150,7 +150,7 @@ def test_client_waits_for_hdfs_to_leave_safe_mode(user: User) -> None:
         started = user.start(*COMMANDS["flow run"])
         assert started.stderr is not None
         said = next(line for line in started.stderr if "safe mode" in line)
-        assert said == "HDFS is in safe mode: waiting until it takes changes\n"
+        assert said == "HDFS is in safe mode; waiting until it accepts writes\n"
     finally:
         dfsadmin(user, "-safemode", "leave")
     out, errors = started.communicate(timeout=150)
@@ -168,7 +168,7 @@ def test_exceeded_hdfs_name_quota_is_reported(hadoop: Hadoop, command: tuple[obj
     write_program(frugal)
     dfsadmin(frugal, "-setQuota", 1, "/user/frugal")  # the directory itself uses up the quota
     said = refused(frugal, command)
-    assert said.startswith("error: a quota of HDFS leaves no room for hdfs://")
+    assert said.startswith("error: HDFS quota exceeded for hdfs://")
     assert "directory /user/frugal is exceeded: quota=1" in said
 
 
@@ -176,7 +176,7 @@ def test_write_beyond_hdfs_space_quota_raises_quota_error(hadoop: Hadoop) -> Non
     """The first bytes allocate a block, and HDFS counts the whole block against the quota."""
     dfsadmin(hadoop.user("thrifty"), "-setSpaceQuota", "1m", "/user/thrifty")
     path = "/user/thrifty/file"
-    with pytest.raises(HdfsQuotaError, match="a quota of HDFS leaves no room"):
+    with pytest.raises(HdfsQuotaError, match="HDFS quota exceeded"):
         hadoop.filesystem.pipe_file(path, b"some")
 
 
@@ -184,7 +184,7 @@ def test_job_manager_larger_than_queue_is_rejected(user: User) -> None:
     """The small queue can never provide 2048 MiB, so waiting would not help."""
     session = ("yarn-session", "-d", "-jm", 2048, "-tm", 512, "-qu", "small")
     said = refused(user, (*session, "-D", "yarn.deployment.timeout=10s"), timeout=200)
-    assert "asked 2048 MiB" in said
+    assert "requested 2048 MiB" in said
     assert "queue small" in said
 
 
@@ -198,7 +198,7 @@ def test_job_larger_than_queue_fails_after_slot_request_timeout(user: User) -> N
     )
     first = said.splitlines()[0]
     assert "3 slots" in said
-    assert re.search(r"queue small is full: asked 512 MiB, \d+ free", said), said
+    assert re.search(r"queue small is full: requested 512 MiB, \d+ free", said), said
     assert "slot" in first
     (app,) = user.applications()[:1]
     assert user.hadoop.wait_for_state(app["id"])["finalStatus"] == "FAILED"

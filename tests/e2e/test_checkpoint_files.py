@@ -74,7 +74,7 @@ def test_new_leader_takes_over_checkpoints_of_killed_leader(place: Place) -> Non
     assert successor.read(newest) == b"metadata %d" % newest
     # The writer is dead, but HDFS still considers the state file open. It cannot be written, but it
     # can be deleted.
-    with pytest.raises(FlowyarnError, match="exists already"):
+    with pytest.raises(FlowyarnError, match="already exists"):
         place.files.open_new(join(successor.path(newest), "a.state"))
     place.take(successor, 9)
     successor.sweep(9)
@@ -97,7 +97,9 @@ def test_calls_to_hung_name_node_time_out_but_may_complete_later(
     os.kill(name_node, signal.SIGSTOP)
     try:
         for call in (lambda: impatient.rename(place.path("old"), place.path("new")), file.close):
-            with pytest.raises(ClusterUnreachableError, match="no answer for 0.5 s about hdfs://"):
+            with pytest.raises(
+                ClusterUnreachableError, match="request for hdfs://.* timed out after 0.5 s"
+            ):
                 call()
     finally:
         os.kill(name_node, signal.SIGCONT)

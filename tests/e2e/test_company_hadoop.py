@@ -66,13 +66,13 @@ def test_session_survives_name_node_and_resource_manager_failover(
     assert "job is FINISHED" in logs and "TaskManager is up" in logs
     succeeded(alice.yarn_session("-id", session, stdin="stop\n"))
     ended = succeeded(alice.flow("logs", "-yid", session))
-    assert "the application ends" in ended
+    assert "Ending the application" in ended
 
 
 def test_per_job_cluster_survives_name_node_and_resource_manager_failover(company: Company) -> None:
     said = count_while_masters_die(company, "-m", "yarn-cluster", *JOB_SIZES)
     ended = succeeded(company.alice.flow("logs", "-yid", application_of(said)))
-    assert "the application ends status=SUCCEEDED" in ended
+    assert "Ending the application status=SUCCEEDED" in ended
 
 
 def test_application_mode_runs_with_kerberos(company: Company) -> None:
@@ -82,7 +82,7 @@ def test_application_mode_runs_with_kerberos(company: Company) -> None:
     application_id = application_of(succeeded(started))
 
     def ended() -> bool:
-        return "the application ends" in alice.flow("logs", "-yid", application_id).stdout
+        return "Ending the application" in alice.flow("logs", "-yid", application_id).stdout
 
     wait_until(ended, "the application ends", 300)
     assert company.written(out) == list(range(1, 21))

@@ -100,7 +100,7 @@ def test_per_job_cluster_writes_iceberg_table_with_kerberos(
     assert running.returncode == 0, errors
     made, left, *ids = map(int, succeeded(alice.run("python", "reading.py", database)).split())
     assert sorted(ids) == list(range(1, COUNT + 1))
-    assert left < made, "snapshots have expired"
+    assert left < made, "old snapshots should have expired"
     logs = succeeded(alice.flow("logs", "-yid", application_id))
     assert "job is RESTARTING" in logs
-    assert f"the token for the Hive Metastore is {'new' if has_keytab else 'renewed'}" in logs
+    assert f"Refreshed the Hive Metastore token ({'new' if has_keytab else 'renewed'})" in logs

@@ -56,7 +56,7 @@ def test_session_survives_token_expiry_only_with_keytab(company: Company) -> Non
         ran = alice.flow("run", "-yid", short, "counting.py", f"{out}-2", 20, timeout=400)
         assert ran.returncode == 1
         assert "this application's token for HDFS has expired" in ran.stderr
-        assert "with security.kerberos.login.keytab an application gets new ones" in ran.stderr
+        assert "set security.kerberos.login.keytab so that the application can" in ran.stderr
         (lost,) = task_managers(company, lasting)
         lost.kill()
         succeeded(alice.flow("run", "-yid", lasting, "counting.py", f"{out}-3", 20, timeout=400))

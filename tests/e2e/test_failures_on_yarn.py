@@ -213,7 +213,9 @@ def test_checkpointed_job_survives_task_manager_failure(session: Session) -> Non
     assert "restarted from checkpoint" in out + err and name in out + err
     lines = files.cat_file(target).decode().split("\n")
     expected = [str((key, count)) for key in range(7) for count in range(1, 101)]
-    assert sorted(filter(None, lines)) == sorted(expected), "each change of a count, once"
+    assert sorted(filter(None, lines)) == sorted(expected), (
+        "each count update must appear exactly once"
+    )
 
 
 def test_job_rescales_stops_and_resumes_from_hdfs_savepoint(session: Session) -> None:
@@ -226,7 +228,7 @@ def test_job_rescales_stops_and_resumes_from_hdfs_savepoint(session: Session) ->
 
     rescaled = user.flow("rescale", *where, job_id, "-p", "2")
     assert rescaled.returncode == 0, rescaled.stderr
-    assert len(session.task_managers()) == 2, "YARN has brought another one"
+    assert len(session.task_managers()) == 2, "YARN should have started a second TaskManager"
     stopped = user.flow("stop", *where, job_id)
     assert stopped.returncode == 0, stopped.stderr
     out, err = first.communicate(timeout=DEADLINE_S)
@@ -239,7 +241,7 @@ def test_job_rescales_stops_and_resumes_from_hdfs_savepoint(session: Session) ->
     assert again.returncode == 0, again.stderr
     lines = b"".join(files.cat(files.find(target)).values()).decode().splitlines()
     expected = [str((key, count)) for key in range(7) for count in range(1, 101)]
-    assert sorted(lines) == sorted(expected), "each change of a count, once"
+    assert sorted(lines) == sorted(expected), "each count update must appear exactly once"
 
 
 def test_slot_over_memory_limit_is_killed_and_reports_usage(session: Session) -> None:

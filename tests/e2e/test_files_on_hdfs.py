@@ -89,16 +89,16 @@ def test_clean_up_commits_only_checkpointed_data(sink: FileSink, killed: bool) -
     writer, state = start_writer(sink)
     with writer:
         try:
-            assert goes_on(writer), "a checkpoint does not close the file"
+            assert goes_on(writer), "a checkpoint must not close the file"
             if killed:
                 writer.kill()
                 writer.wait()
             sink.clean_up("sink", state, lambda _: False)
-            assert killed or not goes_on(writer), "HDFS refuses whoever lost the file"
+            assert killed or not goes_on(writer), "HDFS must reject a writer that lost its lease"
         finally:
             writer.kill()
     [name] = fs.names(sink.base_path)
     assert not name.startswith(".")
     assert fs.open_input(fs.join(sink.base_path, name)).read() == b"kept\n"
     sink.clean_up("sink", state, lambda _: False)
-    assert fs.names(sink.base_path) == [name], "it may be asked for again"
+    assert fs.names(sink.base_path) == [name], "clean_up must be idempotent"

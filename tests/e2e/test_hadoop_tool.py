@@ -297,12 +297,12 @@ def test_start_reports_port_in_use(home: Path, tmp_path: Path) -> None:
 @pytest.mark.extended
 def test_start_rejects_port_change_for_running_cluster(home: Path) -> None:
     said = refused("start", "--home", home, "--ports-from", free_port())
-    assert "the cluster runs with other ports" in said
+    assert "the cluster is already running with different ports" in said
 
 
 def test_start_rejects_directory_with_unrelated_files(tmp_path: Path) -> None:
     (tmp_path / "thesis.tex").touch()
-    assert "holds something else" in refused("start", "--home", tmp_path)
+    assert "does not contain a cluster" in refused("start", "--home", tmp_path)
     assert [file.name for file in tmp_path.iterdir()] == ["thesis.tex"]
 
 
@@ -314,10 +314,10 @@ def test_env_fails_without_cluster(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (("--nodes", 0), "0 NodeManagers were asked for"),
-        (("--nodes", 65), "65 NodeManagers were asked for"),
-        (("--ports-from", 80), "80 is no port to start from"),
-        (("--node-memory", 10), "10 MiB are too few"),
+        (("--nodes", 0), "cannot start 0 NodeManagers"),
+        (("--nodes", 65), "cannot start 65 NodeManagers"),
+        (("--ports-from", 80), "invalid first port 80"),
+        (("--node-memory", 10), "at least 1024 MiB, got 10"),
     ],
 )
 def test_start_rejects_out_of_range_options(

@@ -61,7 +61,9 @@ def test_job_survives_loss_of_job_manager_application_master_and_application(use
     assert "a fresh start would repeat its output" in ledger.run(code=1).stderr
     ledger.run("-Dexecution.state-recovery.lost-job=resume")
     ledger.finish()
-    assert not user.hadoop.filesystem.exists(f"{storage}/{first}"), "the submission has swept it"
+    assert not user.hadoop.filesystem.exists(f"{storage}/{first}"), (
+        "the submission should have deleted it"
+    )
     assert ledger.name not in succeeded(user.flow("metrics"))
 
 

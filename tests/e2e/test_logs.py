@@ -248,10 +248,10 @@ def test_filter_options_select_log_lines(session: Session) -> None:
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (("--container", "99"), "there are no logs of 99"),
-        (("--taskmanager", "nobody"), "there are no logs of nobody"),
-        (("--jobmanager", "--container", "1"), "exclude each other"),
-        (("--grep", "("), "not a regular expression"),
+        (("--container", "99"), "no logs found for 99"),
+        (("--taskmanager", "nobody"), "no logs found for nobody"),
+        (("--jobmanager", "--container", "1"), "are mutually exclusive"),
+        (("--grep", "("), "invalid regular expression"),
         (("--since", "soon"), "neither a duration nor a time"),
     ],
 )
@@ -269,7 +269,7 @@ def test_logs_fail_for_unknown_application_other_user_or_missing_hadoop_conf(
     unknown = re.sub(r"\d+$", "9999", session.id)
     done = session.user.flow("logs", "-yid", unknown)
     assert (done.returncode, done.stdout) == (1, "")
-    assert f"YARN knows no {unknown}" in done.stderr
+    assert f"YARN has no record of {unknown}" in done.stderr
 
     stranger = hadoop.user("mallory")
     session.collected()
@@ -293,5 +293,5 @@ def test_deleted_aggregated_logs_are_reported(session: Session, hadoop: Hadoop) 
     files.rm(directory, recursive=True)
     done = session.user.flow("logs", "-yid", session.id)
     assert (done.returncode, done.stdout) == (1, "")
-    assert f"there are no logs of {session.id} any more" in done.stderr
+    assert f"the logs of {session.id} are no longer available" in done.stderr
     assert directory in done.stderr

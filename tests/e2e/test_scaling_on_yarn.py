@@ -61,7 +61,7 @@ def test_autoscaler_adds_container_for_busy_job(hadoop: Hadoop, user: User) -> N
     application_id = re.findall(r"application_\d+_\d+", ran.stderr)[0]
     log = user.flow("logs", application_id, "--jobmanager").stdout
     assert re.search(r"parallelism 2 instead of 1: .* was busy ", log), log
-    assert log.count("TaskManager's container runs") == 2, log
+    assert log.count("TaskManager container is running") == 2, log
     files = [path for path in hadoop.filesystem.find(out) if "/." not in path]
     lines = sorted(
         line for path in files for line in hadoop.filesystem.cat(path).decode().split("\n")

@@ -132,7 +132,7 @@ def unharmed(session: Session) -> Iterator[None]:
 def try_all(session: Session, attempt: Callable[..., Any], *arguments: Any) -> list[Any]:
     """Run `attempt` as the attacker against every port and return the results."""
     ports = session.ports()
-    assert len(ports) >= 5, "rpc, REST twice, two slots"
+    assert len(ports) >= 5, "expected one RPC port, two REST ports and two slot ports"
     return [as_stranger(attempt, port, *arguments) for port in ports]
 
 
@@ -289,7 +289,7 @@ def test_rpc_ignores_unauthenticated_calls(session: Session) -> None:
 
     before = managers()
     for answer in as_stranger(_rpc, session.rpc):
-        assert _is_nothing(answer), "without a certificate of the cluster's nobody is heard"
+        assert _is_nothing(answer), "RPC must not answer without a cluster certificate"
     assert managers() == before
 
 
@@ -321,9 +321,9 @@ def test_unix_sockets_are_accessible_only_to_owner(session: Session) -> None:
         for directory in directories
         for path in directory.glob("flowyarn-*/slot-*/data-*.sock")
     ]
-    assert len(paths) == 2, "each slot has one"
+    assert len(paths) == 2, "expected one socket per slot"
     for path in paths:
-        assert _connects(path), "its owner may"
+        assert _connects(path), "the owner should be able to connect"
         assert not as_stranger(_connects, path)
 
 

@@ -103,7 +103,7 @@ def test_tracking_url_leads_to_web_ui(session: Session, browser: Browser) -> Non
     browser.find("td.name", "taskmanager-1-1")
     browser.wait(lambda: len(browser.all(".slots .taken")) == 2, "two slots in use")
     browser.click("td a", "logs")
-    browser.see("registered with the JobManager")
+    browser.see("Registered with the JobManager")
     browser.click(".files a", "taskmanager.out")
     lines = browser.wait(lambda: len(browser.all(".lines li")), "printed lines")
     browser.wait(lambda: len(browser.all(".lines li")) > lines, "more lines: it is followed")

@@ -266,7 +266,7 @@ def test_attached_session_stops_on_ctrl_c(hadoop: Hadoop) -> None:
         assert hadoop.wait_for_state(application_id)["finalStatus"] == "SUCCEEDED"
         # Later commands no longer discover the session.
         ran = user.flow("list")
-        assert "no cluster is named" in ran.stderr
+        assert "no cluster is specified" in ran.stderr
 
 
 def test_attached_client_reports_killed_session(hadoop: Hadoop) -> None:

@@ -120,9 +120,9 @@ class Everywhere:
             key: A key selector. If set, records with the same key must also be in the same order.
         """
         outputs = [self._records(program, env, key) for env in self.environments()]
-        assert outputs[0], "a program without records says nothing"
-        assert outputs[1] == outputs[0], "embedded at 2 differs from embedded at 1"
-        assert outputs[2] == outputs[0], "standalone 2 x 1 differs from embedded at 1"
+        assert outputs[0], "the program produced no records to compare"
+        assert outputs[1] == outputs[0], "embedded results differ between parallelism 1 and 2"
+        assert outputs[2] == outputs[0], "standalone results differ from embedded results"
         return outputs[0]
 
     def _records(self, program: Any, env: Any, key: Any) -> list[str]:

@@ -176,7 +176,7 @@ def run(statements: Sequence[str], sources: Sequence[Step], sink: Step) -> list[
         insertion = InsertBinder(tables._session, text).insertion(node)
         relation, table, name = insertion.relation, insertion.table, insertion.name
     else:
-        assert isinstance(node, Query), "programs end in a query or an INSERT"
+        assert isinstance(node, Query), "a program must end with a query or an INSERT"
         relation = tables._session.bound(node, text)
         table, name = InsertBinder(tables._session).named_target(sink["name"])
     relation = sink_rows(relation, table, name)

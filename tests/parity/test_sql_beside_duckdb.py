@@ -180,13 +180,13 @@ def test_joined_subqueries_match_duckdb_in_streaming_mode(duck: duckdb.DuckDBPyC
 @pytest.mark.parametrize(
     ("call", "reason"),
     [
-        ("RANK() OVER (ORDER BY v)", "RANK with OVER depends on rows that are still to come"),
-        ("SUM(v) OVER (PARTITION BY k)", "SUM with OVER needs ORDER BY"),
-        ("SUM(v) OVER (ORDER BY v)", "in the order of time"),
+        ("RANK() OVER (ORDER BY v)", "RANK with OVER depends on following rows"),
+        ("SUM(v) OVER (PARTITION BY k)", "SUM with OVER requires ORDER BY"),
+        ("SUM(v) OVER (ORDER BY v)", "ordered by a single time attribute"),
         ("LAG(DISTINCT v) OVER (ORDER BY ts)", "DISTINCT is not supported for LAG"),
-        ("LEAD(v, id) OVER (ORDER BY ts)", "LEAD needs a whole number"),
+        ("LEAD(v, id) OVER (ORDER BY ts)", "LEAD requires a non-negative integer"),
         ("SUM(v) OVER (ORDER BY ts ROWS BETWEEN 1 FOLLOWING AND 1 PRECEDING)", "ends before it"),
-        ("SUM(v) OVER (ORDER BY k RANGE 2 PRECEDING)", "a frame begins and ends so many ROWS"),
+        ("SUM(v) OVER (ORDER BY k RANGE 2 PRECEDING)", "a frame offset must be a number of ROWS"),
         ("UPPER(k) OVER (ORDER BY ts)", "UPPER with OVER is not supported"),
     ],
 )

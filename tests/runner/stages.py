@@ -138,7 +138,9 @@ def _plugin_stage(plugin: Path) -> Stage:
 def _oldest_python() -> Iterator[Interpreter]:
     version, python = min(_supported_pythons())
     if version == sys.version_info[:3]:
-        raise UnavailableError(f"needs a Python older than {sys.version.split()[0]}, from 3.11 on")
+        raise UnavailableError(
+            f"needs Python 3.11 or later, but older than {sys.version.split()[0]}"
+        )
     venv = ROOT / ".venv-oldest"
     # RocksDB is the same in both environments, and two tests inspect where packages are installed.
     arguments = ["-k", "not rocksdb and not layers and not import_hooks"]

@@ -278,7 +278,6 @@ class CheckpointProperties:
             for checkpoint in master.checkpoints.history.checkpoints:
                 took_ms, timeout_ms = checkpoint.duration_ms, master.checkpoints.settings.schedule
                 require(
-                    "not complete after" not in checkpoint.failure
-                    or took_ms >= timeout_ms.timeout_ms,
+                    "timed out after" not in checkpoint.failure or took_ms >= timeout_ms.timeout_ms,
                     f"checkpoint {checkpoint.checkpoint_id} was given up after {took_ms} ms",
                 )

@@ -52,7 +52,7 @@ class Storage:
     """
 
     def __init__(self, world: World, job: Job) -> None:
-        assert job.checkpoints is not None, "else it needs no storage"
+        assert job.checkpoints is not None, "a job without checkpoints needs no storage"
         self.world = world
         self.job_id, self.retained = job.id, job.checkpoints.retained
         self.savepoint = _savepoint(job.graph) if job.checkpoints.savepoint else None

@@ -98,7 +98,7 @@ class World:
         """Run until the job finishes, then check the final state."""
         while self.finished is None:
             self.now += 1
-            assert self.now < END_MS, "the job does not end"
+            assert self.now < END_MS, "the job did not finish in time"
             while self._events and self._events[0][0] <= self.now:
                 _, _, call, args = heapq.heappop(self._events)
                 call(*args)
@@ -122,7 +122,9 @@ class World:
         """Finish the run, or start a new job if this job was stopped with a savepoint."""
         if leader.job != self.jobs or self.finished is not None:
             return  # Another leader has already reported the job's end.
-        assert self.directory not in self.files.tree, "files are left"
+        assert self.directory not in self.files.tree, (
+            "the job's checkpoint directory was not removed"
+        )
         if self.savepoint:
             self.start_job()
         else:
@@ -185,14 +187,16 @@ class World:
         for section in [one for o in content.operators for s in o.subtasks for one in s.sections]:
             own = f"{self.directory}/chk-{content.checkpoint_id}/{section.file}"
             for file in [f"{self.directory}/{SHARED}/{one}" for one in section.shared] or [own]:
-                assert file in self.files.tree, f"{file} is in a complete checkpoint, but not there"
+                assert file in self.files.tree, (
+                    f"{file} belongs to a completed checkpoint but is missing"
+                )
         self.complete.update(committables(content))
 
     def commit(self, name: str) -> None:
         """Make results visible. Repeated, late and concurrent commits are allowed."""
-        assert name in self.complete, f"{name} is committed, but in no complete checkpoint"
+        assert name in self.complete, f"{name} was committed without a completed checkpoint"
         if name not in self.committed:
-            assert name in self.prepared, f"{name} is to be committed, but was cleaned up"
+            assert name in self.prepared, f"{name} was cleaned up before its commit"
             self.committed[name] = self.prepared.pop(name)
 
     def clean_up(self, before: tuple[int, int], known: set[str]) -> None:
@@ -222,14 +226,18 @@ class World:
             assert counts == list(range(1, len(counts) + 1)), f"key {key} was counted as {counts}"
         left = [name for name in self.prepared if name.startswith(f"{leader.epoch}-")]
         assert not left, f"neither committed nor cleaned up: {left}"
-        assert self.has_failed or self.jobs == self.stopped + 1, "a job did not stop"
-        assert self.has_failed or len(self.printed) == len(rows), "results are printed again"
+        assert self.has_failed or self.jobs == self.stopped + 1, (
+            "a job did not stop with its savepoint"
+        )
+        assert self.has_failed or len(self.printed) == len(rows), "results were printed twice"
         for directory, (asked, answer) in self.savepoints.items():
-            assert answer or asked is not leader, f"nobody heard of {directory}"
+            assert answer or asked is not leader, (
+                f"savepoint request {directory} was never answered"
+            )
             if answer == "complete":
                 content = metadata.read(self.files.tree[f"{directory}/_metadata"] or b"", directory)
                 subtasks = [subtask for one in content.operators for subtask in one.subtasks]
                 for section in [section for one in subtasks for section in one.sections]:
                     assert f"{directory}/{section.file}" in self.files.tree, (
-                        "a savepoint is not whole"
+                        "a savepoint is not self-contained"
                     )

@@ -207,7 +207,7 @@ class Leader:
 
     def _read(self, path: str) -> Any:
         leads = self is self.world.leaders[-1]
-        assert path in self.world.files.tree or not leads, f"{path} is needed, and gone"
+        assert path in self.world.files.tree or not leads, f"required file {path} is missing"
         return json.loads(self.world.files.read(path))
 
     # ------------------------------------------------------------------------- events and commands
@@ -344,9 +344,9 @@ class Leader:
         left = {one.removeprefix(shared) for one in tree if one.startswith(shared)}
         complete = [tree[one] for one in tree if fnmatch(one, f"{directory}/chk-*/_metadata")]
         needed = {name for content in complete for name in needed_by(metadata.read(content, ""))}
-        assert needed <= left, "shared files are gone that a checkpoint needs"
+        assert needed <= left, "shared files that a checkpoint needs were deleted"
         if self is self.world.leaders[-1]:
-            assert left == needed, "shared files are left that nobody needs"
+            assert left == needed, "unreferenced shared files were not deleted"
 
     def remove_job(self) -> None:
         """Record the job's success and remove its files, after all results are committed."""

@@ -226,7 +226,9 @@ class Slot:
             ) as kind:
                 for attempt_id in getattr(message, kind).attempt_ids:
                     task = self.tasks[attempt_id]
-                    assert task.checkpoints is not None, "it takes no part in checkpoints"
+                    assert task.checkpoints is not None, (
+                        "the task does not participate in checkpoints"
+                    )
                     task.checkpoints.handle(message)
             case "shutdown" if world.rng.random() < 0.9:  # Otherwise, the process hangs.
                 world.later(world.rng.randrange(1, GRACE_MS), self.leave)

@@ -53,7 +53,7 @@ class Browser:
                     return value
             except StaleElementReferenceException:
                 pass  # the page was re-rendered between two WebDriver calls
-            assert time.monotonic() < deadline, f"no {what} in:\n{self.text()}"
+            assert time.monotonic() < deadline, f"timed out waiting for {what} in:\n{self.text()}"
             time.sleep(0.05)
 
     def find(self, selector: str, text: str = "") -> WebElement:

@@ -155,7 +155,9 @@ class MemoryDatabase(Database):
             yield CopiedRows(rows[start : start + 3], mark)
 
     def open_log(self, tables: Sequence[Table], position: Any) -> Log:
-        assert position[0] >= self.server.confirmed, "what was confirmed is asked for again"
+        assert position[0] >= self.server.confirmed, (
+            "the log was reopened before the confirmed position"
+        )
         return MemoryLog(self.server, *position)
 
     def has_seen(self, mark: SnapshotMarker, commit: Commit) -> bool:

@@ -184,9 +184,9 @@ def test_dispose_rejects_directories_that_are_not_savepoints(place: Place) -> No
     checkpoints = place.submitted()
     checkpoints.make_directory(1)
     checkpoints.publish(1, metadata.write(CheckpointMetadata(checkpoint_id=1)))
-    with pytest.raises(StateError, match="chk-1 is a checkpoint, and no savepoint"):
+    with pytest.raises(StateError, match="chk-1 is a checkpoint, not a savepoint"):
         SavepointDirectory(place.files, checkpoints.path(1)).dispose()
-    with pytest.raises(StateError, match="job is no savepoint"):
+    with pytest.raises(StateError, match="job is not a savepoint"):
         SavepointDirectory(place.files, place.path("job")).dispose()
     assert checkpoints.stored() == [StoredCheckpoint(1, complete=True)]
 
@@ -200,10 +200,10 @@ def test_deposed_leader_cannot_modify_store(place: Place) -> None:
         with pytest.raises(FlowyarnError):
             change()
     assert not old.settle(2)
-    with pytest.raises(NotLeaderError, match=r"\(epoch 1\) does not lead"):
+    with pytest.raises(NotLeaderError, match=r"\(epoch 1\) is no longer the job's leader"):
         old.remove_job()
     assert place.store().stored() == [StoredCheckpoint(1, True), StoredCheckpoint(2, False)]
-    with pytest.raises(NotLeaderError, match=r"\(epoch 2\) does not lead"):
+    with pytest.raises(NotLeaderError, match=r"\(epoch 2\) is no longer the job's leader"):
         place.store(epoch=2).take_over()
 
 
@@ -264,8 +264,12 @@ def test_shared_file_is_deleted_with_last_referencing_checkpoint(place: Place) -
         return place.files.names(shared)
 
     assert take(1, ["1-a", "1-b"], "1-a", "1-b") == ["1-a", "1-b"]
-    assert take(3, ["2-c", "3-c"], "1-b", "3-c") == ["1-a", "1-b", "3-c"], "2 was given up"
-    assert take(4, [], "3-c") == ["1-b", "3-c"], "1 is gone, and what only 1 had"
+    assert take(3, ["2-c", "3-c"], "1-b", "3-c") == ["1-a", "1-b", "3-c"], (
+        "checkpoint 2 was aborted"
+    )
+    assert take(4, [], "3-c") == ["1-b", "3-c"], (
+        "checkpoint 1 and the files that only it referenced must be deleted"
+    )
     checkpoints.retain()
     assert place.files.names(place.path("job")) == ["chk-4", "shared"]
     assert place.files.names(shared) == ["3-c"]
@@ -294,6 +298,6 @@ def test_checkpoint_with_missing_shared_files_is_rejected(place: Place) -> None:
     checkpoints.publish(1, sharing(1, "1-a"))
     assert find_savepoint(checkpoints.path(1))[0] == checkpoints.path(1)
     place.files.remove(place.path("job", "shared", "1-a"))
-    with pytest.raises(StateError, match="chk-1 is not whole") as error:
+    with pytest.raises(StateError, match="chk-1 is incomplete") as error:
         find_savepoint(checkpoints.path(1))
-    assert error.value.detail == "files that are missing: ../shared/1-a"
+    assert error.value.detail == "missing files: ../shared/1-a"

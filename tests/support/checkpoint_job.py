@@ -92,4 +92,4 @@ def test_failed_job_can_be_debugged_from_checkpoint(place: Place, tmp_path: Path
         client.get_job_execution_result().result(DEADLINE_S)
     await_condition(lambda: place.files.exists(f"{job}/failed-calls/job.zip"))
     told = flow("debug", job, "--operator", "counts", "--record", 7)
-    assert f"the state of {job}/chk-" in told and "gives     ['7 " in told
+    assert f"state from {job}/chk-" in told and "result    ['7 " in told

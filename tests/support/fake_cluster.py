@@ -131,7 +131,7 @@ class FakeCluster:
     def fail(self, master: JobMaster, attempt: pb.ExecutionAttempt) -> None:
         """Fail a task and run until the job has restarted and all tasks are running."""
         subtask = master.executions.current(attempt.id)
-        assert subtask is not None, "it runs"
+        assert subtask is not None, "the attempt must be running"
         connection = self.plane.connected(subtask.current.resource_id)
         assert connection is not None
         reason = pb.Failure(error_class="ValueError", message="a mistake of the user's")

@@ -43,7 +43,7 @@ from flowyarn.datastream.formats.parquet import (
 )
 from flowyarn.io.filesystems import list_files
 
-__all__ = ["test_files_become_one", "test_what_is_written_is_read"]
+__all__ = ["test_compaction_merges_files_into_one", "test_file_format_round_trips"]
 
 READING = Types.ROW_NAMED(["id", "temperature"], [Types.STRING(), Types.DOUBLE()])
 ROWS = [(f"sensor_{i % 7}", i / 4) for i in range(2_000)]

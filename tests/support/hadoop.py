@@ -70,7 +70,7 @@ def wait_until(condition: Callable[[], T], what: str, timeout: float = DEADLINE_
     """Poll until `condition` returns a truthy value, and return that value."""
     deadline = time.monotonic() + timeout
     while not (found := condition()):
-        assert time.monotonic() < deadline, f"not within {timeout:.0f} s: {what}"
+        assert time.monotonic() < deadline, f"timed out after {timeout:.0f} s waiting for: {what}"
         time.sleep(0.1)
     return found
 
@@ -165,7 +165,7 @@ class User:
         """Return the command line, preferring executables in the cluster's client environment."""
         ours = self.hadoop.client_prefix / "bin" / command
         name = str(ours) if ours.exists() else shutil.which(command, path=self.environ["PATH"])
-        assert name, f"no {command} on {self.environ['PATH']}"
+        assert name, f"{command} not found on {self.environ['PATH']}"
         return [name, *map(str, arguments)]
 
     def applications(self) -> list[dict[str, Any]]:

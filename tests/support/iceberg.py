@@ -97,7 +97,9 @@ def commit_at_once(loader: TableLoader, sink_ids: list[str], count: int) -> list
     def commit(sink_id: str) -> None:
         committer = IcebergCommitter(loader)
         for file in files[sink_id]:
-            assert any(not committer.commit([file]) for _ in range(20)), "it never has its turn"
+            assert any(not committer.commit([file]) for _ in range(20)), (
+                "the commit did not succeed in 20 attempts"
+            )
 
     with ThreadPoolExecutor(len(sink_ids)) as threads:
         list(threads.map(commit, sink_ids))

@@ -167,7 +167,7 @@ class Trial:
         wanted = {str(key): list(range(self._count)) for key in range(KEYS)}
         for key, numbers in wanted.items():
             lost, twice = set(numbers) - set(found[key]), len(found[key]) - len(set(found[key]))
-            assert not lost and not twice, f"key {key}: {len(lost)} lost, {twice} twice"
+            assert not lost and not twice, f"key {key}: {len(lost)} lost, {twice} duplicated"
         assert found == wanted, "the order is wrong"
 
     def _status(self) -> dict[str, Any]:

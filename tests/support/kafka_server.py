@@ -119,7 +119,7 @@ class KafkaServer(Service):
         messages, ended = [], 0
         deadline = time.monotonic() + DEADLINE_S
         while ended < len(partitions):
-            assert time.monotonic() < deadline, f"Kafka tells no end of {topic}"
+            assert time.monotonic() < deadline, f"timed out before reaching the end of {topic}"
             for message in consumer.consume(1000, 1):
                 if message.error() is None:
                     messages.append(message)

@@ -22,7 +22,7 @@ def await_condition(
     """
     deadline = time.monotonic() + timeout_s
     while not condition():
-        assert time.monotonic() < deadline, "the condition did not come true"
+        assert time.monotonic() < deadline, "timed out waiting for the condition"
         time.sleep(pause_s)
 
 

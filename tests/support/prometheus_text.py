@@ -26,8 +26,8 @@ class Samples(dict[str, dict[Labels, float]]):
                 helped = line.split(" ", 3)[2]
             elif line.startswith("# TYPE "):
                 current, kind = line.split(" ")[2:]
-                assert current == helped, "the help is that of the samples that follow"
-                assert current not in self, "a metric's samples stand together"
+                assert current == helped, "HELP and TYPE must name the same metric"
+                assert current not in self, "the samples of a metric must be contiguous"
                 assert kind in ("counter", "gauge")
                 self[current], self.types[current] = {}, kind
             else:
@@ -40,8 +40,8 @@ class Samples(dict[str, dict[Labels, float]]):
         assert _NUMBER.fullmatch(sample[5]), line
         found = re.findall(_LABEL, sample[2])
         labels = tuple(sorted((name, _unescaped(value)) for name, value in found))
-        assert len(dict(labels)) == len(labels), f"a label twice: {line}"
-        assert labels not in self[current], f"a series twice: {line}"
+        assert len(dict(labels)) == len(labels), f"duplicate label: {line}"
+        assert labels not in self[current], f"duplicate series: {line}"
         self[current][labels] = float(sample[5])
 
     def of(self, metric: str, **labels: str) -> list[float]:

@@ -548,7 +548,9 @@ class Job:
                 client.get_job_execution_result().result()
                 break
         written = [path for path in Path(self._directory, "out").rglob("*") if path.is_file()]
-        assert not [path for path in written if path.name.startswith(".")], "hidden files are left"
+        assert not [path for path in written if path.name.startswith(".")], (
+            "hidden files remain in the output"
+        )
         return Counter(
             ast.literal_eval(line) for path in written for line in path.read_text().splitlines()
         )

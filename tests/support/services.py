@@ -131,7 +131,7 @@ class Service:
     def _run(self, action: str, *flags: str, **settings: str) -> CompletedProcess[str]:
         done = self._script(action, *flags, **settings)
         assert done.returncode == 0, done.stdout + done.stderr
-        assert "does not run" not in done.stdout, f"{self._name} is gone, or was not found"
+        assert "does not run" not in done.stdout, f"{self._name} has exited or was not found"
         return done
 
 
@@ -177,5 +177,5 @@ class SearchServer(Service):
         """Return the documents of an index by ID. The index must have at most 10,000."""
         self.ask("POST", f"{index}/_refresh")
         found = self.ask("GET", f"{index}/_search?size=10000&track_total_hits=true")["hits"]
-        assert found["total"]["value"] == len(found["hits"]), "there are more than are read"
+        assert found["total"]["value"] == len(found["hits"]), "too many documents to read"
         return {one["_id"]: one["_source"] for one in found["hits"]}

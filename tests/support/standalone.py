@@ -112,4 +112,4 @@ class StandaloneCluster:
         for log in sorted(self.directory.glob("*.out")):  # pytest shows this output after a failure
             print(f"--- {log.name} ---", *log.read_text().splitlines()[-LOG_LINES:], sep="\n")
         shutil.rmtree(self.directory)
-        assert not late, f"did not end when told to: {late}"
+        assert not late, f"processes did not exit after SIGTERM: {late}"

@@ -132,7 +132,7 @@ def _frame(kind: int, flags: int, stream: int, payload: bytes) -> bytes:
 
 
 def _field(name: bytes, value: bytes) -> bytes:
-    assert len(name) < 127 and len(value) < 127, "longer ones are written otherwise"
+    assert len(name) < 127 and len(value) < 127, "longer fields need a different encoding"
     return b"\x00" + bytes([len(name)]) + name + bytes([len(value)]) + value
 
 

@@ -119,7 +119,7 @@ class Aligner:
         return commands
 
     def _decline(self) -> list[Command]:
-        reason = "an input has ended without its barrier"
+        reason = "an input channel ended before its barrier arrived"
         return [Decline(self._newest, reason), *self._release()]
 
     def _release(self) -> list[Command]:

@@ -300,12 +300,12 @@ class CheckpointCoordinator:
         drains = pending.savepoint is not None and pending.savepoint.drain
         # Without earlier checkpoints, a restart would reprocess all input.
         if drains and self._settings.on_demand:
-            reason += "; the job's input has ended, so it ends without a savepoint"
+            reason += "; the job's input has ended, so the job finishes without a savepoint"
             drains = False
         self._give_up(pending, reason)
         if drains:
             # The sources were drained for the savepoint, and only a restart can resume them.
-            self._commands.append(FailJob(f"the savepoint to end with failed: {reason}", late))
+            self._commands.append(FailJob(f"stop-with-savepoint failed: {reason}", late))
             self._end("the job restarts")
             return
         if pending.savepoint is None:
@@ -353,7 +353,7 @@ class CheckpointCoordinator:
         missing = waits_for(
             pending.job, pending.directory_made, pending.coordinators, pending.snapshots
         )
-        return f"it was not complete after {self._settings.timeout_ms} ms: it waits for {missing}"
+        return f"timed out after {self._settings.timeout_ms} ms waiting for {missing}"
 
 
 def waits_for(

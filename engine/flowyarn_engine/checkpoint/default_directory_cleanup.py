@@ -38,8 +38,8 @@ def limit_leftovers(directory: Path, bytes_max: int, newest: str) -> None:
         total -= size
         shutil.rmtree(job.path, ignore_errors=True)
         logger.warning(
-            "checkpoints of a job that has ended are removed, all together take too much "
-            "(execution.checkpointing.default-dir.max-size) job=%s bytes=%d",
+            "Deleted the checkpoints of a terminated job because retained checkpoints exceed "
+            "execution.checkpointing.default-dir.max-size job=%s bytes=%d",
             job.name,
             size,
         )

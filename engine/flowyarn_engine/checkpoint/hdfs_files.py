@@ -28,7 +28,7 @@ class HdfsFiles:
         creation of the same directory is not detected.
         """
         if self.exists(path):
-            raise hdfs.HdfsExistsError(f"{path} exists already on HDFS")
+            raise hdfs.HdfsExistsError(f"{path} already exists on HDFS")
         self._ask("mkdirs", path, self._parent_mode(path), False)
 
     def make_directories(self, path: str, mode: int | None = None) -> None:

@@ -194,7 +194,7 @@ class CheckpointHistory:
                     self.last_failed = None
 
     def _begun(self, command: MakeDirectory) -> None:
-        assert self._job is not None, "no checkpoint begins before the job has"
+        assert self._job is not None, "a checkpoint cannot start before the job has started"
         savepoint = command.savepoint if command.savepoint and command.savepoint.directory else None
         record = CheckpointRecord(command.checkpoint_id, self._job, savepoint, self._now_ms)
         self.in_progress = record

@@ -53,7 +53,7 @@ def read(data: bytes, path: str) -> pb.CheckpointMetadata:
     if len(data) < _HEADER.size or not data.startswith(_MAGIC):
         raise DamagedCheckpointError(
             f"{path} is not the metadata of a checkpoint",
-            hint="a savepoint is given by its directory, or by the file _metadata in it",
+            hint="specify a savepoint by its directory or by the _metadata file in that directory",
         )
     _, version, checksum = _HEADER.unpack_from(data)
     if version < _OLDEST_VERSION:
@@ -66,7 +66,7 @@ def read(data: bytes, path: str) -> pb.CheckpointMetadata:
         raise StateError(
             f"{path} has version {version} of the checkpoint format",
             detail=f"flowyarn {__version__} reads versions up to {VERSION}",
-            hint="restore it with the flowyarn that wrote it, or a newer one",
+            hint="restore it with the flowyarn version that wrote it, or a newer version",
         )
     body = data[_HEADER.size :]
     if zlib.crc32(body) != checksum:

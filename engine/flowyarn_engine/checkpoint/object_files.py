@@ -105,9 +105,9 @@ class ObjectFiles:
         directory, _, name = path.rpartition("/")
         entries = self._listed(directory)
         if not entries:
-            raise ClusterError(f"{directory} does not exist", detail=f"{path} was to be written")
+            raise ClusterError(f"{directory} does not exist", detail=f"cannot write {path}")
         if name in entries:
-            raise ClusterError(f"{path} exists already")
+            raise ClusterError(f"{path} already exists")
 
     def read(self, path: str) -> bytes:
         """Return the contents of a file."""

@@ -46,8 +46,8 @@ def answer(path: str, call: Callable[[], T], timeout: float = TIMEOUT) -> T:
     if raised:
         raise _translated(raised[0], path) from raised[0]
     raise ClusterUnreachableError(
-        f"no answer for {timeout:g} s about {path}",
-        hint="is its file system up, and within reach of this machine?",
+        f"request for {path} timed out after {timeout:g} s",
+        hint="check that the file system is running and reachable from this machine",
     )
 
 
@@ -59,7 +59,7 @@ def _translated(error: Exception, path: str) -> FlowyarnError:
     if isinstance(error, FileNotFoundError):
         return ClusterError(f"{path} does not exist", detail=str(error))
     return ClusterError(
-        f"{path} cannot be reached or changed", detail=f"{type(error).__name__}: {error}"
+        f"cannot access or modify {path}", detail=f"{type(error).__name__}: {error}"
     )
 
 

@@ -117,11 +117,11 @@ def _taken(metadata: CheckpointMetadata, graph: JobGraph) -> dict[str, OperatorM
         return matched
     new = [operator.name for operator in operators.values() if operator.id not in matched]
     raise StateError(
-        "the checkpoint has state of "
-        f"{_names([candidate.uid or candidate.name for candidate in unmatched])}, "
-        "which the program has not",
-        detail=f"the program has, and the checkpoint has not: {_names(new)}" if new else "",
-        hint="give operators a `uid` to find them again; `flow run -n` starts without that state",
+        "the checkpoint has state for operators that are not in the program: "
+        f"{_names([candidate.uid or candidate.name for candidate in unmatched])}",
+        detail=f"operators in the program but not in the checkpoint: {_names(new)}" if new else "",
+        hint="set a `uid` on operators to match them with their state, or use `flow run -n` to "
+        "start without that state",
     )
 
 
@@ -141,8 +141,8 @@ def _fit_key_groups(
         raise StateError(
             f"{descriptor.name} has {operator.max_parallelism} key groups in the checkpoint, so "
             f"its parallelism can be {operator.max_parallelism} at most, not {vertex.parallelism}",
-            detail="keys belong to key groups, and each of these to one subtask",
-            hint="start it with a lower parallelism",
+            detail="each key belongs to a key group, and each key group to one subtask",
+            hint="start the job with a lower parallelism",
         )
     if not vertex.max_parallelism_set:
         vertex.max_parallelism = operator.max_parallelism
@@ -152,8 +152,8 @@ def _fit_key_groups(
         raise StateError(
             f"{descriptor.name} had {operator.max_parallelism} key groups in the checkpoint, and "
             f"has {vertex.max_parallelism} now",
-            detail="keys belong to key groups: their state would not be found",
-            hint=f"set_max_parallelism({operator.max_parallelism}), of the operator or the job",
+            detail="keys would map to different key groups, so their state would not be found",
+            hint=f"call set_max_parallelism({operator.max_parallelism}) on the operator or the job",
         )
 
 

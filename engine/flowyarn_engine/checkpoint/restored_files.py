@@ -28,7 +28,7 @@ def check_files(checkpoint: str, paths: Iterable[str]) -> None:
         if not files_of(path).exists(path):
             raise StateError(
                 f"the checkpoint {checkpoint} cannot be read",
-                detail=f"a file of its state is missing: {path}",
+                detail=f"a state file is missing: {path}",
                 hint="start the job from another checkpoint, if there is one",
             )
 

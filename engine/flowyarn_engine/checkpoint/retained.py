@@ -88,14 +88,17 @@ def to_restore(stored: Iterable[StoredCheckpoint], unreadable: Collection[int] =
         if checkpoint.committed:
             raise StateError(
                 f"checkpoint {checkpoint.checkpoint_id} cannot be read",
-                detail="its results are committed: an older checkpoint would produce them again",
-                hint="start the job anew with `flow run -s` and the savepoint or checkpoint to use",
+                detail="its results are committed, so restoring an older checkpoint would "
+                "duplicate them",
+                hint="resubmit the job with `flow run -s` and the savepoint or checkpoint to "
+                "restore",
             )
     if complete:
         raise StateError(
             "none of the job's checkpoints can be read",
-            detail=f"damaged are {', '.join(str(entry.checkpoint_id) for entry in complete)}",
-            hint="start the job anew, with `flow run -s` from a savepoint if there is one",
+            detail="damaged checkpoints: "
+            f"{', '.join(str(entry.checkpoint_id) for entry in complete)}",
+            hint="resubmit the job, with `flow run -s` if you have a savepoint",
         )
     return None
 
@@ -111,4 +114,4 @@ def kept_at_end(status: JobStatus, retention: ExternalizedCheckpointRetention) -
 
 def goes_on_from(directory: str) -> str:
     """Return the hint for resuming a terminated job from its retained checkpoint."""
-    return f"its last checkpoint stays: `flow run -s {directory} ...` goes on from it"
+    return f"the last checkpoint is retained; resume from it with `flow run -s {directory} ...`"

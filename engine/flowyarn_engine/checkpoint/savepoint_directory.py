@@ -80,13 +80,14 @@ class SavepointDirectory:
         """
         file = join(self.path, METADATA)
         if not self._files.exists(file):
-            raise StateError(f"{self.path} is no savepoint", detail=f"there is no {file}")
+            raise StateError(f"{self.path} is not a savepoint", detail=f"{file} does not exist")
         content = metadata.read(self._files.read(file), file)
         if not content.savepoint:
             raise StateError(
-                f"{self.path} is a checkpoint, and no savepoint",
-                detail="a job deletes its checkpoints by itself, but those that are to outlive it",
-                hint="delete the directory by hand if no job needs it any more",
+                f"{self.path} is a checkpoint, not a savepoint",
+                detail="a job deletes its own checkpoints, except those retained after it "
+                "terminates",
+                hint="delete the directory manually if no job still needs it",
             )
         names = self._files.names(self.path)
         savepoint_files = {
@@ -126,12 +127,12 @@ def find_savepoint(path: str) -> tuple[str, CheckpointMetadata]:
             missing += [f"../{SHARED}/{entry}" for entry in sorted(shared.difference(existing))]
         if missing:
             raise StateError(
-                f"{directory} is not whole",
-                detail=f"files that are missing: {', '.join(missing[:3])}"
+                f"{directory} is incomplete",
+                detail=f"missing files: {', '.join(missing[:3])}"
                 + (f" and {len(missing) - 3} more" if len(missing) > 3 else ""),
-                hint="copy the job's whole directory: its checkpoints share files"
+                hint="copy the job's whole directory, because its checkpoints share files"
                 if shared
-                else "copy all that is in the directory",
+                else "copy all files in the directory",
             )
         return directory, content
     complete = [
@@ -141,11 +142,12 @@ def find_savepoint(path: str) -> tuple[str, CheckpointMetadata]:
         return find_savepoint(join(directory, f"{CHECKPOINT}{complete[-1].checkpoint_id}"))
     savepoints = [entry for entry in entries if entry.startswith(SAVEPOINT)]
     raise StateError(
-        f"{path} is no checkpoint or savepoint",
-        detail=f"there is no {file}",
-        hint=f"there are savepoints in it: {', '.join(savepoints[-3:])}"
+        f"{path} is not a checkpoint or savepoint",
+        detail=f"{file} does not exist",
+        hint=f"the directory contains savepoints: {', '.join(savepoints[-3:])}"
         if savepoints
-        else "it is given by its directory, .../chk-17 say, or by a job's: then it is the newest",
+        else "specify a checkpoint directory such as .../chk-17, or a job's directory to use "
+        "its latest checkpoint",
     )
 
 

@@ -107,8 +107,8 @@ def _shares(
     elif distribution not in (UNION, BROADCAST):
         raise StateError(
             f"state {sections[0][1].name!r} of {operator.name} cannot be restored",
-            detail=f"its distribution ({distribution}) is not known to this flowyarn",
-            hint="restore it with the flowyarn that wrote it, or a newer one",
+            detail=f"its distribution ({distribution}) is not known to this flowyarn version",
+            hint="restore it with the flowyarn version that wrote it, or a newer version",
         )
     else:
         first = sections[0][0]  # all subtasks have the same broadcast state, so one copy is enough

@@ -85,12 +85,12 @@ class CheckpointStore:
         if not epochs:
             raise NotLeaderError(
                 f"the job's checkpoints are gone from {self._directory}",
-                detail="somebody removed that directory, or the job has ended",
-                hint="start the job anew",
+                detail="the directory was deleted, or the job has terminated",
+                hint="resubmit the job",
             )
         if epochs[-1] > self._epoch:
             raise NotLeaderError(
-                f"this JobManager (epoch {self._epoch}) does not lead the job any more",
+                f"this JobManager (epoch {self._epoch}) is no longer the job's leader",
                 detail=f"{self._directory} belongs to epoch {epochs[-1]}",
             )
         if epochs[-1] < self._epoch:

@@ -115,7 +115,7 @@ class OperatorCoordinator(ABC):
             committables: The committables of all subtasks.
             savepoint: Whether the checkpoint may outlive the job.
         """
-        assert not committables, f"{type(self).__name__} commits nothing"
+        assert not committables, f"{type(self).__name__} does not support committables"
 
     def end(self, finished: bool) -> None:  # noqa: B027
         """Handle the end of all tasks. They processed all input if `finished`, or were canceled."""

@@ -110,7 +110,7 @@ class CoordinatorHosts:
                 self._ended(job_id, reason)
 
         if self._factory is None:
-            ended(failure("ClusterError", "this JobManager starts no coordinators"))
+            ended(failure("ClusterError", "this JobManager cannot start coordinators"))
             return
         try:
             host = self._factory(start, self._blobs, received, ended)
@@ -205,8 +205,11 @@ class CoordinatorHosts:
     def _timed_out(self, key: TimerKey) -> None:
         reason, job_id = key
         limit_ms, detail = {
-            DRAIN: (DRAIN_TIMEOUT_MS, "all its tasks had finished"),
-            CANCEL: (CANCEL_TIMEOUT_MS, "results of its last checkpoint are not committed yet"),
+            DRAIN: (DRAIN_TIMEOUT_MS, "all tasks of the job had finished"),
+            CANCEL: (
+                CANCEL_TIMEOUT_MS,
+                "the results of the job's last checkpoint are not committed yet",
+            ),
         }[reason]
-        message = f"the job's coordinators did not end within {limit_ms // 1000} s"
+        message = f"the job's coordinators did not stop within {limit_ms // 1000} s"
         self._ended(job_id, failure("CoordinatorError", message, detail=detail))

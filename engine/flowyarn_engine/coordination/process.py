@@ -182,7 +182,7 @@ class _Process:
             host.on_end(None)
 
     def _on_end(self, how: str) -> None:
-        message = f"the job's coordinator process ended: {how}"
+        message = f"the job's coordinator process exited: {how}"
         self._all_ended(
             self._failure or pb.Failure(error_class="CoordinatorError", message=message)
         )
@@ -210,6 +210,6 @@ def _write_files(directory: Path, start: pb.StartSlot, blobs: BlobSource) -> Non
 
 def _cannot_start(error: OSError) -> ClusterError:
     return ClusterError(
-        f"the job's coordinator process cannot be started: {error.strerror}",
-        detail="on the machine of the JobManager",
+        f"cannot start the job's coordinator process: {error.strerror}",
+        detail="the error occurred on the JobManager's machine",
     )

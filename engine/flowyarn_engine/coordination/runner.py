@@ -115,8 +115,8 @@ class _Context:
         """
         if self._forgotten.get(subtask_index, -1) >= restored_id:
             raise ClusterError(
-                f"subtask {subtask_index} cannot restart alone",
-                detail=f"it had got more than {SENT_MAX:,} splits since the last checkpoint",
+                f"subtask {subtask_index} cannot be restarted individually",
+                detail=f"it received more than {SENT_MAX:,} splits since the last checkpoint",
             )
         self._attempts[subtask_index] = attempt, self._cut
         for snapshot_id, payload in self._sent.get(subtask_index, ()):
@@ -454,7 +454,7 @@ class ThreadCoordinatorHost:
 
         def load_blob(digest: str) -> bytes:
             data = blob_data[digest]
-            assert data is not None, f"blob {digest} is not among the job's"
+            assert data is not None, f"blob {digest} does not belong to the job"
             return data
 
         def send(message: pb.FromSlot) -> None:

@@ -249,7 +249,9 @@ class _CommitterThread:
         pause_s = RETRY_PAUSE_S
         while committables := committer.commit(committables):
             logger.warning(
-                "results are not committed yet count=%d operator=%s", len(committables), self._name
+                "Results are not committed yet; retrying count=%d operator=%s",
+                len(committables),
+                self._name,
             )
             if self._stopped.wait(pause_s):
                 return

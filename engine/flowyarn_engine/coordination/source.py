@@ -128,7 +128,7 @@ class SourceCoordinator(OperatorCoordinator):
 
     @property
     def _group(self) -> AlignmentGroup:
-        assert self._alignment is not None, "alignment was not asked for"
+        assert self._alignment is not None, "watermark alignment is not enabled"
         groups: dict[str, AlignmentGroup] = self.context.shared.setdefault("alignment", {})
         return groups.setdefault(self._alignment.group, AlignmentGroup())
 
@@ -137,7 +137,7 @@ class SourceCoordinator(OperatorCoordinator):
         if self._closed:
             return
         alignment = self._alignment
-        assert alignment is not None, "alignment was not asked for"
+        assert alignment is not None, "watermark alignment is not enabled"
         limit_ms = self._group.limit_ms(alignment.max_drift_ms)
         if limit_ms != self._limit_ms:
             self._limit_ms = limit_ms

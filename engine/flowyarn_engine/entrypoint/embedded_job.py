@@ -128,7 +128,7 @@ class EmbeddedJobClient(JobClient):
             try:
                 return self._cluster.call(details())
             except CancelledError:
-                assert self._cluster.outcome is not None, "it is there before a cluster closes"
+                assert self._cluster.outcome is not None, "the outcome must be set before closing"
         return self._cluster.outcome
 
 
@@ -204,7 +204,7 @@ def execution_result(view: JobView | None, job_id: str) -> JobExecutionResult:
     if view.status is not JobStatus.FAILED:  # the job may have been suspended before it could end
         reason, hint = (root.failure.message, root.failure.hint) if root else ("", "")
         raise JobSuspendedError.because(job_id, reason, hint)
-    assert root is not None, "a job that failed has a reason"
+    assert root is not None, "a failed job must have a root failure"
     failure = root.failure
     raise JobFailedError.from_failure(
         job_id,

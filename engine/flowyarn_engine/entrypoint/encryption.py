@@ -39,8 +39,8 @@ def internal_certificates(
         return certificates_of(secret)
     if keystore is None or truststore is None:
         raise ConfigurationError(
-            "security.ssl.internal.keystore and .truststore go together",
-            hint="set both, or neither: certificates are then made from the cluster's secret",
+            "security.ssl.internal.keystore and .truststore must be set together",
+            hint="set both, or set neither to derive certificates from the cluster secret",
         )
     certificate, key = read_identity(
         keystore,
@@ -104,7 +104,7 @@ def rest_encryption(
         truststore = get(options.SSL_REST_TRUSTSTORE)
         if truststore is None:
             raise ConfigurationError(
-                f"{options.SSL_REST_AUTHENTICATION.key} needs to know whom to believe",
+                f"{options.SSL_REST_AUTHENTICATION.key} requires a truststore",
                 hint=f"set {options.SSL_REST_TRUSTSTORE.key}",
             )
         password = get(options.SSL_REST_TRUSTSTORE_PASSWORD)

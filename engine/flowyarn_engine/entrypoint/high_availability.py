@@ -48,8 +48,8 @@ def cluster_directory(configuration: Configuration) -> str | None:
     cluster_id = configuration.get(options.HA_CLUSTER_ID).strip("/")
     if not cluster_id or {"", ".", ".."} & set(cluster_id.split("/")):
         raise ConfigurationError(
-            f"{options.HA_CLUSTER_ID.key} is no name of a directory: {cluster_id!r}",
-            hint="write a word, as /default",
+            f"{options.HA_CLUSTER_ID.key} is not a valid directory name: {cluster_id!r}",
+            hint="use a simple name, such as /default",
         )
     return join(absolute(storage), cluster_id)
 
@@ -99,9 +99,9 @@ def only_one(directory: str, elected: bool) -> Iterator[None]:
         except BlockingIOError as error:
             lock.seek(0)
             raise ClusterError(
-                f"another JobManager has the jobs in {directory}",
+                f"another JobManager owns the jobs in {directory}",
                 detail=lock.read().strip(),
-                hint="stop it, or give this cluster a high-availability.cluster-id of its own",
+                hint="stop it, or set a different high-availability.cluster-id for this cluster",
             ) from error
         lock.truncate(0)
         lock.write(f"process {os.getpid()} on {socket.gethostname()}\n")

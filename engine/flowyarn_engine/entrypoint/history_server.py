@@ -44,8 +44,10 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
     if not directories:
         raise ConfigurationError(
             f"{options.HISTORY_DIRECTORIES.key} is not set",
-            detail="the history server shows what clusters have archived there",
-            hint=f"clusters archive their jobs where {options.ARCHIVE_DIRECTORY.key} says",
+            detail="the history server shows the jobs that clusters have archived in these "
+            "directories",
+            hint="clusters archive their jobs in the directory set by "
+            f"{options.ARCHIVE_DIRECTORY.key}",
         )
     overrides = {
         options.REST_PORT.key: str(configuration.get(options.HISTORY_PORT)),

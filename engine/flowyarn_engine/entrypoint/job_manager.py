@@ -150,8 +150,8 @@ async def serve(
         election = partial(standing_for_election, configuration)
     elif election is None and configuration.get(options.HA_TYPE) == "kubernetes":
         raise ConfigurationError(
-            f"{options.HA_TYPE.key}: kubernetes is for JobManagers in Kubernetes' pods",
-            hint="`zookeeper` chooses one of several processes",
+            f"{options.HA_TYPE.key}: kubernetes requires a JobManager in a Kubernetes pod",
+            hint="use `zookeeper` to elect a leader among standalone processes",
         )
     if election is None:
         await _lead(configuration, stop, framework=framework)
@@ -159,13 +159,13 @@ async def serve(
     if cluster_directory(configuration) is None:
         raise ConfigurationError(
             f"{options.HA_STORAGE_DIR.key} is not set",
-            detail="JobManagers that stand by have to find the jobs of the one that leads",
-            hint="name a directory that all of them reach: hdfs://..., or one of a shared disk",
+            detail="standby JobManagers need this directory to recover the leader's jobs",
+            hint="use a directory that all JobManagers can access: hdfs://... or a shared disk",
         )
     if configuration.get(options.HA_SKIP_JOB_RECOVERY):
         raise ConfigurationError(
-            f"{options.HA_SKIP_JOB_RECOVERY.key} is for clusters of one JobManager",
-            detail="each one that takes over would suspend the jobs of the one before it",
+            f"{options.HA_SKIP_JOB_RECOVERY.key} is not supported with leader election",
+            detail="each new leader would suspend the jobs of its predecessor",
         )
     stopping = asyncio.ensure_future(stop.wait())
     has_started = is_another_cluster = False
@@ -230,7 +230,7 @@ async def _lead(
             except FlowyarnError as error:
                 if is_configured:
                     raise
-                logger.warning("jobs will not outlive this JobManager: %s", error)
+                logger.warning("Jobs will not outlive this JobManager: %s", error)
         leader_context = await framework.lead() if framework else None
         launcher = ProcessLauncher(sys.executable, coordinator_sinks)
         launcher.warm_up()  # makes the first job start faster
@@ -363,7 +363,7 @@ async def _serve(
                 for item in waiting:
                     item.cancel()
         finally:
-            logger.info("JobManager shuts down")
+            logger.info("JobManager is shutting down")
             end_within(END_S)
             if kept is not None and not (stop.is_set() or shutdown_requested.is_set()):
                 job_manager.abandon()  # another JobManager is or will be the leader
@@ -401,12 +401,12 @@ def _leave_word(job_manager: JobManager) -> None:
             checkpoints.directory if checkpoints and checkpoints.resumable else ""
         )
         resume_hint = (
-            f"; elsewhere, `flow run -s {checkpoint_directory} ...` does"
+            f"; to resume it elsewhere, use `flow run -s {checkpoint_directory} ...`"
             if checkpoint_directory
             else ""
         )
         lines.append(f"Job {job.id} ({job.name}) is suspended.")
-        lines.append(f"  The next start goes on with it{resume_hint}.")
+        lines.append(f"  It resumes at the next cluster start{resume_hint}.")
     with contextlib.suppress(OSError):
         path = Path(directory, f"flowyarn-{os.getpid()}-standalone.left")
         path.write_text(printable("\n".join(lines), lines=True) + "\n")

@@ -79,8 +79,9 @@ def failed_calls_beside(path: str) -> bytes:
     if not files_of(file).exists(file):
         raise StateError(
             f"there are no failed calls in {path}",
-            detail="a job leaves them with its last checkpoint when it ends, if a function failed",
-            hint="name the job by its id or name",
+            detail="if a function failed, the job stores them with its last checkpoint when it "
+            "ends",
+            hint="specify the job by its ID or name",
         )
     return files_of(file).read(file)
 
@@ -124,7 +125,7 @@ def search_dead_letters(
         raise UsageError(
             f"{len(stores)} jobs that match {job!r} have dead-letter records",
             detail="\n".join([store.path for store in stores]),
-            hint="name one of these directories instead of the job",
+            hint="specify one of these directories instead of the job",
         )
     return with_dead_letters(stores[0].program(), stores[0]) if stores else None
 
@@ -240,7 +241,7 @@ def _open_windows(operator: OperatorMetadata) -> str:
     ]
     times = sorted({section.namespace for section in sections if section.HasField("namespace")})
     if not times:
-        return "those that its keys had begun" if sections else ""
+        return "windows opened by individual keys" if sections else ""
     formatted_times = [_time(time_ms) for time_ms in times[:_WINDOWS_SHOWN_MAX]]
     suffix = (
         f" and {len(times) - len(formatted_times)} more"
@@ -248,7 +249,7 @@ def _open_windows(operator: OperatorMetadata) -> str:
         else ""
     )
     edge = "end" if operator.kind == "WindowTablesSpec" else "begin"
-    return f"those that {edge} at {', '.join(formatted_times)}{suffix}"
+    return f"windows that {edge} at {', '.join(formatted_times)}{suffix}"
 
 
 def _time(time_ms: int) -> str:

@@ -117,11 +117,11 @@ class ZooKeeperLeadership:
                     self._client.add_listener(self._heard)
                     return has_waited
             except (KazooException, TimeoutError) as error:
-                logger.warning("ZooKeeper does not answer: %s", type(error).__name__)
+                logger.warning("ZooKeeper is not responding: %s", type(error).__name__)
                 await asyncio.sleep(RETRY_S)
                 continue
             if not has_waited:
-                logger.info("another JobManager leads; this one stands by")
+                logger.info("Another JobManager is the leader; waiting as standby")
                 has_waited = True
             try:  # use a timeout, because a watch can be lost with its session
                 await asyncio.wait_for(self._changed.wait(), self._timeout_s)
@@ -138,7 +138,7 @@ class ZooKeeperLeadership:
                     self.lost.set()
                 return
             except (KazooException, TimeoutError) as error:
-                logger.warning("ZooKeeper does not answer: %s", type(error).__name__)
+                logger.warning("ZooKeeper is not responding: %s", type(error).__name__)
                 await asyncio.sleep(RETRY_S)
 
     def _say(self, address: LeaderAddress) -> bool:

@@ -89,7 +89,7 @@ def unix_socket(path: Path) -> Iterator[socket.socket]:
             listener.bind(str(path))
             listener.listen()
         except OSError as error:
-            raise ClusterError(f"there can be no socket {path}", detail=error.strerror) from error
+            raise ClusterError(f"cannot create socket {path}", detail=error.strerror) from error
         yield listener
         path.unlink(missing_ok=True)
 

@@ -37,8 +37,8 @@ class MemoryWatch:
             return ""
         return (
             f"the JobManager and its coordinators use {used_bytes >> 20} of "
-            f"{self._limit_bytes >> 20} MiB; with more than that it ends, and all jobs with it: "
-            "start it with a larger jobmanager.memory.process.size (-jm), or run fewer jobs"
+            f"{self._limit_bytes >> 20} MiB; exceeding the limit terminates the JobManager and "
+            "all jobs; increase jobmanager.memory.process.size (-jm) or run fewer jobs"
         )
 
 

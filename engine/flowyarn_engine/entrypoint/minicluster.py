@@ -120,7 +120,7 @@ class MiniCluster:
     @property
     def job_manager(self) -> JobManager:
         """The JobManager. Use it only on the cluster's event loop, through `call`."""
-        assert self._job_manager is not None, "nothing was submitted"
+        assert self._job_manager is not None, "no job has been submitted"
         return self._job_manager
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:

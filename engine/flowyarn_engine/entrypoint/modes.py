@@ -83,7 +83,7 @@ def mode_of(specification: Specification, directory: Path, application_id: str =
             return PerJob(directory / JOB_FILE, specification.attached)
         case "application":
             return Application(specification.program, directory, application_id)
-    raise ClusterError(f"{specification.mode!r} is no mode of a cluster on YARN")
+    raise ClusterError(f"unknown cluster mode {specification.mode!r}")
 
 
 class Session:
@@ -94,7 +94,7 @@ class Session:
     async def run(self, job_manager: JobManager, rest_url: str, keep: Keep) -> Outcome:
         """Wait until the coroutine is canceled."""
         await asyncio.Event().wait()
-        raise AssertionError("nobody sets it")
+        raise AssertionError("unreachable: the event is never set")
 
     async def wait_until_ready(self) -> None:
         """Return immediately, because a session is always ready."""

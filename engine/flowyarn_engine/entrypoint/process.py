@@ -78,7 +78,7 @@ def run_process(
         asyncio.run(_run(configuration, main, end_s))
     except FlowyarnError as error:
         if logging.root.handlers:  # avoids printing the error twice on standard error
-            logger.error("%s cannot go on: %s", kind, error)
+            logger.error("Fatal error in %s: %s", kind, error)
         say(f"error: {error}")
         return error.exit_code
     except KeyboardInterrupt:
@@ -132,8 +132,8 @@ def secret_file(configuration: Configuration) -> Path:
         return Path.home() / ".flowyarn" / "secret"
     except RuntimeError as error:
         raise ConfigurationError(
-            "this user has no home directory in which the cluster's secret could be kept",
-            hint="set HOME, or say where it is: security.internal.secret-file",
+            "cannot locate the cluster secret because this user has no home directory",
+            hint="set HOME or security.internal.secret-file",
         ) from error
 
 
@@ -178,7 +178,9 @@ def _log_as_said(path: Path, placeholders: dict[str, Any], level: str) -> None:
         logging.config.dictConfig(settings)
     except (OSError, ValueError, TypeError, AttributeError, yaml.YAMLError) as error:
         reason = str(error.__cause__ or error)
-        raise ConfigurationError(f"{path} does not say how to log", detail=reason) from error
+        raise ConfigurationError(
+            f"invalid logging configuration in {path}", detail=reason
+        ) from error
 
 
 def _log_to(handler: logging.Handler, level: str) -> None:
@@ -221,23 +223,26 @@ def _fill_in(value: Any, texts: dict[str, Any]) -> Any:
 def _parse(kind: str, arguments: Sequence[str] | None) -> tuple[str | None, dict[str, str]]:
     parser = argparse.ArgumentParser(
         prog=kind,
-        description=f"Runs a {kind} process of flowyarn; `flow cluster {kind} start` starts one.",
+        description=f"Run a flowyarn {kind} process. Usually started with `flow cluster {kind} "
+        "start`.",
     )
-    parser.add_argument("--configDir", metavar="DIRECTORY", help="the directory of flow-conf.yaml")
+    parser.add_argument(
+        "--configDir", metavar="DIRECTORY", help="the directory that contains flow-conf.yaml"
+    )
     parser.add_argument(
         "-D",
         action="append",
         default=[],
         metavar="KEY=VALUE",
         dest="properties",
-        help="a configuration value, over the file's; may be repeated",
+        help="set an option, overriding the configuration file; may be repeated",
     )
     parsed = parser.parse_args(arguments)
     dynamic = {}
     for text in parsed.properties:
         key, separator, value = text.partition("=")
         if not separator or not key:
-            parser.error(f"-D {text}: write key=value")
+            parser.error(f"-D {text}: expected key=value")
         dynamic[key] = value
     return parsed.configDir, dynamic
 

@@ -122,7 +122,11 @@ def check_classes(graph: JobGraph) -> None:
     try:
         directory, content = find_savepoint(graph.savepoint_path)
     except FlowyarnError as error:
-        logger.debug("left to the JobManager path=%s: %s", graph.savepoint_path, error)
+        logger.debug(
+            "Deferring the savepoint check to the JobManager path=%s: %s",
+            graph.savepoint_path,
+            error,
+        )
         return
     kinds = {node.id: node.kind for vertex in graph.vertices for node in vertex.operators}
     for operator in content.operators:
@@ -134,10 +138,10 @@ def check_classes(graph: JobGraph) -> None:
                 if not _has(graph.environment, module, name):
                     raise StateError(
                         f"the program does not have the class {module}.{name}",
-                        detail=f"state {section.name!r} of {operator.name} needs it, in "
+                        detail=f"required by state {section.name!r} of {operator.name} in "
                         f"{directory}",
-                        hint="keep it under that name; or leave that state behind: give the "
-                        "operator another `uid`, and start with `flow run -n`",
+                        hint="keep the class under that name, or discard the state by changing "
+                        "the operator's `uid` and starting with `flow run -n`",
                     )
 
 

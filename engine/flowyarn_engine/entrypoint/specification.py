@@ -63,7 +63,9 @@ class Specification:
                 program=document.get("program") or {},
             )
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
-            raise ClusterError(f"{path} cannot be understood", detail=repr(error)) from error
+            raise ClusterError(
+                f"cannot read the application specification {path}", detail=repr(error)
+            ) from error
 
     def minimum_workers(self, configuration: Configuration) -> int:
         """Return the number of TaskManagers that satisfies `-n` and

@@ -106,7 +106,7 @@ async def serve(
         if serving.done():
             serving.result()
     finally:
-        logger.info("TaskManager shuts down")
+        logger.info("TaskManager is shutting down")
         for waiting in (ready, stopping, serving):
             waiting.cancel()
         await executor.close()
@@ -132,7 +132,7 @@ def requested_by_job_manager(
         worker_id = os.environ["FLOW_TM_ID"]
     except KeyError as error:
         raise ClusterError(
-            "this process is to be started by a JobManager", detail=f"{error.args[0]} is not set"
+            "this process must be started by a JobManager", detail=f"{error.args[0]} is not set"
         ) from error
     overrides = {
         options.JOBMANAGER_ADDRESS.key: job_manager,
@@ -178,7 +178,7 @@ async def _say_when_ready(executor: TaskExecutor) -> None:
     try:
         await asyncio.wait_for(executor.registered.wait(), READY_TIMEOUT_S)
     except TimeoutError:
-        logger.warning("not registered yet; going on trying")
+        logger.warning("Not yet registered with the JobManager; retrying")
     announce_ready()
 
 

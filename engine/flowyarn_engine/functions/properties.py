@@ -70,7 +70,7 @@ def step_expression(spec: MapSpec | FlatMapSpec | FilterSpec | ReduceSpec) -> Ex
     """
     expression = expression_of(spec.function)
     if expression.is_many and not isinstance(spec, FlatMapSpec):
-        raise UnsupportedFunction("it gives a list or a generator")
+        raise UnsupportedFunction("it returns a list or a generator")
     return expression
 
 

@@ -162,11 +162,11 @@ def check_types_known(nodes: Iterable[StreamNode]) -> None:
         for tag in sorted({edge.tag for edge in node.out_edges}):
             type_info = node.side_output_types.get(tag) if tag else transformation.output_type
             if type_info is None or "PickledByteArrayTypeInfo" in str(type_info):
-                output = f'of the side output "{tag}" ' if tag else ""
+                output = f'in side output "{tag}" ' if tag else ""
                 raise ProgramError(
-                    f'the type of the records {output}of "{node.name}" is not known',
-                    detail=f"{options.GENERIC_TYPES.key} is false, so they may not be pickled"
+                    f'the record type {output}of "{node.name}" is unknown',
+                    detail=f"{options.GENERIC_TYPES.key} is false, so records cannot be pickled"
                     + (f"\ndeclared: {type_info}" if type_info else ""),
-                    hint="declare it: output_type=Types.TUPLE([...]), type_info=..., or by type "
-                    "hints of the function",
+                    hint="declare the type with output_type=Types.TUPLE([...]), type_info=..., "
+                    "or type hints on the function",
                 )

@@ -15,10 +15,10 @@ if TYPE_CHECKING:
 
 def describe_functions(graph: StreamGraph) -> list[str]:
     """Return a line per candidate function stating whether it is vectorized, or why not."""
-    vectorized_status = "on columns, where records come so"
+    vectorized_status = "vectorized if the input is columnar"
     if not Configuration(graph.configuration).get(options.VECTORIZATION):
         vectorized_status = (
-            f"called for each record; could run on columns ({options.VECTORIZATION.key})"
+            f"called for each record; could be vectorized ({options.VECTORIZATION.key})"
         )
     lines = []
     for node in graph.nodes:

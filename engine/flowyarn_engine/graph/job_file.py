@@ -73,5 +73,5 @@ def read_job(file: Path | IO[bytes]) -> tuple[pb.JobGraph, dict[str, bytes]]:
                 if name.startswith(_BLOBS)
             }
     except (OSError, KeyError, ValueError, zipfile.BadZipFile, DecodeError) as error:
-        raise ClusterError(f"{file} holds no job", detail=str(error)) from error
+        raise ClusterError(f"cannot read a job from {file}", detail=str(error)) from error
     return graph, blobs

@@ -299,5 +299,6 @@ def _check_targets(nodes: Iterable[StreamNode]) -> None:
                 raise ProgramError(
                     f"two sinks write to {spec.sink.target}",
                     detail=f'"{other.name}" and "{node.name}"',
-                    hint="give each a path of its own, or write one stream: a.union(b)",
+                    hint="use a separate path for each sink, or combine the streams with "
+                    "a.union(b)",
                 )

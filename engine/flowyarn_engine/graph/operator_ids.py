@@ -85,9 +85,9 @@ def _check_given(graph: StreamGraph) -> None:
     if missing:
         raise ProgramError(
             f'the operator "{missing[0]}" has no uid',
-            detail=f"{options.AUTO_GENERATE_UIDS.key} is false, and without uid are: "
+            detail=f"{options.AUTO_GENERATE_UIDS.key} is false, and these operators have no uid: "
             f"{', '.join(missing)}",
-            hint='give it one: stream.map(f).uid("parse")',
+            hint='set a uid, for example stream.map(f).uid("parse")',
         )
 
 
@@ -100,7 +100,7 @@ def _check_unique(graph: StreamGraph, hashes: dict[int, bytes]) -> None:
             raise ProgramError(
                 f'the uid "{uid}" is used by two operators',
                 detail=f'"{other.name}" and "{node.name}"',
-                hint="give every operator a uid of its own",
+                hint="assign a unique uid to each operator",
             )
 
 

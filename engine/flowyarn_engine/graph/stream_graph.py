@@ -129,13 +129,15 @@ def build_stream_graph(pipeline: Pipeline) -> StreamGraph:
         raise ProgramError(
             "the job has no operators: nothing to execute",
             detail=f'job: "{pipeline.name}"',
-            hint="end a stream in a sink: print(), write_as_text(), sink_to(), add_sink() ...",
+            hint="add a sink to a stream, such as print(), write_as_text(), sink_to() or "
+            "add_sink()",
         )
     if len(pipeline.name) > JOB_NAME_MAX:
         raise ProgramError(
             f"the job's name is too long: it has {len(pipeline.name):,} characters",
             detail=f"it begins with {short(pipeline.name)}",
-            hint=f"{JOB_NAME_MAX:,} are possible: see env.execute(name) and pipeline.name",
+            hint=f"the limit is {JOB_NAME_MAX:,} characters; see env.execute(name) and "
+            "pipeline.name",
         )
     settings = GraphSettings.of(pipeline.configuration)
     nodes: dict[int, StreamNode] = {}
@@ -214,8 +216,8 @@ def _edge(origin: _Origin, target: StreamNode, input_index: int) -> StreamEdge:
                 "forward partitioning does not allow a change of parallelism",
                 detail=f'from "{source.name}" (parallelism {source.parallelism}) '
                 f'to "{target.name}" (parallelism {target.parallelism})',
-                hint="give both the same parallelism, or use rebalance(), rescale(), shuffle(), "
-                "broadcast() or global_() instead of forward()",
+                hint="set the same parallelism on both operators, or use rebalance(), rescale(), "
+                "shuffle(), broadcast() or global_() instead of forward()",
             )
     else:
         partitioner = _FORWARD if source.parallelism == target.parallelism else _REBALANCE
@@ -237,10 +239,11 @@ def _note_side_output(
         registered_type = origin.node.side_output_types.setdefault(origin.tag, requested_type)
         if registered_type != requested_type:
             raise ProgramError(
-                f'the side output "{origin.tag}" of "{origin.node.name}" is asked for as two types',
+                f'side output "{origin.tag}" of "{origin.node.name}" is requested with two '
+                "different types",
                 detail=f"as {registered_type or 'any object'}, and as "
                 f"{requested_type or 'any object'}",
-                hint="an id stands for one output: give each OutputTag its own",
+                hint="an ID identifies one side output; use a different ID for each OutputTag",
             )
 
 

@@ -215,7 +215,7 @@ class JobManager:
 
     async def close(
         self,
-        reason: str = "the JobManager shuts down",
+        reason: str = "the JobManager is shutting down",
         grace_s: float = 2.0,
         *,
         returns: bool = False,
@@ -341,7 +341,9 @@ class JobManager:
         blobs = {digest: self._blobs.get(digest) for digest in master.graph.blobs}
         available = {digest: data for digest, data in blobs.items() if data is not None}
         if len(available) < len(blobs) or master.status.is_terminal_state():
-            raise ClusterError(f"the program of job {job_id} is not kept: it is over")
+            raise ClusterError(
+                f"the program of job {job_id} is no longer available because the job has ended"
+            )
         graph = graph_pb.JobGraph()
         graph.CopyFrom(master.graph)
         return graph, available
@@ -461,10 +463,10 @@ class JobManager:
             case StartTimer() | StopTimer():
                 self._timers.carry_out(command)
             case working.RequestWorker():
-                assert self._driver is not None, "workers are decided about where one brings them"
+                assert self._driver is not None, "workers are only requested if there is a driver"
                 self._driver.request(command.worker_id)
             case working.ReleaseWorker():
-                assert self._driver is not None, "workers are decided about where one brings them"
+                assert self._driver is not None, "workers are only released if there is a driver"
                 self._driver.release(command.worker_id)
             case dispatching.Refuse():
                 self._refusals[command.job_id] = command.reason
@@ -539,7 +541,9 @@ class JobManager:
 
     def _storage_settings(self, job_id: str) -> JobCheckpointSettings:
         checkpoints = self._plane.dispatcher.master(job_id).checkpoints
-        assert checkpoints is not None, "a job that keeps something has checkpoints"
+        assert checkpoints is not None, (
+            "a job that uses checkpoint storage must have a checkpoint coordinator"
+        )
         return checkpoints.settings
 
     def _storage_said(self, job_id: str, answer: StorageAnswer) -> None:

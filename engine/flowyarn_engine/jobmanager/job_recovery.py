@@ -112,7 +112,7 @@ class JobRecovery:
             elif begins_empty:
                 self._suspend(job, now_ms)
             else:
-                logger.info("job of an earlier JobManager goes on job=%s", job.graph.job_id)
+                logger.info("resuming job of a previous JobManager job=%s", job.graph.job_id)
                 recovered = Recovered(job.restarts + 1, None, job.past, is_failure)
                 self._post(cp.SubmitJob(job.graph, now_ms, recovered))
         return archives
@@ -128,7 +128,9 @@ class JobRecovery:
         """Record a job as suspended instead of resuming it."""
         checkpoints = self._checkpoint_settings(job.graph)
         hint = goes_on_from(checkpoints.directory) if checkpoints and checkpoints.enabled else ""
-        cause = failure("JobSuspended", "its cluster has started empty", hint=hint)
+        cause = failure(
+            "JobSuspended", "the cluster was started without resuming its previous jobs", hint=hint
+        )
         logger.warning("job suspended job=%s cause=%s\n%s", job.graph.job_id, cause.message, hint)
         end = JobEnd(JobStatus.SUSPENDED, now_ms, now_ms, cause, True)
         self._post(cp.SubmitJob(job.graph, now_ms, Recovered(job.restarts, end, job.past)))

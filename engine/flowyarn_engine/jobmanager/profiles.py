@@ -58,15 +58,15 @@ class Profiles:
         }
         if not slots:
             raise StateError(
-                f"no task of job {job_id} runs now" + (" for that vertex" if vertex_id else "")
+                f"job {job_id} has no running tasks" + (" for that vertex" if vertex_id else "")
             )
         requests = [self._ask(*slot, duration_ms) for slot in slots]
         answers = await asyncio.gather(*requests, return_exceptions=True)
         profiles = [answer for answer in answers if isinstance(answer, pb.Profiled)]
         if not profiles:
             raise ClusterError(
-                f"no slot of job {job_id} has told where its time goes",
-                hint="if the job was restarted meanwhile, try again",
+                f"no slot of job {job_id} responded to the profiling request",
+                hint="if the job restarted during profiling, try again",
             )
         return profiles
 

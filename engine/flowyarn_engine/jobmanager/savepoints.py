@@ -107,7 +107,7 @@ class Savepoints:
         )
         while not self._is_over(job_id):
             if master.restarts > restarts:
-                raise self._not_stopped(master, path, "it was restarted, and goes on")
+                raise self._not_stopped(master, path, "it restarted and is still running")
             await self._wait_changed(job_id)
         if master.status is JobStatus.FAILED:
             raise self._not_stopped(master, path, "it failed")
@@ -158,8 +158,8 @@ class Savepoints:
         directory = directory or default_directory
         if not directory:
             raise ConfigurationError(
-                "nobody says where savepoints go",
-                hint=f"name a directory, or set {options.SAVEPOINT_DIR.key}",
+                "no savepoint directory is configured",
+                hint=f"specify a directory, or set {options.SAVEPOINT_DIR.key}",
             )
         name = f"{SAVEPOINT}{job_id[:_JOB_DIGITS]}-{token_hex(_RANDOM_BYTES)}"
         return join(absolute(directory), name)
@@ -170,14 +170,17 @@ class Savepoints:
         """
         master = self._master(job_id)
         if master.status.is_terminal_state():
-            raise StateError(f"job {job_id} is over: it is {master.status.name}")
+            raise StateError(f"job {job_id} has already ended with status {master.status.name}")
         if master.graph.batch:
             raise StateError(
-                f"job {job_id} runs in BATCH mode, where there are neither checkpoints nor "
+                f"job {job_id} runs in BATCH mode, which supports neither checkpoints nor "
                 "savepoints",
-                hint="wait for its end, or cancel it; in STREAMING mode it can have them",
+                hint="wait for the job to finish or cancel it; checkpoints and savepoints "
+                "require STREAMING mode",
             )
-        assert master.checkpoints is not None, "all others can have checkpoints"
+        assert master.checkpoints is not None, (
+            "an active streaming job must have a checkpoint coordinator"
+        )
         return master.checkpoints.settings.savepoints
 
     async def _ask(self, job_id: str, savepoint: Savepoint) -> SavepointEnded:
@@ -186,17 +189,21 @@ class Savepoints:
         self._want(job_id, savepoint)
         answer: SavepointEnded = await future
         if answer.failure:
-            problem = "has no new savepoint" if savepoint.directory else "has no new checkpoint"
+            problem = (
+                "could not take a savepoint"
+                if savepoint.directory
+                else "could not take a checkpoint"
+            )
             if savepoint.parallelism:
-                problem = "keeps its parallelism"
+                problem = "could not be rescaled"
             raise ClusterError(f"job {job_id} {problem}", detail=answer.failure)
         return answer
 
     def _not_stopped(self, master: JobMaster, directory: str, what: str) -> ClusterError:
-        assert master.failures.root is not None, "it had a reason"
+        assert master.failures.root is not None, "a failed or restarted job must have a root cause"
         return ClusterError(
             f"the savepoint of job {master.job_id} is complete, but the job did not stop: {what}",
             detail=f"{master.failures.root.failure.message}\nsavepoint: {directory}",
-            hint="if it goes on, stop it again: a job that starts from that savepoint repeats what "
-            "this one has done since",
+            hint="if the job is still running, stop it again; a job restored from this savepoint "
+            "repeats the work done since the savepoint",
         )

@@ -66,23 +66,25 @@ class Scaling:
         autoscaled = effective.get(options.AUTOSCALER_ENABLED)
         if reactive and autoscaled:
             raise ConfigurationError(
-                f"{options.SCHEDULER_MODE.key} and {options.AUTOSCALER_ENABLED.key} exclude each "
-                "other",
-                detail="the one gives a job all slots there are, the other those that it needs",
-                hint="set one of them",
+                f"{options.SCHEDULER_MODE.key} and {options.AUTOSCALER_ENABLED.key} are mutually "
+                "exclusive",
+                detail="reactive mode uses all available slots, whereas the autoscaler uses only "
+                "the slots that the job needs",
+                hint="set only one of the two options",
             )
         if reactive and self._plane.workers is not None:
             raise ConfigurationError(
-                f"{options.SCHEDULER_MODE.key} is for standalone clusters",
-                detail="on YARN there are as many slots as jobs ask for",
+                f"{options.SCHEDULER_MODE.key} is only supported on standalone clusters",
+                detail="on YARN, slots are allocated on demand",
                 hint=f"set {options.AUTOSCALER_ENABLED.key} instead",
             )
         job_configuration = Configuration(dict(graph.configuration))
         if job_configuration.get(options.AUTOSCALER_ENABLED) and not _has_checkpoints(graph):
             raise ConfigurationError(
-                f"{options.AUTOSCALER_ENABLED.key} needs checkpoints",
-                detail="a job is rescaled by a restart, which would begin anew without them",
-                hint=f"set {options.CHECKPOINT_INTERVAL.key}, 1 min say",
+                f"{options.AUTOSCALER_ENABLED.key} requires checkpointing",
+                detail="rescaling restarts the job, which would start from the beginning without "
+                "a checkpoint",
+                hint=f"set {options.CHECKPOINT_INTERVAL.key}, for example to 1 min",
             )
         if reactive and not graph.batch:
             parallelism = parallelism_for(graph, self._plane.free_slots())
@@ -128,11 +130,11 @@ class Scaling:
             if step is not None:
                 before = parallelism_of(master.graph)
                 reason = f"parallelism {step.parallelism} instead of {before}: {step.reason}"
-                logger.info("job is rescaled job=%s %s", master.job_id, reason)
+                logger.info("rescaling job job=%s %s", master.job_id, reason)
                 try:
                     await self._rescale(master.job_id, step.parallelism, reason)
                 except FlowyarnError as error:
-                    logger.warning("job is not rescaled job=%s: %s", master.job_id, error)
+                    logger.warning("cannot rescale job job=%s: %s", master.job_id, error)
             await asyncio.sleep(INTERVAL_S)
 
     def _by_slots(self, reactive: Reactive, master: JobMaster) -> Step | None:

@@ -34,7 +34,8 @@ def settings(configuration: Configuration, workers: WorkerSettings | None = None
         raise ConfigurationError(
             f"heartbeat.timeout ({timeout_ms} ms) is less than heartbeat.interval "
             f"({interval_ms} ms)",
-            hint="who is silent for the timeout is given up: allow several intervals",
+            hint="a peer that sends no heartbeat within the timeout is considered lost; set the "
+            "timeout to several intervals",
         )
     return Settings(
         heartbeat_interval_ms=interval_ms,

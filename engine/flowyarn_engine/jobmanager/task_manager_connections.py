@@ -60,7 +60,7 @@ class TaskManagerConnections:
     async def accept(self, link: TaskManagerLink) -> None:
         """Serve a TaskManager's connection until it closes (`rpc.link.Acceptor`)."""
         if self._closing:
-            link.close("the JobManager shuts down")
+            link.close("the JobManager is shutting down")
             return
         self._last_number += 1
         connection = self._last_number
@@ -72,7 +72,7 @@ class TaskManagerConnections:
                     await self._receive(connection, message, link)
         finally:
             del self._links[connection]
-            reason = link.closed_reason or "its connection broke"
+            reason = link.closed_reason or "its connection was lost"
             reason = await self._explained(connection, reason)
             if not self._closing:
                 self._post(cp.ConnectionEnded(connection, reason, self._now_ms()))
@@ -95,7 +95,7 @@ class TaskManagerConnections:
             self._post(cp.Received(connection, message, self._now_ms()))
         except Exception:
             # A bad message must not end the connection, which serves all jobs on that TaskManager.
-            logger.exception("a message could not be handled peer=%s", link.peer)
+            logger.exception("cannot handle a message peer=%s", link.peer)
 
     async def _explained(self, connection: int, reason: str) -> str:
         """Return the reason for a TaskManager's loss, with any diagnostics from the driver."""

@@ -178,8 +178,8 @@ def _find_encoder(key: Any) -> Callable[[Any], bytes]:
     raise TypeMismatchError(
         f"{short(key)} of type {key_class.__module__}.{key_class.__qualname__} cannot be a key",
         detail="a key must have a value that is the same in every process",
-        hint="key by numbers, strings, bytes, dates and times, enums, tuples, Rows or frozen "
-        "dataclasses of these",
+        hint="use numbers, strings, bytes, dates, times, enums, or tuples, Rows or frozen "
+        "dataclasses of these types as keys",
     )
 
 

@@ -38,9 +38,9 @@ def usable(key: Any) -> Any:
         hash(key)
     except TypeError as error:
         raise TypeMismatchError(
-            f"{short(key)} cannot be a key: it holds something that can change",
+            f"{short(key)} cannot be a key: it contains a mutable value",
             detail=str(error),
-            hint="use tuples in place of lists, and frozen values inside",
+            hint="use tuples instead of lists, and only immutable values inside a key",
         ) from None
     return key
 

@@ -235,7 +235,7 @@ def _checked(result: Frame) -> Frame:
     if result.length > PAYLOAD_BYTES_MAX:
         raise SerializationError(
             f"{result.records} records of {result.length} bytes are too large to be sent",
-            detail=f"one frame holds at most {PAYLOAD_BYTES_MAX} bytes",
+            detail=f"a frame can hold at most {PAYLOAD_BYTES_MAX} bytes",
         )
     return result
 
@@ -254,7 +254,8 @@ def _are_plain(rows: list[Any]) -> bool:
 
 #: The hint for errors about records that cannot be sent.
 _HINT: Final = (
-    "records are data: make connections, locks and files in open() of the function that needs them"
+    "records must contain only data; create connections, locks and files in open() of the "
+    "function that needs them"
 )
 
 
@@ -418,7 +419,7 @@ def decode_control(kind: int, flags: int, view: memoryview) -> ControlElement:
         return EndOfData()
     if kind == END:
         return EndOfInput(bool(flags & SET))
-    raise ClusterError(f"a frame of unknown kind {kind} arrived")
+    raise ClusterError(f"received a frame of unknown kind {kind}")
 
 
 def _read_beside(

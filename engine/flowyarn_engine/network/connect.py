@@ -121,7 +121,7 @@ class DataPlane:
         if not start.in_process:
             if len(start.secret) < SECRET_BYTES_MIN:
                 raise AuthenticationError(
-                    f"slot {start.slot_id} was given no secret to prove data connections with",
+                    f"slot {start.slot_id} has no secret to authenticate data connections",
                     hint="see security.internal.secret-file",
                 )
             ports = start.data_ports or (0,)

@@ -311,7 +311,9 @@ class Connection:
             try:
                 self._enqueue(codec.frame(codec.MEMORY, self._blocks().place.encode()), 0)
             except OSError as error:
-                _log.info("there is no memory to share with %s: %s", self.peer, error)
+                _log.info(
+                    "Cannot create shared memory for %s; using the socket: %s", self.peer, error
+                )
         return one
 
     def _flush(self) -> None:
@@ -396,7 +398,7 @@ class Connection:
                     space = len(rest) + self._ahead
                     count = self._sock.recvmsg_into([rest, self._staging[: self._ahead]])[0]
                 if count == 0:
-                    self.lost("it was closed at the other end")
+                    self.lost("the peer closed the connection")
                     return
                 self._parse(self._fill(count))
                 if count < space or not self._open:
@@ -431,9 +433,7 @@ class Connection:
         while end - at >= codec.HEADER.size:
             version, kind, flags, channel, length, records = codec.HEADER.unpack_from(staging, at)
             if version != codec.VERSION or length > codec.PAYLOAD_BYTES_MAX:
-                raise ClusterError(
-                    f"a frame of version {version}, {length} bytes is not understood"
-                )
+                raise ClusterError(f"unsupported frame: version {version}, length {length} bytes")
             at += codec.HEADER.size
             self._ahead = codec.HEADER.size if length > STAGING_BYTES else STAGING_BYTES
             if end - at >= length:
@@ -480,14 +480,14 @@ class Connection:
         elif kind == codec.MAPPED and self._blocks is not None:
             self._lent = self._blocks()
         else:
-            raise ClusterError(f"a frame of unknown kind {kind} arrived")
+            raise ClusterError(f"received a frame of unknown kind {kind}")
 
     def _map(self, place: str) -> None:
         """Map the peer's shared memory. On failure, the peer keeps using the socket."""
         try:
             self._borrowed = BorrowedBlocks(place)
         except (OSError, ValueError) as error:
-            _log.info("the memory of %s cannot be shared: %s", self.peer, error)
+            _log.info("Cannot map the shared memory of %s; using the socket: %s", self.peer, error)
         else:
             self._write_frame(codec.frame(codec.MAPPED), 0)
 

@@ -119,7 +119,7 @@ class ReceiveCredit:
         if self._received >= self._granted:
             raise ClusterError(
                 "a producer sent more than it had credit for",
-                detail=f"{self._received} bytes had come, {self._granted} were granted",
+                detail=f"{self._received} bytes were received, {self._granted} were granted",
             )
         self._received += size
 
@@ -129,7 +129,7 @@ class ReceiveCredit:
         Args:
             window: The number of bytes that may be in flight from now on. Must be at least 1.
         """
-        assert window > 0, "a channel needs credit"
+        assert window > 0, "the credit window must be positive"
         self._consumed += size
         owed = self._consumed + window - self._granted
         if 2 * owed < window:

@@ -148,7 +148,7 @@ class Handshake:
                 raise _refusal(
                     ClusterError(
                         f"{peer} belongs to another {label}",
-                        detail=f"ours is {expected or '(none)'}, its is {actual or '(none)'}",
+                        detail=f"expected {expected or '(none)'}, got {actual or '(none)'}",
                     )
                 )
         self._out += _text(_IDENTITY, json.dumps(asdict(self._own)))
@@ -163,11 +163,11 @@ class Handshake:
         yield from self._check_refused(head)
         magic, *versions = _HELLO.unpack(head)
         if magic != _MAGIC:
-            raise ClusterError("a peer that is no slot of flowyarn's connected")
+            raise ClusterError("the peer is not a flowyarn slot")
         if tuple(versions) != self._versions:
             error = ClusterError(
-                f"slots do not fit together: ours {_versions(self._versions)}, "
-                f"the peer's {_versions(tuple(versions))}",
+                f"incompatible slot versions: this slot has {_versions(self._versions)}, the peer "
+                f"has {_versions(tuple(versions))}",
                 hint="use the same versions of flowyarn and Python on all nodes",
             )
             raise _refusal(error)
@@ -179,7 +179,7 @@ class Handshake:
         yield from self._check_refused(head)
         kind, length = _TEXT.unpack(head)
         if kind != _IDENTITY or length > _TEXT_BYTES_MAX:
-            raise ClusterError("a peer did not keep to the handshake")
+            raise ClusterError("the peer violated the handshake protocol")
         text = yield length
         return Identity(**json.loads(text))
 

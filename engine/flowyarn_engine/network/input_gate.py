@@ -47,7 +47,7 @@ class ChannelInputGate:
 
     def connect(self, channels: Sequence[InputChannel]) -> None:
         """Attach the channels, in the order of `input_index`. Call once, before `poll`."""
-        assert len(channels) == len(self.input_index), "a channel for each input index"
+        assert len(channels) == len(self.input_index), "expected one channel per input index"
         self._channels = list(channels)
 
     def poll(self) -> tuple[int, Element] | None:

@@ -230,7 +230,7 @@ class IoLoop:
                 self._call(heapq.heappop(self._timers)[2])
 
     def _select(self, timeout_s: float | None) -> list[tuple[selectors.SelectorKey, int]]:
-        assert self._selector is not None, "the loop is open"
+        assert self._selector is not None, "the loop must be open"
         if timeout_s and timeout_s < _FINE_WAIT_S:
             try:
                 select.select((self._selector,), (), (), timeout_s)

@@ -88,7 +88,7 @@ def create_partitioner(
     if partitioning is PartitionerKind.BROADCAST:
         return BroadcastPartitioner(num_channels)
     if partitioning is PartitionerKind.HASH:
-        assert spec.key is not None, "a HASH partitioner has a key"
+        assert spec.key is not None, "a HASH partitioner requires a key"
         return HashPartitioner(spec.key, num_channels, max_parallelism)
     if partitioning is PartitionerKind.SHUFFLE:
         return ShufflePartitioner(num_channels, rng or random.Random(subtask_index))
@@ -185,7 +185,9 @@ class CustomPartitioner:
     """Routes records with a user function, `custom(key, num_channels) -> channel`."""
 
     def __init__(self, spec: PartitionerSpec, num_channels: int) -> None:
-        assert spec.custom is not None and spec.key is not None, "CUSTOM has a key and a function"
+        assert spec.custom is not None and spec.key is not None, (
+            "CUSTOM requires a key and a function"
+        )
         # PyFlink's Partitioner objects have the method `partition`.
         self._partition: Callable[[Any, int], int] = getattr(spec.custom, "partition", spec.custom)
         self._key = key_function(spec.key)
@@ -321,7 +323,7 @@ class HashPartitioner:
         """
         from flowyarn.records.arrow import hold_values
 
-        assert batch.type_info is not None, "columns have a type"
+        assert batch.type_info is not None, "a columnar batch must have a type"
         columns = batch.columns()
         indices = column_indices(columns.schema, fields)
         if not hold_values(batch.type_info, indices):

@@ -98,7 +98,7 @@ class BorrowedBlocks:
 
         path, token = place.split()
         if _NAME not in os.readlink(path):
-            raise ValueError(f"{path} is {os.readlink(path)}")
+            raise ValueError(f"{path} is {os.readlink(path)}, not the shared memory of a slot")
         file = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         try:
             self._memory = mmap.mmap(file, 0)

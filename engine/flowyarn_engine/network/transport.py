@@ -174,7 +174,7 @@ class Transport:
 
     def _request(self, source: InputChannel, channel: RemoteChannel) -> None:
         address, key = source.address, source.key
-        assert address is not None, "it is another slot"
+        assert address is not None, "the producer must be in another slot"
         connection = self._by_slot.get(address.slot_id)
         if connection is not None:
             connection.request(key, channel)
@@ -206,7 +206,7 @@ class Transport:
         except OSError as error:
             reason = error.strerror or str(error)
             if use_unix_socket and address.task_manager != self._own.task_manager:
-                reason += "; it listens on its own machine only (see taskmanager.bind-host)"
+                reason += "; it accepts only local connections (see taskmanager.bind-host)"
             failed(reason)
             return
         if code == errno.EAGAIN and use_unix_socket:
@@ -287,7 +287,7 @@ class Transport:
     ) -> None:
         if dialled is not None and dialled.slot_id != peer.slot_id:
             sock.close()
-            self._failed(dialled, f"{peer} listens there now")
+            self._failed(dialled, f"the address now belongs to {peer}")
             return
         blocks = self._blocks if _on_this_machine(sock) else None
         connection = Connection(
@@ -516,6 +516,6 @@ class _Refusals:
         if now < self._silent_until:
             self._untold += 1
             return
-        others = f" ({self._untold} more since the last such line)" if self._untold else ""
-        _log.warning("refused a data connection: %s%s", why, others)
+        others = f" ({self._untold} more since the last report)" if self._untold else ""
+        _log.warning("Refused a data connection: %s%s", why, others)
         self._silent_until, self._untold = now + REFUSALS_PAUSE_S, 0

@@ -308,7 +308,7 @@ class ChainNode(Target):
     def sort(self) -> None:
         """Execute the next sorting step and pass any resulting records to the operator."""
         order = self.operator.sorted_input
-        assert order is not None, "nothing is sorted"
+        assert order is not None, "operator has no sorted input"
         self.sorting_steps += 1
         piece = self.guard(order.step, self.chain.piece_rows)
         if piece is not None:

@@ -71,7 +71,8 @@ class OutputConverter:
     def _report(self, error: TypeMismatchError) -> None:
         self._warn(
             f"operator {self._name!r} returns records that are not of its declared type: "
-            f"{error.message}. Functions get them as they are; what needs the type would fail"
+            f"{error.message}. Functions receive them unchanged, but operations that require the "
+            "type would fail"
         )
 
 
@@ -124,7 +125,7 @@ class _Enforce:
             raise TypeMismatchError(
                 f"operator {self._name!r} emitted a record that is not of its declared type",
                 detail=error.message + (f"\n{error.detail}" if error.detail else ""),
-                hint=error.hint or "correct the function, or the output_type declared for it",
+                hint=error.hint or "fix the function or its declared output_type",
             ) from error
 
     def _conform(self, batch: RecordBatch) -> RecordBatch:
@@ -138,7 +139,7 @@ class _Enforce:
         if not columns.schema.equals(schema):
             if columns.num_columns != len(schema):
                 raise TypeMismatchError(
-                    f"{columns.num_columns} columns where {len(schema)} were declared",
+                    f"expected {len(schema)} columns, got {columns.num_columns}",
                     detail=f"declared: {self._type_info}",
                 )
             cast = _cast(columns, schema)

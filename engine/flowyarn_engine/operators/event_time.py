@@ -138,7 +138,8 @@ class EventTime:
                 (timestamp, row) for timestamp, row in rows if not _is_time(timestamp)
             )
             raise ProgramError(
-                f"a timestamp assigner returned {short(invalid)}, which is no time in ms",
+                f"a timestamp assigner returned {short(invalid)}, which is not a timestamp in "
+                "milliseconds",
                 detail=f"the record: {short(row)}",
                 hint="return an int: milliseconds since the epoch",
             ) from None

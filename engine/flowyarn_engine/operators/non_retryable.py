@@ -39,8 +39,8 @@ def restoring(source: str) -> Iterator[None]:
         if not is_mistake(error):
             raise
         raise StateError(
-            f"{source} cannot go on with the state that the checkpoint has of it",
+            f"{source} cannot restore its state from the checkpoint",
             detail=f"{type(error).__name__}: {error}",
-            hint="is that another source's? Then give this one a uid of its own, and leave the "
-            "other's state behind: -n",
+            hint="if the state belongs to another source, assign this source its own uid and "
+            "skip that state with -n",
         ) from error

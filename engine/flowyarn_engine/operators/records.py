@@ -88,7 +88,7 @@ def _replace_in_rows(rows: list[Row], position: int | str, values: list[Any]) ->
         fields = row._values.copy()
         at = position
         if isinstance(at, str):
-            assert names is not None, "a Row reached by name has names"
+            assert names is not None, "a Row accessed by name must have field names"
             at = names.index(at)
         fields[at] = value
         copied._values = fields

@@ -46,7 +46,7 @@ def records_of(made: Any, made_of: Any) -> Iterator[Any]:
         return records
     except TypeError:
         raise ProgramError(
-            f"a function gave {short(made)}, which is no list or generator of records",
-            detail=f"it was made of {short(made_of)}",
+            f"a function returned {short(made)}, which is not a list or generator of records",
+            detail=f"input: {short(made_of)}",
             hint="yield each record, or return a list of them",
         ) from None

@@ -122,7 +122,7 @@ class SortedInput:
         if not rows:
             return
         read = self._readers[input_index]
-        assert read is not None, "an input that is sorted has keys"
+        assert read is not None, "a sorted input must have a key reader"
         with self._context.user_code():
             keys = read(batch)
         self._key_numbers[input_index].extend(map(self._numbers.__getitem__, keys))
@@ -146,7 +146,7 @@ class SortedInput:
 
     def step(self, rows_max: int) -> Piece | None:
         """Do one unit of pending work and return up to `rows_max` records, or None."""
-        assert self._work is not None, "nothing to do"
+        assert self._work is not None, "no step is pending"
         self._rows_max = rows_max
         for piece in self._work:
             return piece

@@ -90,10 +90,10 @@ class SortedRuns:
             self._file.flush()
         except OSError as error:
             raise OutputError(
-                f"the records of operator {self._operator_name!r} could not be kept in "
-                f"{self._directory or tempfile.gettempdir()} while they are sorted",
+                f"cannot spill the records of operator {self._operator_name!r} to "
+                f"{self._directory or tempfile.gettempdir()} for sorting",
                 detail=str(error),
-                hint="name a local directory that has room with io.tmp.dirs",
+                hint="set io.tmp.dirs to a local directory with enough free space",
             ) from error
         self._runs[-1].append(_Place(start, encoded.length, encoded.flags, encoded.records))
 
@@ -115,13 +115,13 @@ class SortedRuns:
             self._file.close()
 
     def _read(self, places: list[_Place]) -> Iterator[Block]:
-        assert self._file is not None, "something was written"
+        assert self._file is not None, "no block was written"
         file, decoder = self._file.fileno(), Decoder()
         for start, length, flags, rows in places:
             batch = decoder.decode(ROWS, flags, rows, os.pread(file, length, start))
-            assert isinstance(batch, RecordBatch), "a frame of records"
+            assert isinstance(batch, RecordBatch), "expected a frame of records"
             keys, times = batch.keys, batch.timestamps
-            assert keys is not None and times is not None, "a block has them"
+            assert keys is not None and times is not None, "a block must have keys and timestamps"
             if not set(map(type, keys)) <= PLAIN_KEYS:
                 # An unpickled NaN is a new object, which is not equal to the NaN key in the state.
                 keys = list(map(usable, keys))

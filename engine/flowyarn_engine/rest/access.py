@@ -60,8 +60,8 @@ CONNECTION: Final = "connection"
 _DOOR: Final = "door"
 #: The default message for an unauthenticated client.
 REFUSAL: Final = (
-    "This is for the cluster's owner. `flow web` prints an address for a browser, "
-    "with what else proves it (`Authorization: Bearer ...`)."
+    "This is for the cluster's owner. Run `flow web` to print a browser URL. Other clients can "
+    "send the token from that URL as `Authorization: Bearer ...`."
 )
 
 
@@ -151,7 +151,7 @@ async def taker_of(request: Request) -> str:
     user = None if connection is None else await asyncio.to_thread(peer_user, connection)
     if user is not None:
         return f"user {user}"
-    return f"a client at {request.client.host}" if request.client else "somebody with a token"
+    return f"a client at {request.client.host}" if request.client else "a client with a token"
 
 
 def _credential(headers: Headers) -> bytes:

@@ -158,7 +158,7 @@ def parts_of(record: CheckpointRecord, job: JobView, wanted: VertexView) -> list
         parts = [record.parts.get(next(attempts)) for _ in range(parallelism)]
         if vertex is wanted:
             return parts
-    raise AssertionError("the vertex is the job's")
+    raise AssertionError("the vertex must belong to the job")
 
 
 def _task(record: CheckpointRecord, parts: list[TaskPart | None]) -> Json:

@@ -86,7 +86,9 @@ class ClusterHandlers:
     async def shut_down(self, _: Request) -> Response:
         """Shut down the cluster and its jobs."""
         if self._shut_down is None:
-            raise RestError(400, "This cluster is not shut down over REST: stop its processes.")
+            raise RestError(
+                400, "This cluster cannot be shut down over REST. Stop its processes instead."
+            )
         return JSONResponse({}, background=BackgroundTask(self._shut_down))
 
     async def datasets(self, _: Request) -> Response:
@@ -100,7 +102,8 @@ class ClusterHandlers:
     async def refuse_jars(self, _: Request) -> Response:
         """Reject a JAR submission."""
         raise RestError(
-            400, "Jobs are Python programs and are not submitted as jars: flow run PROGRAM.py"
+            400,
+            "Jobs are Python programs and cannot be submitted as JARs. Use: flow run PROGRAM.py",
         )
 
     # ------------------------------------------------------------------------------ JobManager

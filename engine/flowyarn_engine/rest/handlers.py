@@ -129,10 +129,11 @@ class JobHandlers:
         archive = await asyncio.to_thread(archive_of, job_id)
         if archive is None:
             raise ClusterError(
-                f"no function of job {job_id} has failed",
-                detail="or what it was called with is not kept (task.failed-calls.capture.enabled)",
+                f"job {job_id} has no failed calls",
+                detail="either no function failed, or capturing is off "
+                "(task.failed-calls.capture.enabled)",
             )
-        logger.info("failed calls are taken job=%s by=%s", job_id, await taker_of(request))
+        logger.info("Failed calls downloaded job=%s by=%s", job_id, await taker_of(request))
         return Response(archive, media_type="application/zip")
 
     async def job_file(self, request: Request) -> Response:
@@ -150,7 +151,7 @@ class JobHandlers:
         except OSError as error:
             # Large parts of the request are spooled to temporary files, and the disk may be full.
             raise RestError(
-                507, f"The JobManager cannot take the job's files: {error.strerror}."
+                507, f"The JobManager cannot store the job's files: {error.strerror}."
             ) from error
         job_id = await self._jobs.submit(graph, blobs)
         return JSONResponse({"jobUrl": f"/jobs/{job_id}"}, status_code=202)
@@ -160,7 +161,7 @@ class JobHandlers:
         blobs: dict[str, bytes] = {}
         async with request.form(max_files=100_000, max_fields=0) as form:
             for name, part in form.multi_items():
-                assert not isinstance(part, str), "fields are refused"
+                assert not isinstance(part, str), "max_fields=0 rejects form fields"
                 data = await part.read()
                 if name == "jobgraph":
                     graph = _job_graph(data)
@@ -175,14 +176,14 @@ class JobHandlers:
     def _refuse_too_large(self, request: Request) -> None:
         length = request.headers.get("content-length", "")
         if not length.isdigit():
-            raise RestError(411, "The request does not say how long it is.")
+            raise RestError(411, "The request has no valid Content-Length header.")
         limit = self._configuration.get(options.REST_SERVER_MAX_CONTENT)
         if int(length) > limit:
             raise RestError(
                 413,
-                f"The job with all that it ships has {length} bytes, more than the {limit} of "
-                "rest.server.max-content-length.\n"
-                "Hint: on YARN, large files go as archives (-pyarch): nodes fetch those from HDFS",
+                f"The job and its files total {length} bytes, more than the {limit} allowed by "
+                "rest.server.max-content-length.\nHint: on YARN, ship large files as archives "
+                "(-pyarch), which nodes fetch from HDFS",
             )
 
     async def job(self, request: Request) -> Response:
@@ -194,7 +195,7 @@ class JobHandlers:
         mode = request.query_params.get("mode", "cancel")
         if mode != "cancel":
             raise RestError(
-                400, f"There is no mode {mode!r}; POST .../stop stops a job with a savepoint."
+                400, f"Unsupported mode {mode!r}. Use POST .../stop to stop a job with a savepoint."
             )
         return await self.yarn_cancel(request)
 

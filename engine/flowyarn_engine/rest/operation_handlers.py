@@ -70,7 +70,7 @@ class OperationHandlers:
         """Rescale a job to the value of the `parallelism` query parameter."""
         parallelism = number(request, "parallelism", 0)
         if not 1 <= parallelism <= MAX_PARALLELISM_MAX:
-            raise RestError(400, f"'parallelism' is from 1 to {MAX_PARALLELISM_MAX}.")
+            raise RestError(400, f"'parallelism' must be between 1 and {MAX_PARALLELISM_MAX}.")
 
         def work(job_id: str, _: Json) -> Awaitable[Json]:
             return _nothing(self._savepoints.rescale(job_id, parallelism))
@@ -83,7 +83,7 @@ class OperationHandlers:
         def work(job_id: str, fields: Json) -> Awaitable[Json]:
             seconds = _field(fields, "seconds", lambda value: type(value) is int)
             if not 1 <= seconds <= PROFILE_S_MAX:
-                raise RestError(400, f"'seconds' is from 1 to {PROFILE_S_MAX}.")
+                raise RestError(400, f"'seconds' must be between 1 and {PROFILE_S_MAX}.")
             return self._profile(job_id, seconds * 1000, _text(fields, "vertex"))
 
         return await self._begin(request, work)
@@ -100,7 +100,7 @@ class OperationHandlers:
         def work(_: str, fields: Json) -> Awaitable[Json]:
             path = _text(fields, "savepoint-path")
             if not path:
-                raise RestError(400, "The body does not say which savepoint: 'savepoint-path'.")
+                raise RestError(400, "The request body must specify 'savepoint-path'.")
             return _nothing(self._savepoints.dispose(path))
 
         return await self._begin(request, work)
@@ -172,5 +172,5 @@ def _flag(fields: Json, name: str) -> bool:
 def _field(fields: Json, name: str, fits: Callable[[Any], bool]) -> Any:
     value = fields.get(name)
     if not fits(value):
-        raise RestError(400, f"The body's {name!r} has a wrong value: {value!r}.")
+        raise RestError(400, f"Invalid value for {name!r} in the request body: {value!r}.")
     return value

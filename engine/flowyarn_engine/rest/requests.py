@@ -112,5 +112,5 @@ async def position_of(request: Request) -> int:
     """
     position = (await fields_of(request)).get("position")
     if type(position) is not int or position < 0:
-        raise RestError(400, "The body is {'position': n}, n from 0.")
+        raise RestError(400, "The body must be {'position': n} with an integer n >= 0.")
     return position

@@ -80,10 +80,10 @@ class Guard:
         netloc = headers.get("host", "").lower()
         host = host_of(netloc)
         if not self._is_own_name(host):
-            return f"This server is not called {host!r} (its name is `rest.address`)."
+            return f"Host {host!r} is not a name of this server (see `rest.address`)."
         origin = headers.get("origin")
         if origin is not None and origin.partition("://")[2].lower() != netloc:
-            return f"Requests from pages of {origin!r} are refused."
+            return f"Cross-origin requests from {origin!r} are not allowed."
         return None
 
     def _is_own_name(self, host: str) -> bool:
@@ -111,7 +111,7 @@ class BehindPrefix:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Strip the prefix from the path and forward the request."""
-        assert scope["type"] == "http", "neither web sockets nor a life span are served"
+        assert scope["type"] == "http", "WebSocket and lifespan scopes are not supported"
         first, slash, rest = scope["path"].removeprefix("/").partition("/")
         if not hmac.compare_digest(first.encode(), self._prefix):
             await JSONResponse({"errors": ["Not found."]}, status_code=404)(scope, receive, send)

@@ -349,7 +349,7 @@ async def _rest_error(_: Request, error: Exception) -> Response:
 
 async def _gone(_: Request, error: Exception) -> Response:
     # The client has disconnected and will not receive this response.
-    return _errors(400, "The request was broken off.")
+    return _errors(400, "The request was aborted.")
 
 
 async def _not_found(_: Request, error: Exception) -> Response:

@@ -213,7 +213,7 @@ class _Handlers:
         """Return a page of an operation's result."""
         row_format = request.query_params.get("rowFormat", "JSON")
         if row_format not in ("JSON", "PLAIN_TEXT"):
-            raise RestError(400, f"There is no row format {row_format!r}: JSON or PLAIN_TEXT.")
+            raise RestError(400, f"Unknown row format {row_format!r}. Use JSON or PLAIN_TEXT.")
         page_json = await asyncio.to_thread(
             self._gateway.page,
             _session(request),
@@ -241,12 +241,12 @@ def _operation(request: Request) -> str:
 def _text(fields: Mapping[str, Any], name: str) -> str:
     value = fields.get(name)
     if not isinstance(value, str):
-        raise RestError(400, f"The field {name!r} is missing, or no text.")
+        raise RestError(400, f"The field {name!r} is missing or is not a string.")
     return value
 
 
 def _texts(fields: Mapping[str, Any], name: str) -> dict[str, str]:
     value = fields.get(name) or {}
     if not isinstance(value, dict):
-        raise RestError(400, f"The field {name!r} is no object.")
+        raise RestError(400, f"The field {name!r} is not an object.")
     return {str(key): str(item) for key, item in value.items()}

@@ -77,25 +77,25 @@ def read_secret(path: Path) -> bytes:
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     except OSError as error:
         raise AuthenticationError(
-            f"the cluster's secret cannot be read from {path}",
+            f"cannot read the cluster secret from {path}",
             detail=error.strerror,
-            hint="copy the JobManager's file there (mode 0600)",
+            hint="copy the JobManager's secret file to that path with mode 0600",
         ) from error
     with os.fdopen(descriptor, "rb") as file:
         status = os.fstat(file.fileno())
         problem = _problem(status)
         if problem is not None:
             raise AuthenticationError(
-                f"the cluster's secret in {path} is not safe: {problem}",
-                hint=f"chmod 600 {path}, or delete it and start the cluster again",
+                f"the cluster secret file {path} is not safe: {problem}",
+                hint=f"run `chmod 600 {path}`, or delete the file and restart the cluster",
             )
         secret = file.read().strip()
     if len(secret) < SECRET_BYTES_MIN:
         raise AuthenticationError(
-            f"the cluster's secret in {path} has {len(secret)} bytes",
-            detail=f"at least {SECRET_BYTES_MIN} are needed, made by chance: others can be guessed",
-            hint=f"write what `openssl rand -hex {SECRET_BYTES}` prints there, or delete the file: "
-            "the JobManager makes a new one when it starts",
+            f"the cluster secret in {path} has only {len(secret)} bytes",
+            detail=f"at least {SECRET_BYTES_MIN} random bytes are required to prevent guessing",
+            hint=f"write the output of `openssl rand -hex {SECRET_BYTES}` to the file, or delete "
+            "the file so that the JobManager creates a new secret when it starts",
         )
     return secret
 
@@ -116,9 +116,9 @@ def read_or_create_secret(path: Path) -> bytes:
             pass  # another process has just created the file, so use its secret
         except OSError as error:
             raise AuthenticationError(
-                f"the cluster's secret cannot be kept in {path}",
+                f"cannot write the cluster secret to {path}",
                 detail=error.strerror,
-                hint="set security.internal.secret-file to a path that can be written",
+                hint="set security.internal.secret-file to a writable path",
             ) from error
     return read_secret(path)
 
@@ -141,7 +141,7 @@ def _problem(status: os.stat_result) -> str | None:
     if status.st_uid not in (os.getuid(), 0):
         return f"it belongs to user {status.st_uid}"
     if status.st_mode & 0o077:
-        return f"others may use it (mode {stat.S_IMODE(status.st_mode):04o})"
+        return f"other users can access it (mode {stat.S_IMODE(status.st_mode):04o})"
     return None
 
 

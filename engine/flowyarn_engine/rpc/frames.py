@@ -31,8 +31,8 @@ def encode(message: Message) -> bytes:
     data = message.SerializeToString()
     if len(data) > FRAME_BYTES_MAX:
         raise ClusterError(
-            f"a control message of {len(data)} bytes is longer than {FRAME_BYTES_MAX} bytes",
-            detail=f"kind: {message.DESCRIPTOR.name}",
+            f"control message of {len(data)} bytes exceeds the limit of {FRAME_BYTES_MAX} bytes",
+            detail=f"message type: {message.DESCRIPTOR.name}",
         )
     return _LENGTH.pack(len(data)) + data
 
@@ -64,8 +64,9 @@ class FrameDecoder(Generic[M]):
             (length,) = _LENGTH.unpack_from(pending, start)
             if length > FRAME_BYTES_MAX:
                 raise ClusterError(
-                    f"a control frame announces {length} bytes, more than {FRAME_BYTES_MAX}",
-                    detail="the stream is damaged, or its other end is not flowyarn",
+                    f"control frame length of {length} bytes exceeds the limit of "
+                    f"{FRAME_BYTES_MAX}",
+                    detail="the stream is corrupt, or the peer is not a flowyarn process",
                 )
             end = start + _LENGTH.size + length
             if len(pending) < end:

@@ -198,7 +198,7 @@ class ControlServer:
             async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
                 session = await self._handshake(context)
         except (FlowyarnError, TimeoutError) as error:
-            rejection = pb.Refused(reason=str(error) or "the handshake took too long")
+            rejection = pb.Refused(reason=str(error) or "the handshake timed out")
             with contextlib.suppress(grpc.RpcError):
                 await context.write(pb.ToTaskManager(epoch=self._epoch, refused=rejection))
             return
@@ -213,7 +213,7 @@ class ControlServer:
             await asyncio.wait((reader, writer), return_when=asyncio.FIRST_COMPLETED)
         finally:  # also runs when gRPC cancels this call because the peer disconnected
             self._sessions.discard(session)
-            link.ended("the connection broke")
+            link.ended("the connection was lost")
             reader.cancel()
             writer.cancel()
 
@@ -227,18 +227,18 @@ class ControlServer:
         """Perform mutual authentication and return the session's proof for blob requests."""
         first = await context.read()
         if first is _EOF or first.WhichOneof("message") != "hello":
-            raise AuthenticationError("the peer did not say who it is")
+            raise AuthenticationError("the peer did not start with a handshake message")
         check_compatible(first.hello, "the JobManager", "the TaskManager")
         nonce, peer_nonce = auth.new_nonce(), first.hello.nonce
         proof = auth.prove(self._secret, _SERVER, peer_nonce, nonce)
         await context.write(pb.ToTaskManager(epoch=self._epoch, hello=hello(nonce, proof)))
         second = await context.read()
         if second is _EOF or second.WhichOneof("message") != "hello":
-            raise AuthenticationError("the peer ended the handshake")
+            raise AuthenticationError("the peer aborted the handshake")
         if not auth.verify(self._secret, _CLIENT, peer_nonce, nonce, second.hello.proof):
             raise AuthenticationError(
                 "the TaskManager does not know this cluster's secret",
-                hint="start it with the JobManager's secret file",
+                hint="start the TaskManager with the JobManager's secret file",
             )
         return auth.prove(self._secret, _BLOBS, nonce, peer_nonce).hex()
 
@@ -247,7 +247,9 @@ class ControlServer:
     ) -> AsyncIterator[pb.BlobChunk]:
         metadata = dict(context.invocation_metadata() or ())
         if metadata.get(_PROOF_KEY) not in self._sessions:
-            await context.abort(grpc.StatusCode.UNAUTHENTICATED, "no proof of the secret")
+            await context.abort(
+                grpc.StatusCode.UNAUTHENTICATED, "missing or invalid proof of the cluster secret"
+            )
         data = self._blobs(request.digest)
         if data is None:
             await context.abort(grpc.StatusCode.NOT_FOUND, "no such blob")
@@ -370,10 +372,10 @@ class GrpcJobManagerLink:
                     silence_s = message.registered.heartbeat_timeout_ms / 1000 or None
                 self._inbox.put(message)
         except TimeoutError:  # the JobManager hangs, or its machine is down
-            reason = f"the JobManager was silent for {silence_s:g} s (heartbeat.timeout)"
+            reason = f"the JobManager sent no heartbeat for {silence_s:g} s (heartbeat.timeout)"
             self._call.cancel()
         except grpc.RpcError as error:
-            reason = f"the connection to the JobManager broke: {_details(error)}"
+            reason = f"the connection to the JobManager was lost: {_details(error)}"
         finally:
             self._end(reason)
 
@@ -437,11 +439,11 @@ async def _shake_hands(call: Any, secret: bytes) -> tuple[str, str]:
     await call.write(pb.ToJobManager(hello=hello(nonce)))
     reply = await call.read()
     if reply is _EOF:
-        raise ClusterUnreachableError("the JobManager ended the connection")
+        raise ClusterUnreachableError("the JobManager closed the connection")
     if reply.WhichOneof("message") == "refused":
         raise ClusterError("the JobManager refused the connection", detail=reply.refused.reason)
     if reply.WhichOneof("message") != "hello":
-        raise AuthenticationError("the JobManager did not say who it is")
+        raise AuthenticationError("the JobManager did not reply with a handshake message")
     check_compatible(reply.hello, "the TaskManager", "the JobManager")
     peer_nonce = reply.hello.nonce
     if not auth.verify(secret, _SERVER, peer_nonce, nonce, reply.hello.proof):
@@ -500,9 +502,9 @@ def port_in_use(host: str, port: int) -> ClusterError:
     """Create the error for a JobManager that cannot bind its RPC port."""
     return ClusterError(
         f"the JobManager cannot listen on {host}:{port}",
-        detail="the port is in use, or the address is not this machine's",
-        hint="set jobmanager.rpc.port, or stop the process that uses the port "
-        f"(`ss -ltnp 'sport = :{port}'` names it)",
+        detail="the port is in use, or the address does not belong to this machine",
+        hint="set jobmanager.rpc.port, or stop the process that uses the port (find it with `ss "
+        f"-ltnp 'sport = :{port}'`)",
     )
 
 
@@ -521,7 +523,8 @@ def _translate(error: grpc.RpcError, what: str) -> ClusterError:
         return ClusterUnreachableError(
             what,
             detail=_details(error),
-            hint="is the cluster started, and are jobmanager.rpc.address and .port right?",
+            hint="check that the cluster is running and that jobmanager.rpc.address and "
+            "jobmanager.rpc.port are correct",
         )
     return ClusterError(what, detail=f"{code.name if code else 'no status'}: {_details(error)}")
 

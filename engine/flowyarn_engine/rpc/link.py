@@ -243,6 +243,6 @@ def blob_missing(digest: str) -> ClusterError:
     """Create the error for a blob that the JobManager does not have."""
     return ClusterError(
         f"the JobManager has no blob {digest}",
-        detail="it belongs to no job that runs",
-        hint="the job has ended meanwhile, or was submitted incompletely",
+        detail="the blob does not belong to any running job",
+        hint="the job has already ended, or its submission was incomplete",
     )

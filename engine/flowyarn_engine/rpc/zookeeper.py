@@ -73,14 +73,14 @@ def session(configuration: Configuration, logger: logging.Logger = _quiet) -> It
     if quorum is None:
         raise ConfigurationError(
             f"{options.HA_ZOOKEEPER_QUORUM.key} is not set",
-            hint="name ZooKeeper's servers: host1:2181,host2:2181",
+            hint="set it to the ZooKeeper servers, for example host1:2181,host2:2181",
         )
     try:
         from kazoo.client import KazooClient
         from kazoo.handlers.threading import KazooTimeoutError
     except ImportError as error:
         raise ConfigurationError(
-            "high-availability.type: zookeeper needs the package kazoo",
+            "high-availability.type: zookeeper requires the kazoo package",
             hint="install it: pip install 'flowyarn[zookeeper]'",
         ) from error
     timeout_s = configuration.get(options.HA_ZOOKEEPER_TIMEOUT).to_seconds()
@@ -90,8 +90,8 @@ def session(configuration: Configuration, logger: logging.Logger = _quiet) -> It
         yield client
     except KazooTimeoutError as error:
         raise ClusterUnreachableError(
-            f"ZooKeeper at {quorum} does not answer",
-            detail="it knows where the cluster's JobManager is",
+            f"ZooKeeper at {quorum} does not respond",
+            detail="ZooKeeper is required to locate the cluster's JobManager",
         ) from error
     finally:
         client.stop()
@@ -115,13 +115,13 @@ def find_leader(configuration: Configuration) -> LeaderAddress:
             data = b""
         except KazooException as error:
             raise ClusterUnreachableError(
-                f"ZooKeeper does not say who leads the cluster: {type(error).__name__}"
+                f"cannot read the leader address from ZooKeeper: {type(error).__name__}"
             ) from error
     try:
         return LeaderAddress(**json.loads(data))
     except (ValueError, TypeError) as error:
         raise ClusterUnreachableError(
-            "no JobManager leads the cluster at this moment",
+            "the cluster currently has no leading JobManager",
             detail=f"ZooKeeper has no address in {node}",
-            hint="start one with `flow cluster jobmanager start`",
+            hint="start a JobManager with `flow cluster jobmanager start`",
         ) from error

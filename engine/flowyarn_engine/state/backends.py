@@ -49,7 +49,8 @@ class _NoKey:
 
     def __hash__(self) -> NoReturn:
         raise StateError(
-            "keyed state was used outside of a record or timer, so there is no current key",
+            "keyed state was accessed outside of a record or timer callback, so there is no "
+            "current key",
             hint="get the state in open(), and read or update it in the processing methods",
         )
 
@@ -100,7 +101,7 @@ class KeyedStateBackend(ABC):
 
     def keep_only(self, key: Any) -> None:
         """Discard the state of all other keys. Used for in-memory state in BATCH mode."""
-        raise AssertionError(f"{type(self).__name__} holds many keys")
+        raise AssertionError(f"{type(self).__name__} does not support keep_only()")
 
     def key_group(self, key: Any) -> int:
         """Return the key group of a key."""
@@ -133,7 +134,7 @@ class KeyedStateBackend(ABC):
             raise StateError(
                 f"state {descriptor.name!r} was declared with two types",
                 detail=f"first as {type_info}, then as {descriptor.type_info}",
-                hint="give the two states different names",
+                hint="use different names for the two states",
             )
         return state
 
@@ -168,8 +169,9 @@ class KeyedStateBackend(ABC):
         if (table.kind, table.by_namespace) != (kind, by_namespace):
             raise StateError(
                 f"state {name!r} is used as {kind} state, but it is {table.kind} state",
-                detail="it was declared so elsewhere in this operator, or in the restored snapshot",
-                hint="give the two states different names",
+                detail="the other declaration is elsewhere in this operator or in the restored "
+                "snapshot",
+                hint="use different names for the two states",
             )
         if table.with_ttl != with_ttl:
             from flowyarn_engine.state.ttl import change_layout
@@ -307,7 +309,7 @@ class KeyedStateBackend(ABC):
         """
         state = piece.state
         first, last = self._key_groups
-        assert piece.files is None, "a backend that is given files opens them itself"
+        assert piece.files is None, "a backend that restores from files must open them itself"
         foreign = state.key_groups[0] < first or last < state.key_groups[1]
         if state.content == TIMERS:
             queue = self.timer_queue(state.name)

@@ -46,7 +46,7 @@ class HashMapStateBackend(KeyedStateBackend):
     def value_state(
         self, table: StateTable, cursor: Cursor | KeyedStateBackend, keep: Keep
     ) -> HashMapValueState:
-        assert isinstance(table, MemoryTable), "a table of this backend"
+        assert isinstance(table, MemoryTable), "the table must belong to the hashmap backend"
         return HashMapValueState(table, cursor, keep)
 
     def list_state(

@@ -98,8 +98,8 @@ class ReadOnlyView(ReadOnlyBroadcastState[Any, Any]):
     def clear(self) -> None:
         """Raise `StateError`, because only the broadcast side may modify broadcast state."""
         raise StateError(
-            "broadcast state was changed on the side that is not broadcast",
-            hint="change it in process_broadcast_element",
+            "cannot modify broadcast state on the non-broadcast side",
+            hint="modify it in process_broadcast_element",
         )
 
 
@@ -170,9 +170,10 @@ class OperatorStateBackend(OperatorStateStore):
         name = descriptor.name
         if name in others:
             raise StateError(
-                f"state {name!r} is used as list state and as union list state",
-                detail="it was declared so elsewhere in this operator, or in the restored snapshot",
-                hint="ask for it as before, or give the two states different names",
+                f"state {name!r} is used as both list state and union list state",
+                detail="the conflicting declaration is in this operator or in the restored "
+                "snapshot",
+                hint="keep the original declaration, or give the two states different names",
             )
         self._types[name] = following(
             f"state {name!r}", self._types.get(name, ""), descriptor.type_info

@@ -31,7 +31,7 @@ class _Type:
         import numpy as np
 
         if not _PLAIN_TYPE.fullmatch(self._name):
-            raise ValueError(f"numpy's type {self._name} is not read")
+            raise ValueError(f"cannot read NumPy dtype {self._name}")
         order = self._state[1] if len(self._state) > 1 else "|"
         unit = ""
         if self._name in ("M8", "m8"):

@@ -177,5 +177,5 @@ def records_in(data: bytes) -> Iterator[Any]:
         # Corrupt or malicious data can cause any exception.
         except Exception as error:
             raise StateError(
-                "the state is no pickle that can be read", detail=f"{type(error).__name__}: {error}"
+                "state is not a readable pickle", detail=f"{type(error).__name__}: {error}"
             ) from error

@@ -65,7 +65,7 @@ def find_class(module: str, name: str) -> Any:
     resolved = _by_value(module, name)
     blob = _index.get(f"{module}:{name}")
     if resolved is None and blob is not None and blob not in _loaded:
-        assert _load is not None, "an index comes with a loader"
+        assert _load is not None, "a class index requires a loader"
         _loaded[blob] = _load(blob)
         resolved = _by_value(module, name)
     if resolved is not None:
@@ -74,9 +74,9 @@ def find_class(module: str, name: str) -> Any:
         return pickle.Unpickler(io.BytesIO()).find_class(module, name)
     except (ImportError, AttributeError) as error:
         raise StateError(
-            f"state holds objects of {module}.{name}, which the program does not have",
+            f"state contains objects of {module}.{name}, which the program does not define",
             detail=str(error),
-            hint="keep the class under its name, or drop the state",
+            hint="keep the class under its original name, or drop the state",
         ) from error
 
 
@@ -94,7 +94,7 @@ def find_class_of_data(module: str, name: str, *, may_import: bool = True) -> An
     is_loaded = module in sys.modules or _by_value(module, name) or f"{module}:{name}" in _index
     if not (may_import or is_loaded or module.partition(".")[0] in sys.stdlib_module_names):
         raise StateError(
-            f"the record has a class of the module {module!r}, which the program has not imported",
+            f"the record uses a class from module {module!r}, which the program has not imported",
             hint="import the module at the top of the program",
         )
     data_class = find_class(module, name)
@@ -113,7 +113,7 @@ def _check_data_class(module: str, name: str) -> None:
         is_own = package in ("flowyarn", "flowyarn_engine")
         is_data = not is_own or bool(_DATA_PACKAGES.fullmatch(module))
     if not is_data or (module, name) in _compat_pickle.NAME_MAPPING:
-        raise StateError(f"a record is no {module}.{name}")
+        raise StateError(f"{module}.{name} is not allowed in a record")
 
 
 def _by_value(module: str, name: str) -> Any:
@@ -140,8 +140,8 @@ def dumps(value: Any, what: str) -> bytes:
             what,
             _pickler(),
             purpose="written",
-            hint="keep plain data in state; connections, locks, open files and threads belong to "
-            "the function, which makes them in open()",
+            hint="store only plain data in state; create connections, locks, files and threads "
+            "in the function's open() method",
         )
 
 

@@ -178,11 +178,11 @@ def check_header(file: BinaryIO) -> None:
     file.seek(0)
     head = file.read(len(_MAGIC) + _VERSION.size)
     if not head.startswith(_MAGIC) or len(head) < len(_MAGIC) + _VERSION.size:
-        raise StateError("this is no state file of flowyarn", detail=f"it begins with {head!r}")
+        raise StateError("not a flowyarn state file", detail=f"the file starts with {head!r}")
     (version,) = _VERSION.unpack(head[len(_MAGIC) :])
     if version != FORMAT_VERSION:
         raise StateError(
-            f"state was written in format {version}, but format {FORMAT_VERSION} is understood",
+            f"state was written in format {version}, but format {FORMAT_VERSION} is required",
             hint="restore it with the version of flowyarn that wrote it, or a newer one",
         )
 
@@ -199,7 +199,7 @@ def read_index(file: BinaryIO) -> list[Section]:
     file.seek(max(end, 0))
     tail = file.read()
     if not tail.endswith(_MAGIC) or end < len(_MAGIC) + _VERSION.size:
-        raise StateError("a state file is not complete", detail=f"it has {end} bytes")
+        raise StateError("state file is incomplete", detail=f"it has {end} bytes")
     offset, checksum = _END.unpack(tail[: _END.size])
     file.seek(offset)
     index = file.read(end - offset)
@@ -224,7 +224,7 @@ def read_pieces(file: BinaryIO, section: Section) -> Iterator[Piece]:
         file.seek(offset)
         head = file.read(_PIECE.size)
         if len(head) < _PIECE.size:
-            raise _damaged(f"state {section.state.name!r}", "it ends too early")
+            raise _damaged(f"state {section.state.name!r}", "unexpected end of file")
         length, entries = _PIECE.unpack(head)
         data, checksum = file.read(min(length, end - offset)), file.read(_CHECKSUM.size)
         if checksum != _CHECKSUM.pack(zlib.crc32(data, zlib.crc32(head))):
@@ -233,5 +233,5 @@ def read_pieces(file: BinaryIO, section: Section) -> Iterator[Piece]:
         yield Piece(section.state, entries, data)
 
 
-def _damaged(what: str, how: str = "its checksum is another one") -> StateError:
+def _damaged(what: str, how: str = "checksum mismatch") -> StateError:
     return StateError(f"{what} is damaged in a state file: {how}")

@@ -271,5 +271,5 @@ class _Cut:
             else:
                 size = min(len(self._unwritten), PIECE_ENTRIES)
                 yield self._table.part([take() for _ in repeat(None, size)], self._now_ms)
-        assert not self.dropped, "the snapshot was given up"
+        assert not self.dropped, "the snapshot was aborted"
         self._table.cutting = None

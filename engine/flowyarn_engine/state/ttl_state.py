@@ -265,4 +265,4 @@ def create_state(
         return HashMapReducingState(cell("reducing"), getattr(function, "reduce", function), keep)
     if isinstance(descriptor, AggregatingStateDescriptor):
         return HashMapAggregatingState(cell("aggregating"), descriptor.get_agg_function(), keep)
-    raise StateError(f"there is no keyed state for a {type(descriptor).__name__}")
+    raise StateError(f"{type(descriptor).__name__} is not supported for keyed state")

@@ -38,7 +38,7 @@ def following(what: str, saved: str, declared: TypeInformation, *more: str, hint
         raise StateError(
             f"{what} was saved as {_readable(before)}, and is declared as {_readable(now)}",
             hint=hint
-            or "declare it as it was; for values of another type take a state of another name",
+            or "keep the original type, or use a new state name for values of a different type",
         )
     return json.dumps(now)
 

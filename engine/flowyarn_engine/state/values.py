@@ -37,4 +37,4 @@ def check_elements(values: Iterable[Any]) -> None:
     """Raise `StateError` if a list element is None, which Flink also rejects."""
     for value in values:
         if value is None:
-            raise StateError("None was added to list state", hint="add values that are not None")
+            raise StateError("cannot add None to list state", hint="add values that are not None")

@@ -76,13 +76,14 @@ class TaskManagerSettings(Struct, frozen=True):
             is_open = not is_alone and is_open_to_all(Path(self.tmp_dir))
         except OSError as error:
             raise ConfigurationError(
-                f"temporary files cannot be written to {self.tmp_dir}",
+                f"cannot write temporary files to {self.tmp_dir}",
                 detail=error.strerror,
-                hint="name another directory: io.tmp.dirs",
+                hint="set io.tmp.dirs to another directory",
             ) from error
         if is_open:
             raise ConfigurationError(
-                f"every user of this machine can exchange files in {self.tmp_dir}",
-                detail="jobs' programs are kept there while they run",
-                hint="let nobody else write there or above (chmod o-w), or as in /tmp (chmod +t)",
+                f"any user on this machine can replace files in {self.tmp_dir}",
+                detail="the code of running jobs is stored in this directory",
+                hint="remove write access for other users from the directory and its parents "
+                "(chmod o-w), or set the sticky bit as on /tmp (chmod +t)",
             )

@@ -252,7 +252,7 @@ class TaskSlotTable:
     def _allocate(self, allocation_id: str, job: pb.JobInformation) -> None:
         """Allocate a slot to a job. On a job restart, an existing allocation gets a new process."""
         if slot := self.slots.get(allocation_id):
-            self._release(slot, "its job restarts", successor=job)
+            self._release(slot, "the job is restarting", successor=job)
             return
         used_indexes = {slot.index for slot in self.slots.values()}
         free = [index for index in range(self._info.slots) if index not in used_indexes]
@@ -416,7 +416,7 @@ class TaskSlotTable:
         process, which is never killed, the threads of the canceled tasks are abandoned.
         """
         grace = f"task.cancellation.grace ({self._grace_ms} ms)"
-        slot.failure = failure("SlotKilled", f"cancelled tasks did not end within {grace}")
+        slot.failure = failure("SlotKilled", f"canceled tasks did not stop within {grace}")
         self._commands.append(KillProcess(slot.allocation_id))
         for attempt_id in sorted(slot.cancelling):
             attempt = slot.attempts[attempt_id]

@@ -117,7 +117,9 @@ class TaskExecutor:
                 if self._received(message):
                     return
             if self._closed is None:
-                logger.warning("lost the JobManager: %s", self._link.closed_reason)
+                logger.warning(
+                    "Lost the connection to the JobManager: %s", self._link.closed_reason
+                )
                 await self._release_all("the connection to the JobManager was lost")
 
     async def _connected(self) -> JobManagerLink:
@@ -134,12 +136,12 @@ class TaskExecutor:
                     error, ClusterUnreachableError
                 ):
                     raise
-                logger.log(level, "the JobManager cannot be reached yet: %s", error.message)
+                logger.log(level, "Cannot reach the JobManager yet, retrying: %s", error.message)
                 level = logging.DEBUG
             await asyncio.sleep(backoff_s)
             backoff_s = min(backoff_s * 2, self._settings.registration_backoff_max_s)
 
-    async def close(self, reason: str = "it was stopped") -> None:
+    async def close(self, reason: str = "the TaskManager was stopped") -> None:
         """Deregister, stop all slots and release all resources. Repeated calls also wait for
         this.
         """
@@ -180,17 +182,20 @@ class TaskExecutor:
                 chunk = answer_log_request(message.log_request, self.info.log_dir)
                 self._carry_out(slots.Send(pb.ToJobManager(log_chunk=chunk)))
             case "registered":
-                logger.info("registered with the JobManager as %s", self.info.resource_id)
+                logger.info("Registered with the JobManager as %s", self.info.resource_id)
                 # The last heartbeat may have been sent up to one interval before a stall, so use
                 # only half of the timeout.
                 self._standstill_ms = message.registered.heartbeat_timeout_ms // 2
                 self.registered.set()
             case "refused":
-                raise ClusterError("the JobManager refused us", detail=message.refused.reason)
+                raise ClusterError(
+                    "the JobManager rejected this TaskManager's registration",
+                    detail=message.refused.reason,
+                )
             case "hadoop_tokens":
                 replace_tokens(message.hadoop_tokens.credentials)
             case "shutdown":
-                logger.info("told to shut down: %s", message.shutdown.reason)
+                logger.info("The JobManager requested a shutdown: %s", message.shutdown.reason)
                 return True
             case _:
                 self._post(slots.Received(message, _now_ms()))
@@ -219,14 +224,14 @@ class TaskExecutor:
                 self._released.set()
 
     def _send(self, message: pb.ToJobManager) -> None:
-        assert self._link is not None, "nobody is told anything before there is a link"
+        assert self._link is not None, "cannot send a message before connecting to the JobManager"
         if message.HasField("heartbeat"):
             pids = [handle.pid for handle in self._handles.values()]
             message.heartbeat.resident_bytes = resident_bytes(pids)
         if message.HasField("slot_lost"):
             lost = message.slot_lost
             level = logging.INFO if lost.expected else logging.WARNING
-            logger.log(level, "slot %s has ended: %s", lost.slot_id, lost.reason.message)
+            logger.log(level, "Slot %s terminated: %s", lost.slot_id, lost.reason.message)
         self._link.send(message)
 
     # ------------------------------------------------------------------------------- processes
@@ -234,8 +239,8 @@ class TaskExecutor:
     async def _start(self, command: slots.StartProcess) -> None:
         """Prepare a slot's files and start its process."""
         allocation_id = command.allocation_id
-        assert self._link is not None, "told to start a slot by nobody"
-        logger.info("slot %s starts job=%s", command.slot_id, command.job.job_id)
+        assert self._link is not None, "cannot start a slot before connecting to the JobManager"
+        logger.info("Starting slot %s job=%s", command.slot_id, command.job.job_id)
         start = pb.StartSlot(
             slot_id=command.slot_id,
             task_manager=self.info.resource_id,
@@ -260,11 +265,13 @@ class TaskExecutor:
         except (FlowyarnError, OSError) as error:
             reason = failure(type(error).__name__, str(error))
             if isinstance(error, OSError):
-                reason.message = f"a slot cannot be made: {error.strerror}"
-                reason.detail = f"on {self.info.resource_id}, with its files in {self._directory}"
+                reason.message = f"cannot start a slot: {error.strerror}"
+                reason.detail = (
+                    f"on TaskManager {self.info.resource_id}, in directory {self._directory}"
+                )
             del self._waiting[allocation_id]
             self._said(allocation_id, pb.FromSlot(failed=pb.SlotFailed(reason=reason)))
-            on_exit("it was not started")
+            on_exit("the slot process failed to start")
             return
         self._handles[allocation_id] = handle
         for waiting in self._waiting.pop(allocation_id):

@@ -75,7 +75,7 @@ def process_of_task_manager(source: LogSource, task_manager: str) -> str:
 def _missing(name: str, there: Iterable[LogProcess]) -> ClusterError:
     others = ", ".join(sorted(f"{process.short} ({process.id})" for process in there))
     return ClusterError(
-        f"there are no logs of {name}", detail=f"there are logs of: {others or 'nothing'}"
+        f"no logs found for {name}", detail=f"logs are available for: {others or 'nothing'}"
     )
 
 

@@ -53,7 +53,9 @@ class RestLogs:
                 raise
             if time.monotonic() - self._answered_at < SILENCE_S:
                 return LogListing((), ended=False)
-            self._report(f"{error.message}: its cluster is over, or cannot be reached from here")
+            self._report(
+                f"{error.message}: the cluster has shut down or is unreachable from this machine"
+            )
             return LogListing((), ended=True)
         self._answered_at = time.monotonic()
         host = urlsplit(self._client.url).hostname or ""

@@ -161,11 +161,11 @@ class LogView:
             self._pause(POLL_S)
             listing = self._source.look()
         else:
-            self._report("not all logs of the cluster have been collected yet: ask again later")
+            self._report("not all logs of the cluster have been collected yet; try again later")
         names = sorted({file.name for file in listing.files})
         pattern = self._choice.files
         if names and pattern is not None and not any(map(self._choice.wants_file, names)):
-            self._report(f"no file is called {pattern}; there are {', '.join(names)}")
+            self._report(f"no file matches {pattern}; available files: {', '.join(names)}")
         return self._first(listing)
 
     def follow(self, idle: Callable[[], None] = lambda: None) -> Iterator[LogLine]:

@@ -162,7 +162,7 @@ def package_cached_files(
             if not path.exists():
                 raise ProgramError(
                     f'the cached file "{name}" does not exist: {path}',
-                    hint="register_cached_file takes a local path or a URL that the tasks can read",
+                    hint="pass register_cached_file a local path or a URL that the tasks can read",
                 )
             if embedded:
                 cached_file.path = str(path.resolve())
@@ -222,7 +222,7 @@ def _importable(path: str) -> tuple[str, bytes]:
         raise ProgramError(
             f"Python cannot import from {path}",
             detail=f"it is neither a directory nor one of {', '.join(IMPORTABLE_SUFFIXES)}",
-            hint="data files and other archives go with -pyarch / add_python_archive",
+            hint="ship data files and other archives with -pyarch / add_python_archive",
         )
     return local.name, local.read_bytes()
 
@@ -230,8 +230,8 @@ def _importable(path: str) -> tuple[str, bytes]:
 def _archive_name(path: str) -> str:
     if not path.endswith(ARCHIVE_SUFFIXES):
         raise ProgramError(
-            f"this archive cannot be unpacked: {path}",
-            detail=f"known are {', '.join(ARCHIVE_SUFFIXES)}",
+            f"unsupported archive format: {path}",
+            detail=f"supported formats: {', '.join(ARCHIVE_SUFFIXES)}",
             hint="pack the directory with `zip -r` or `tar czf`",
         )
     return _name_of(path)
@@ -276,7 +276,8 @@ def _local_archive(path: str) -> Path:
     local = _existing(path, "the archive", "-pyarch / add_python_archive")
     if local.is_dir():
         raise ProgramError(
-            f"not an archive but a directory: {path}", hint="pack it with `zip -r` or `tar czf`"
+            f"expected an archive, got a directory: {path}",
+            hint="pack it with `zip -r` or `tar czf`",
         )
     return local
 
@@ -291,7 +292,7 @@ def _requirements(path: str, cache: str | None, package: Package) -> str:
     text = f"{package.add(read_requirements(local))}:{local.name}"
     if cache is not None:
         directory = _existing(
-            cache, "the directory of packages", "-pyreq / set_python_requirements"
+            cache, "the package cache directory", "-pyreq / set_python_requirements"
         )
         text += f":{package.add(zip_directory(directory))}"
     return text
@@ -302,7 +303,7 @@ def _existing(path: str, what: str, said_by: str) -> Path:
     if not local.exists():
         raise ProgramError(
             f"{what} does not exist: {path}",
-            detail=f"named with {said_by}",
+            detail=f"specified with {said_by}",
             hint=f"paths are relative to {Path.cwd()}",
         )
     return local

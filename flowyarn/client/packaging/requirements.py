@@ -146,7 +146,7 @@ def _members(directory: Path, byte_code: Path) -> Iterator[Member]:
 
 
 def _pip(python: str, file: str, packages: str | None, target: Path) -> None:
-    say(f"installing what {file} requires (once) ...")
+    say(f"installing the requirements in {file} (first use only) ...")
     directory = Path(packages) if packages is not None else None
     error_output = pip_install(python, Path(file), directory, target / "site")
     if error_output is not None:
@@ -154,9 +154,10 @@ def _pip(python: str, file: str, packages: str | None, target: Path) -> None:
         raise ProgramError(
             f"the requirements in {file} cannot be installed",
             detail=error_output[-4000:],
-            hint=f"this Python has no pip: {python} -m ensurepip installs it"
+            hint=f"pip is not available; install it with {python} -m ensurepip"
             if "No module named pip" in error_output
-            else "check the names and versions, or give a directory of packages: -pyreq FILE#DIR",
+            else "check the names and versions, or specify a package directory with -pyreq "
+            "FILE#DIR",
         )
 
 

@@ -91,7 +91,9 @@ class CdcSourceBuilder(ABC):
         Raises:
             ArgumentTypeError: If `startup_options` is not a `StartupOptions`.
         """
-        check_argument(startup_options, StartupOptions, hint="StartupOptions.latest() is one")
+        check_argument(
+            startup_options, StartupOptions, hint="for example, pass StartupOptions.latest()"
+        )
         self._startup = startup_options
         return self
 
@@ -127,7 +129,8 @@ class CdcSourceBuilder(ABC):
         check_argument(
             deserializer,
             JsonDebeziumDeserializationSchema,
-            hint="JsonDebeziumDeserializationSchema() gives texts; for Rows read a table in SQL",
+            hint="pass JsonDebeziumDeserializationSchema() to get JSON strings, or read the "
+            "table in SQL to get Rows",
         )
         self._called.add("deserializer")
         return self

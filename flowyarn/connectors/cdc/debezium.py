@@ -35,8 +35,8 @@ class JsonDebeziumDeserializationSchema:
     def __init__(self, include_schema: bool = False) -> None:
         if include_schema:
             raise ConfigurationError(
-                "changes are told without a schema",
-                hint="JsonDebeziumDeserializationSchema() without an argument",
+                "include_schema=True is not supported",
+                hint="call JsonDebeziumDeserializationSchema() without arguments",
             )
 
 

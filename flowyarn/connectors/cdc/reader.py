@@ -137,7 +137,7 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
     def on_split_finished(self, split: PositionedSplit) -> None:
         """Report a finished chunk, or the end of a bounded log split, to the enumerator."""
         if isinstance(split, ChunkSplit):
-            assert split.position is not None, "a chunk ended without a mark"
+            assert split.position is not None, "a chunk finished without a snapshot marker"
             piece = FinishedSnapshotSplitInfo(
                 split.table, split.low, split.high, split.position.mark, split.retold
             )
@@ -222,7 +222,9 @@ class ChunkReader(SplitReader[PositionedSplit]):
     blocking = True
 
     def __init__(self, database: Database, records: RecordMaker, split: ChunkSplit) -> None:
-        assert split.position is None, "a chunk that was begun is two"
+        assert split.position is None, (
+            "a partially read chunk must be split before it is read again"
+        )
         self._records = records
         self._table = split.table
         self._high = split.high

@@ -51,7 +51,7 @@ class Selection:
                 raise ConfigurationError(
                     f"the {address} has no table {schema}.{table}",
                     detail=f"{schema} has {', '.join(schema_tables) or 'no tables'}",
-                    hint="see the names of the database and its tables, and the rights of the user",
+                    hint="check the database and table names and the user's privileges",
                 )
             chosen |= matches
         return sorted(chosen)
@@ -71,7 +71,7 @@ def names_of(tables: Collection[str], schemas: Collection[str]) -> tuple[tuple[s
         schema, dot, name = table.partition("\\." if "\\." in table else ".")
         if not dot:
             raise ConfigurationError(
-                f"a table is told with its schema as 'shop.orders', not {table!r}"
+                f"table name must include the schema, as in 'shop.orders', got {table!r}"
             )
         names.append((schema, name))
     return tuple(names)

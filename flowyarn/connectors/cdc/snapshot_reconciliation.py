@@ -226,7 +226,7 @@ def in_order(
         yield piece
         if piece.high is None:
             return
-        assert piece.high != low, "a piece without keys hides the next one"
+        assert piece.high != low, "a split with an empty key range hides the next split"
         low = piece.high
 
 

@@ -93,7 +93,8 @@ class CdcSource(Source):
         if startup.mode not in database.startup_modes:
             modes = ", ".join([mode.value for mode in database.startup_modes])
             raise ConfigurationError(
-                f"this database cannot be read from {startup.mode.value}", detail=f"it has {modes}"
+                f"this database does not support the startup mode {startup.mode.value}",
+                detail=f"supported modes: {modes}",
             )
         self.database = database
         self.startup = startup
@@ -211,8 +212,8 @@ class CdcEnumerator(SplitEnumerator[Any]):
     def _still_preparing(self, _: Any, __: BaseException | None) -> None:
         if self._state.start is None:
             logger.warning(
-                "the database is still being prepared: that waits for the end of all transactions "
-                "that were open when the job began"
+                "Still preparing the database; waiting for all transactions that were open when "
+                "the job started to finish"
             )
 
     def _prepared(self, start: Start, error: BaseException | None) -> None:
@@ -222,7 +223,7 @@ class CdcEnumerator(SplitEnumerator[Any]):
         state.start = start
         if self._startup.mode.copies:
             state.uncut = [(table, None) for table in start.tables]
-        logger.info("tables are read tables=%s", [table.path for table in start.tables])
+        logger.info("Reading tables=%s", [table.path for table in start.tables])
         self._cut()
         self._serve()
 
@@ -280,7 +281,7 @@ class CdcEnumerator(SplitEnumerator[Any]):
             state.log_given = True
             self.context.assign_split(self._log(), self._next_waiting())
             state.pieces = {}
-            logger.info("the log is followed")
+            logger.info("Starting to read the database log")
         if state.log_given:
             while self._waiting:
                 self.context.signal_no_more_splits(self._next_waiting())

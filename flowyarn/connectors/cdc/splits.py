@@ -39,7 +39,9 @@ class ChunkSplit(PositionedSplit):
         if self.position is None:
             return None, self
         last, mark = self.position
-        assert last is not None, "the end of a chunk is a position only when all is told"
+        assert last is not None, (
+            "a position can be at the end of a chunk only after all of its rows were emitted"
+        )
         piece = FinishedSnapshotSplitInfo(self.table, self.low, last, mark, self.retold)
         if last == self.high:  # an empty remainder would hide the next chunk
             return piece, None

@@ -93,17 +93,18 @@ class CdcTable(Connector):
             value = table.options.get(key)
             if value is not None and values and value.lower() not in values:
                 raise SqlError(
-                    f"{key} = {value!r} is not possible: tables are always copied in chunks, "
-                    "and by readers that end then",
-                    hint="leave the option out",
+                    f"{key} = {value!r} is not supported: tables are always copied in chunks, and "
+                    "readers finish afterward",
+                    hint="remove the option",
                 )
         for key in (CHUNK_SIZE, FETCH_SIZE):
             if number(table, key, 1) < 1:
-                raise SqlError(f"{key} is a number above 0")
+                raise SqlError(f"{key} must be greater than 0")
         if table.schema.primary_key == () and CHUNK_KEY not in table.options:
             raise SqlError(
-                f"a table of {self.name} needs a primary key",
-                hint="PRIMARY KEY (...) NOT ENFORCED, as the table has it in the database",
+                f"a {self.name} table requires a primary key",
+                hint="declare PRIMARY KEY (...) NOT ENFORCED with the key columns of the "
+                "database table",
             )
         milliseconds(table, CONNECT_TIMEOUT)
         self.startup(table)
@@ -114,8 +115,8 @@ class CdcTable(Connector):
         for column in table.schema.metadata:
             if column.metadata not in self.metadata_names:
                 raise SqlError(
-                    f"the connector {self.name} has no metadata {column.metadata!r}",
-                    detail=f"it has {', '.join(self.metadata_names)}",
+                    f"connector {self.name} has no metadata key {column.metadata!r}",
+                    detail=f"available metadata keys: {', '.join(self.metadata_names)}",
                 )
 
     def gives_changes(self, table: TableDescriptor) -> bool:
@@ -130,7 +131,7 @@ class CdcTable(Connector):
     ) -> DataStream:
         if importlib.util.find_spec(self.package) is None:
             raise ConfigurationError(
-                f"the connector {self.name} needs {self.package}",
+                f"connector {self.name} requires the package {self.package}",
                 hint="pip install 'flowyarn[cdc]'",
             )
         metadata = [self.metadata_names[str(column.metadata)] for column in table.schema.metadata]

@@ -70,7 +70,9 @@ class DeltaCommitter(Committer):
                 raise OutputTargetError(error.message, detail=error.detail) from error
             if not isinstance(error.__cause__, CommitFailedError):
                 raise
-            logger.warning("another writer was faster table=%s %s", self._path, error.detail)
+            logger.warning(
+                "Commit conflicted with another writer table=%s %s", self._path, error.detail
+            )
             return False
         for file in given if are_changes else ():
             fs.remove(file.path)
@@ -125,7 +127,7 @@ class DeltaCommitter(Committer):
             # no vector.
             raise OutputTargetError(
                 f"the Delta table {self._path} cannot be overwritten: it has deletion vectors",
-                hint="REORG TABLE ... APPLY (PURGE) of Spark removes them",
+                hint="remove them with Spark's REORG TABLE ... APPLY (PURGE)",
             )
         keys = self._table.metadata().partition_columns
         files = pa.table(self._table.get_add_actions(flatten=True))

@@ -65,7 +65,7 @@ def check_columns(names: Sequence[str], there: Sequence[str], path: str) -> None
     if missing:
         raise InputError(
             f"the Delta table {path} has no column {missing[0]!r}",
-            detail=f"its columns: {', '.join(there)}",
+            detail=f"available columns: {', '.join(there)}",
         )
 
 
@@ -172,7 +172,12 @@ class Versions(TableHistory):
         try:
             uris = table.file_uris(file_pruning_predicate=self._filter)
         except (DeltaError, ValueError) as error:  # rows are filtered afterwards anyway
-            logger.info("all files are read table=%s filter=%s %s", self._path, self._filter, error)
+            logger.info(
+                "Cannot prune files; reading all files table=%s filter=%s %s",
+                self._path,
+                self._filter,
+                error,
+            )
             return set()
         return set(map(_plain, set(table.file_uris()) - set(uris)))
 
@@ -181,9 +186,9 @@ class Versions(TableHistory):
         path = fs.join(self._path, log.LOG_DIRECTORY, f"{version:020}.json")
         if not fs.exists(path):
             raise InputError(
-                f"version {version} of the Delta table {self._path} is not known any more",
-                detail="a job goes on from the last version that it has read",
-                hint="start it anew, or keep the log for longer: delta.logRetentionDuration",
+                f"version {version} of the Delta table {self._path} is no longer available",
+                detail="a job resumes after the last version that it read",
+                hint="restart the job without its state, or increase delta.logRetentionDuration",
             )
         with fs.open_input(path) as file, fs.reading(path):
             actions = [json.loads(line) for line in file.read().splitlines() if line.strip()]
@@ -198,8 +203,9 @@ class Versions(TableHistory):
         for entry in added:
             if entry.get("deletionVector"):
                 raise InputError(
-                    f"version {version} of {self._path} deletes rows within files",
-                    hint="read the table as it is, without 'mode' = 'streaming'",
+                    f"version {version} of {self._path} has deletion vectors, which streaming "
+                    "reads do not support",
+                    hint="read the current snapshot by removing 'mode' = 'streaming'",
                 )
             values = entry["partitionValues"]
             partition = {name: _value(text, types[name]) for name, text in values.items()}
@@ -217,8 +223,9 @@ class Versions(TableHistory):
         option = "ignoreChanges" if is_change else "ignoreDeletes"
         raise InputError(
             f"version {version} of the Delta table {self._path} "
-            f"{'changes' if is_change else 'deletes'} rows, which a stream of new rows cannot tell",
-            hint=f"go on in spite of that by '{option}' = 'true'",
+            f"{'changes' if is_change else 'deletes'} rows, which an insert-only stream cannot "
+            "represent",
+            hint=f"set '{option}' = 'true' to continue anyway",
         )
 
     def _split(

@@ -40,7 +40,7 @@ def check_installed() -> None:
         import deltalake  # noqa: F401
     except ImportError as error:
         raise ConfigurationError(
-            "Delta tables need the package deltalake", hint="pip install 'flowyarn[delta]'"
+            "Delta tables require the deltalake package", hint="pip install 'flowyarn[delta]'"
         ) from error
 
 
@@ -60,8 +60,8 @@ def translated(doing: str, path: str, error_class: type[FlowyarnError]) -> Itera
     except TableNotFoundError as error:
         raise error_class(
             f"there is no Delta table at {path}",
-            detail=f"it would have a directory {LOG_DIRECTORY}",
-            hint="a table is made when the first job writes to it",
+            detail=f"the directory {LOG_DIRECTORY} is missing or has no commits",
+            hint="a table is created when the first job writes to it",
         ) from error
     except (DeltaError, OSError) as error:
         raise error_class(f"{doing} the Delta table {path} failed", detail=str(error)) from error
@@ -90,7 +90,7 @@ def open_table(path: str, version: int | str | None = None) -> DeltaTable:
         if number is None:
             raise InputError(
                 f"the Delta table {path} had no version at {version}",
-                detail="or it is not known any more: delta.logRetentionDuration says for how long",
+                detail="the version may have expired; see delta.logRetentionDuration",
             )
         table.load_as_version(number)
         return table
@@ -113,7 +113,7 @@ def point_in_time(text: str) -> datetime:
         moment = datetime.fromisoformat(text)
     except ValueError as error:
         raise ConfigurationError(
-            f"{text!r} is no time", hint="for example 2026-12-24 18:00:00, in UTC"
+            f"{text!r} is not a valid timestamp", hint="for example 2026-12-24 18:00:00, in UTC"
         ) from error
     return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
 

@@ -141,21 +141,23 @@ class DeltaSink(Sink):
         for key in self.partition_keys:
             if key not in types or types[key].name in _NO_KEYS:
                 raise ConfigurationError(
-                    f"a Delta table cannot be divided by {key!r}",
+                    f"cannot partition a Delta table by {key!r}",
                     detail=f"that is {types.get(key, 'none of its columns')}",
                 )
         unknown = [key for key in self.keys if key not in types]
         if unknown:
             raise ConfigurationError(
-                f"the key {unknown[0]!r} is no column", detail=f"there are {', '.join(types)}"
+                f"the key {unknown[0]!r} is not a column",
+                detail=f"available columns: {', '.join(types)}",
             )
         times = [name for name, column in types.items() if column.name == "TIME"]
         if times:
             raise ConfigurationError(
-                f"{times[0]!r} is a TIME, which Delta tables do not have", hint="CAST it to STRING"
+                f"column {times[0]!r} has type TIME, which Delta tables do not support",
+                hint="CAST it to STRING",
             )
         if len(types) == len(set(self.partition_keys)):
-            raise ConfigurationError("a Delta table needs a column by which it is not divided")
+            raise ConfigurationError("a Delta table requires at least one non-partition column")
         arrow_schema(self.row_type.fields)
 
     def table(self) -> DeltaTable:
@@ -214,7 +216,7 @@ class DeltaSink(Sink):
             return  # the transaction ID may have expired, so any file may be committed
         paths = {file.path for file in known}
         count = remove_abandoned(self.path, sink_id, committed_id or 0, paths, is_later)
-        logger.info("removed files that nobody commits count=%d table=%s", count, self.path)
+        logger.info("Removed abandoned files count=%d table=%s", count, self.path)
 
 
 class _DeltaLayout(Layout):
@@ -244,7 +246,7 @@ class _DeltaLayout(Layout):
         self.partition_keys = table.metadata().partition_columns
         if sink.partition_keys and list(sink.partition_keys) != self.partition_keys:
             raise ConfigurationError(
-                f"{self.name} is divided by {', '.join(self.partition_keys) or 'no column'}, "
+                f"{self.name} is partitioned by {', '.join(self.partition_keys) or 'no column'}, "
                 f"not by {', '.join(sink.partition_keys)}"
             )
         if sink.keys:
@@ -275,8 +277,8 @@ def _check_writable(table: DeltaTable, path: str) -> None:
         rules.append("delta.columnMapping.mode")
     if rules:
         raise OutputTargetError(
-            f"the Delta table {path} has {rules[0]}, which flowyarn does not follow when it writes",
-            hint="write to a table without it, and let Spark copy the rows",
+            f"the Delta table {path} has {rules[0]}, which flowyarn does not support for writing",
+            hint="write to a table without this feature, and copy the rows with Spark",
         )
 
 

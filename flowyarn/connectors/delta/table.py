@@ -92,7 +92,7 @@ def reading(table: TableDescriptor) -> ScanOptions:
         raise SqlError(f"{inapplicable[0]} has no effect without 'mode' = '{mode}'")
     number_key, time_key = _ON[:2] if is_streaming else _ONCE
     if number_key in options and time_key in options:
-        raise SqlError(f"{number_key} and {time_key} both say where to begin: leave one out")
+        raise SqlError(f"{number_key} and {time_key} are mutually exclusive; set only one of them")
     version: int | str | None = options.get(time_key)
     if version is not None:
         log.point_in_time(str(version))

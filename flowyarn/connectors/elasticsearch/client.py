@@ -32,7 +32,7 @@ _BULK: Final = "/_bulk?filter_path=errors,items.*.status,items.*.error"
 #: Retryable statuses of a response or a single document. 429 means too many requests, and 503 means
 #: that a shard or node is unavailable. Proxies return 502 and 504.
 _PASSING: Final = frozenset({429, 502, 503, 504})
-_FULL: Final = "takes no documents now"
+_FULL: Final = "is temporarily rejecting documents"
 
 
 @dataclass(frozen=True)
@@ -150,7 +150,7 @@ class BulkClient:
                 operations, error = retryable, _Unavailable(_FULL, cause)
             except _Unavailable as unavailable:
                 error = unavailable
-            self._pause(pauses, error, f": {len(operations)} documents wait")
+            self._pause(pauses, error, f": {len(operations)} documents pending")
 
     def _judge(
         self, operations: Sequence[bytes], answer: Any, refused: list[PermanentFailure]
@@ -184,8 +184,9 @@ class BulkClient:
             raise OutputError(
                 f"{self.product} at {self._addresses()} {error.state}",
                 detail=error.cause,
-                hint="check set_hosts() (is it https://?), and that the cluster is up; "
-                "set_bulk_flush_backoff_strategy() says how long to wait for it",
+                hint="check that the cluster is up and that set_hosts() uses the right scheme "
+                "(http:// or https://); use set_bulk_flush_backoff_strategy() to retry for "
+                "longer",
             ) from error
         self._outages.warn("%s %s%s reason=%s", self.product, error.state, what, error.cause)
         self._closed.wait(pause_s)
@@ -214,7 +215,7 @@ class BulkClient:
                 raise OutputError(
                     f"the certificate of {self.product} at {self._address()} is not valid",
                     detail=error.verify_message,
-                    hint="set_ca_certificates() names the authority that signed it",
+                    hint="pass the certificate of the issuing CA to set_ca_certificates()",
                 ) from error
             except (OSError, http.client.HTTPException) as error:
                 cause = f"{self._address()}: {error or type(error).__name__}"
@@ -269,22 +270,24 @@ class BulkClient:
         product, address = self._cluster.product, self._address()
         if status in (401, 403):
             principal = (
-                f"the user {self._cluster.username}" if self._cluster.username else "the login"
+                f"the user {self._cluster.username}"
+                if self._cluster.username
+                else "the credentials"
             )
             return OutputError(
-                f"{product} at {address} refuses {principal}",
+                f"{product} at {address} rejected {principal}",
                 detail=_text(content),
                 hint="check set_connection_username() and set_connection_password()",
             )
         hint = None
         if status == 413:
-            hint = "set_bulk_flush_max_size_mb() makes bulk requests smaller"
+            hint = "reduce the bulk request size with set_bulk_flush_max_size_mb()"
         elif status in (404, 405):
             hint = "check set_hosts() and set_connection_path_prefix()"
         elif b"[_type]" in content:
-            hint = "leave doc_type out: documents have no types since Elasticsearch 8"
+            hint = "omit doc_type: Elasticsearch 8 and later do not support document types"
         return OutputError(
-            f"{product} at {address} refuses a bulk request",
+            f"{product} at {address} rejected a bulk request",
             detail=f"{status} {_text(content)}",
             hint=hint,
         )

@@ -201,8 +201,9 @@ def _document(element: Any) -> Document:
     if isinstance(element, Row) and element._fields is not None:
         return element.as_dict()
     raise OutputError(
-        f"a document is a dict or a Row with field names, not {element!r:.200}",
-        hint="map the stream to dicts, or give it a type with names: Types.ROW_NAMED([...], [...])",
+        f"a document must be a dict or a Row with field names, got {element!r:.200}",
+        hint="map the records to dicts, or declare a type with field names: "
+        "Types.ROW_NAMED([...], [...])",
     )
 
 
@@ -248,7 +249,7 @@ def _plain(value: Any) -> Any:
         return base64.b64encode(value).decode()
     if hasattr(value, "tolist"):  # NumPy arrays and scalars
         return value.tolist()
-    raise TypeError(f"{value!r:.100} has no form in JSON")
+    raise TypeError(f"{value!r:.100} is not JSON serializable")
 
 
 _encode: Final = json.JSONEncoder(

@@ -112,7 +112,7 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
         """
         if not isinstance(emitter, ElasticsearchEmitter):
             raise ConfigurationError(
-                f"{type(self).__name__} takes an ElasticsearchEmitter, not {emitter!r}",
+                f"{type(self).__name__} requires an ElasticsearchEmitter, got {emitter!r}",
                 hint="ElasticsearchEmitter.static_index(name) writes all records to one index",
             )
         self._emitter = emitter
@@ -147,8 +147,8 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
         """
         if delivery_guarantee is DeliveryGuarantee.EXACTLY_ONCE:
             raise ConfigurationError(
-                f"{self._product} cannot take back what was written: there is no EXACTLY_ONCE",
-                hint="take AT_LEAST_ONCE and give documents ids: then each is there once",
+                f"{self._product} cannot roll back writes, so EXACTLY_ONCE is not supported",
+                hint="use AT_LEAST_ONCE with document IDs to avoid duplicates",
             )
         self._flushes = delivery_guarantee is DeliveryGuarantee.AT_LEAST_ONCE
         return self
@@ -187,7 +187,9 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
             ConfigurationError: If the value is less than -1.
         """
         if interval_millis < -1:
-            raise ConfigurationError(f"a flush interval of {interval_millis} ms makes no sense")
+            raise ConfigurationError(
+                f"flush interval must be non-negative or -1, got {interval_millis} ms"
+            )
         self._interval_ms = None if interval_millis == -1 else interval_millis
         return self
 
@@ -215,7 +217,8 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
             return self
         if max_retries <= 0 or delay_millis < 0:
             raise ConfigurationError(
-                f"a back-off of {max_retries} retries after {delay_millis} ms makes no sense"
+                f"backoff requires at least 1 retry and a non-negative delay, got {max_retries} "
+                f"retries and {delay_millis} ms"
             )
         pause_s = delay_millis / 1000
         pauses = [pause_s]
@@ -333,11 +336,11 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
         """
         if self._emitter is None:
             raise ConfigurationError(
-                f"a sink for {self._product} needs to know what to write", hint="call set_emitter()"
+                f"the {self._product} sink requires an emitter", hint="call set_emitter()"
             )
         if not self._hosts:
             raise ConfigurationError(
-                f"a sink for {self._product} needs to know where it is", hint="call set_hosts()"
+                f"the {self._product} sink requires at least one host", hint="call set_hosts()"
             )
         headers = dict(self._headers)
         if self._username is not None:
@@ -395,7 +398,9 @@ class Elasticsearch7SinkBuilder(ElasticsearchSinkBuilderBase):
 
 def _limit(number: int, method: str) -> float:
     if number != -1 and number <= 0:
-        raise ConfigurationError(f"{method}({number}) makes no sense", hint="-1 is for no limit")
+        raise ConfigurationError(
+            f"{method}({number}) is invalid: the limit must be positive", hint="use -1 for no limit"
+        )
     return math.inf if number == -1 else number
 
 
@@ -408,12 +413,13 @@ def _host(text: str) -> SplitResult:
         wrong = True
     if wrong or host.path.strip("/") or host.query:
         raise ConfigurationError(
-            f"{text!r} is no host of a cluster",
-            hint="write host:port or https://host:port, and a path by set_connection_path_prefix()",
+            f"{text!r} is not a valid host",
+            hint="use host:port or https://host:port, and set a path with "
+            "set_connection_path_prefix()",
         )
     if host.username is not None:
         raise ConfigurationError(
-            "the name of a host has a login in it",
+            "a host address must not contain credentials",
             hint="call set_connection_username() and set_connection_password()",
         )
     return host._replace(path="")

@@ -80,16 +80,22 @@ class ElasticsearchTable(Connector):
         _guarantee(table)
         set_flushing(Elasticsearch7SinkBuilder(), table)
         if table.options.get("format", "json") != "json":
-            raise SqlError(f"documents are JSON: the connector {self.name} has no other format")
+            raise SqlError(f"the connector {self.name} supports only the JSON format")
         types = {field.name: field.data_type.name for field in table.schema.physical_fields}
         for name, time_format in _PART.findall(table.options["index"]):
             is_now = name.lower() in _NOW
             if not is_now and name not in types:
-                raise SqlError(f"the index names the column {name!r}, and there is none")
+                raise SqlError(f"the index pattern refers to unknown column {name!r}")
             if time_format and not is_now and types[name] not in TIMES:
-                raise SqlError(f"the index has {name!r} in a form of times, and it is none")
+                raise SqlError(
+                    f"the index pattern applies a time format to {name!r}, which is not a "
+                    "date or time column"
+                )
             if is_now and not time_format:
-                raise SqlError(f"the index needs a form for {name}: {{{name}|yyyy-MM-dd}}")
+                raise SqlError(
+                    f"the index pattern needs a time format for {name}, such as "
+                    f"{{{name}|yyyy-MM-dd}}"
+                )
             time_patterns.writer(time_format)  # raises if the pattern is invalid
 
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
@@ -187,7 +193,7 @@ def _guarantee(table: TableDescriptor) -> DeliveryGuarantee:
     default = "at-least-once" if flushes else "none"
     guarantee = table.options.get("sink.delivery-guarantee", default).lower().replace("_", "-")
     if guarantee not in ("at-least-once", "none"):
-        raise SqlError(f"sink.delivery-guarantee is at-least-once or none, not {guarantee!r}")
+        raise SqlError(f"sink.delivery-guarantee must be at-least-once or none, got {guarantee!r}")
     return (
         DeliveryGuarantee.AT_LEAST_ONCE if guarantee == "at-least-once" else DeliveryGuarantee.NONE
     )
@@ -201,7 +207,7 @@ def set_flushing(builder: ElasticsearchSinkBuilderBase, table: TableDescriptor) 
     if f"{prefix}max-size" in options:
         size = parse_memory_size(options[f"{prefix}max-size"])
         if size % (1 << 20):
-            raise SqlError(f"{prefix}max-size is in whole megabytes, such as '5 mb'")
+            raise SqlError(f"{prefix}max-size must be a whole number of megabytes, such as '5 mb'")
         builder.set_bulk_flush_max_size_mb(size >> 20 or -1)
     if f"{prefix}interval" in options:
         builder.set_bulk_flush_interval(milliseconds(table, f"{prefix}interval") or -1)
@@ -231,7 +237,7 @@ class _Documents(ElasticsearchEmitter):
             identity = self._between.join([str(document[key]) for key in self._keys])
         row_kind = element.get_row_kind()
         if row_kind in (RowKind.DELETE, RowKind.UPDATE_BEFORE):
-            assert identity is not None, "only tables with a key change"
+            assert identity is not None, "only tables with a primary key receive retractions"
             yield DeleteRequest(index, identity)
         else:
             yield IndexRequest(index, document, identity)

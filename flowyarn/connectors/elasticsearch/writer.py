@@ -146,9 +146,10 @@ class ElasticsearchWriter(SinkWriter):
             return self._writing.failure_handler(failed)
         which = "a document" if failed.id is None else f"document {failed.id}"
         raise OutputError(
-            f"{self._client.product} refuses to {failed.action} {which} in {failed.index}",
+            f"{self._client.product} rejected the request to {failed.action} {which} in "
+            f"{failed.index}",
             detail=f"{failed.status} {failed.reason}\ndocument: {json.dumps(failed.document):.500}",
-            hint="set_failure_handler() takes a function that decides about such documents",
+            hint="use set_failure_handler() to handle rejected documents",
         )
 
     def _set_timer(self) -> None:
@@ -199,7 +200,7 @@ class ElasticsearchWriter(SinkWriter):
         try:
             self._flush()
         except FlowyarnError as error:
-            logger.warning("the last documents were not written reason=%s", error.message)
+            logger.warning("Failed to write the remaining documents reason=%s", error.message)
         finally:
             abort_timer.cancel()
 

@@ -186,7 +186,7 @@ class FileCommitter(PartFileCommitter):
         _show(joined)
 
     def _compact(self, paths: Sequence[str], file: BinaryIO) -> None:
-        assert self._compaction is not None, "files wait, but not for compaction"
+        assert self._compaction is not None, "compaction is disabled"
         compact = self._compaction.compactor.compact
         if not isinstance(file, io.FileIO):
             compact(paths, file)
@@ -219,8 +219,8 @@ def _is_done(file: SmallFile, seen: frozenset[str] | None) -> bool:
     check_directory(file)
     if seen is not None and path not in seen:
         raise OutputError(
-            f"{path} is gone before it was put together with others",
-            hint="nobody else may remove hidden files there",
+            f"{path} was deleted before it was compacted",
+            hint="make sure that no other process deletes hidden files in this directory",
         )
     return True
 
@@ -272,8 +272,8 @@ def _show(joined: str) -> None:
     if not (fs.exists(joined) or fs.exists(target)) and any(map(fs.exists, paths)):
         fs.remove(record)  # without the record the small files can be compacted again
         raise OutputError(
-            f"{joined} is gone before it was called {target}",
-            hint="nobody else may remove hidden files there",
+            f"{joined} was deleted before it was renamed to {target}",
+            hint="make sure that no other process deletes hidden files in this directory",
         )
     for path in paths:
         fs.remove(path)

@@ -92,7 +92,7 @@ class FileCompactStrategy:
             """
             if self._size_threshold is None and self._num_checkpoints is None:
                 raise ConfigurationError(
-                    "a FileCompactStrategy does not say when files are put together",
+                    "FileCompactStrategy needs a checkpoint count or a size threshold",
                     hint="call enable_compaction_on_checkpoint or set_size_threshold",
                 )
             return FileCompactStrategy(
@@ -102,7 +102,7 @@ class FileCompactStrategy:
 
 def _positive(name: str, number: int) -> int:
     if number <= 0:
-        raise ConfigurationError(f"{name} is a number above 0, not {number}")
+        raise ConfigurationError(f"{name} must be greater than 0, got {number}")
     return number
 
 
@@ -191,13 +191,13 @@ class FormatCompactor(FileCompactor):
         name = type(form).__name__.strip("_")
         if type(form).join is BulkWriterFactory.join:
             raise ConfigurationError(
-                f"files of {name} cannot be put together by ConcatFileCompactor",
-                hint="define join in the factory, or write a FileCompactor",
+                f"ConcatFileCompactor cannot merge files written by {name}",
+                hint="define join() in the writer factory, or implement a FileCompactor",
             )
         if file_delimiter is not None:
             raise ConfigurationError(
-                f"there can be no delimiter between files of {name}",
-                hint="call FileCompactor.concat_file_compactor() without one",
+                f"a file delimiter is not supported for files written by {name}",
+                hint="call FileCompactor.concat_file_compactor() without a delimiter",
             )
         self._form = form
 

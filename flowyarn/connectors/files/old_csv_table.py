@@ -20,7 +20,7 @@ from flowyarn.table.connectors.base import Connector, choice
 from flowyarn.table.formats.base import is_true
 from flowyarn.table.table_descriptor import TableDescriptor
 
-_BY_HAND: Final = "read whole lines by the format raw, and cut them by SPLIT_INDEX"
+_BY_HAND: Final = "read whole lines with the raw format and split them with SPLIT_INDEX"
 
 
 class OldCsvTable(Connector):
@@ -55,8 +55,8 @@ class OldCsvTable(Connector):
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         if "quote-character" in table.options:
             raise SqlError(
-                f"the table {name!r} has a quote character, and {self.name} writes no quotes",
-                hint="'connector' = 'filesystem' with 'format' = 'csv' does",
+                f"table {name!r} has a quote character, but {self.name} cannot write quoted fields",
+                hint="use 'connector' = 'filesystem' with 'format' = 'csv'",
             )
         mode = choice(table, "write-mode", ("NO_OVERWRITE", "OVERWRITE"))
         lines, fields = _sign(table, "line-delimiter", "\n"), _sign(table, "field-delimiter", ",")
@@ -73,7 +73,7 @@ def _character(table: TableDescriptor, key: str, default: str) -> str:
     """Return an option that must be a single-byte character, as Arrow's CSV reader requires."""
     character = _sign(table, key, default)
     if len(character.encode()) != 1:
-        raise SqlError(f"files with the {key} {character!r} cannot be read", hint=_BY_HAND)
+        raise SqlError(f"cannot read files with {key} {character!r}", hint=_BY_HAND)
     return character
 
 
@@ -82,7 +82,10 @@ def _line_end(table: TableDescriptor) -> str | None:
     if _sign(table, "line-delimiter", "\n") in ("\n", "\r\n"):
         return None
     if "quote-character" in table.options:
-        raise SqlError("files with quotes are read by newlines only", hint=_BY_HAND)
+        raise SqlError(
+            "files with quoted fields can only be read with a newline as the line delimiter",
+            hint=_BY_HAND,
+        )
     return _character(table, "line-delimiter", "\n")
 
 
@@ -93,7 +96,7 @@ def _lines(table: TableDescriptor) -> CsvSchema:
         SqlError: If a delimiter, quote character or comment prefix is not supported.
     """
     if (prefix := table.options.get("comment-prefix", "#")) != "#":
-        raise SqlError(f"comments begin with '#', not with {prefix!r}", hint=_BY_HAND)
+        raise SqlError(f"comment-prefix must be '#', got {prefix!r}", hint=_BY_HAND)
     builder = CsvSchema.builder().disable_quote_char()
     builder.set_column_separator(_character(table, "field-delimiter", ","))
     if "quote-character" in table.options:

@@ -123,9 +123,11 @@ def policy_kinds(table: TableDescriptor, known: Sequence[str] = (SUCCESS_FILE,))
     kinds = [kind.strip() for kind in table.options[KIND].split(",")]
     for kind in kinds:
         if kind not in known:
-            raise SqlError(f"{KIND} is {' or '.join(known)} for {table.connector}, not {kind!r}")
+            raise SqlError(
+                f"{KIND} must be {' or '.join(known)} for {table.connector}, got {kind!r}"
+            )
     if not table.partition_keys:
-        raise SqlError(f"{KIND} is for tables that are PARTITIONED BY columns")
+        raise SqlError(f"{KIND} requires a table with a PARTITIONED BY clause")
     choice(table, f"{_TIME}.kind", ("default",))
     if choice(table, f"{_COMMIT}.trigger", ("process-time", "partition-time")) == "partition-time":
         PartitionTime(table)
@@ -151,7 +153,7 @@ class PartitionTime:
         try:
             self._timeline = Timeline(zone)
         except (ValueError, OSError) as error:
-            raise SqlError(f"{_COMMIT}.watermark-time-zone: there is no zone {zone!r}") from error
+            raise SqlError(f"{_COMMIT}.watermark-time-zone: unknown time zone {zone!r}") from error
         for time_format in self._forms:
             time_patterns.reader(time_format)  # raises if the pattern is invalid
 
@@ -173,9 +175,10 @@ class PartitionTime:
             if time is not None:
                 return self._timeline.timer_ms(to_ms(time))
         raise InputError(
-            f"the partition {directory} has no time",
-            detail=f"{text!r} is not of the form {' or '.join(self._forms)}",
-            hint=f"{_TIME}.timestamp-pattern says how it is made of columns: '$day $hour:00:00'",
+            f"cannot extract a time from partition {directory}",
+            detail=f"{text!r} does not match the format {' or '.join(self._forms)}",
+            hint=f"set {_TIME}.timestamp-pattern to build the time from columns, such as '$day "
+            "$hour:00:00'",
         )
 
 
@@ -328,8 +331,8 @@ class _CommittingSink(Sink):
         """
         if context.at_once:
             raise ConfigurationError(
-                f"{_COMMIT} needs checkpoints where a stream has no end",
-                hint="set execution.checkpointing.interval, 1 min say",
+                f"{_COMMIT} requires checkpointing for unbounded streams",
+                hint="set execution.checkpointing.interval, for example to 1 min",
             )
         inner = copy.copy(context)
         inner.input_type = self._type
@@ -435,7 +438,7 @@ def sink_to(
         policies: The commit policies, in the order in which they run.
     """
     row_type = rows.get_type()
-    assert isinstance(row_type, RowTypeInfo), "tables have Rows"
+    assert isinstance(row_type, RowTypeInfo), "a table stream must have a Row type"
     types = row_type.get_field_types()
     marked = Types.TUPLE([*types, Types.STRING()])
     time = None

@@ -185,15 +185,17 @@ class PartitionedFormat(BulkFormat):
             text = directories.get(_escaped(key))
             if text is None:
                 raise InputError(
-                    f"{path} does not say its {key}",
+                    f"{path} has no value for partition column {key}",
                     detail=f"the table is partitioned by {', '.join(self._keys)}",
-                    hint=f"files are to be in directories such as {key}=...",
+                    hint=f"put the files in directories named {key}=...",
                 )
             try:
                 is_null = text == self._default_name
                 constants[key] = None if is_null else parser_of(types[key])(unquote(text))
             except ValueError as error:
-                raise InputError(f"{path}: {text!r} is no {key} of type {types[key]}") from error
+                raise InputError(
+                    f"{path}: {text!r} is not a valid value for column {key} of type {types[key]}"
+                ) from error
         return constants
 
 

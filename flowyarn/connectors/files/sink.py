@@ -143,7 +143,7 @@ class FileSink(Sink, SupportsPreprocessing):
         """
         if self.compaction is not None and context.at_once:
             raise ConfigurationError(
-                "FileSink.enable_compact needs checkpoints where a stream has no end",
+                "FileSink.enable_compact requires checkpointing for unbounded streams",
                 hint="call env.enable_checkpointing(60_000)",
             )
         return _FileWriter(self, context)
@@ -162,7 +162,7 @@ class FileSink(Sink, SupportsPreprocessing):
         Returns:
             One flag per committable, which is true if its commit is deferred.
         """
-        assert self.compaction is not None, "nothing waits without compaction"
+        assert self.compaction is not None, "commits are deferred only if compaction is enabled"
         return growing(committables, self.compaction.strategy, checkpoint_id)
 
     def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
@@ -589,7 +589,7 @@ def _bulk_type(form: BulkWriterFactory, declared: TypeInformation | None) -> Typ
         return type_info
     if declared is None:
         raise ConfigurationError(
-            "a bulk format needs to know the type of its records",
+            "a bulk format requires type information for its records",
             hint="declare output_type=... on the operation before the sink",
         )
     return declared

@@ -90,8 +90,8 @@ def strftime_format(java_format: str) -> str:
             for field in (match[0] for match in re.finditer(r"(.)\1*", letters)):
                 if field not in _JAVA_LETTERS:
                     raise ConfigurationError(
-                        f"the date format {java_format!r} has {field!r}, which is not supported",
-                        hint=f"known are {', '.join(_JAVA_LETTERS)}",
+                        f"unsupported field {field!r} in date format {java_format!r}",
+                        hint=f"supported fields: {', '.join(_JAVA_LETTERS)}",
                     )
                 parts.append(_JAVA_LETTERS[field])
         else:

@@ -73,12 +73,14 @@ class FileSystem(Connector):
         for key in table.partition_keys:
             if key not in types or types[key].name not in KEY_TYPES:
                 raise SqlError(
-                    f"files cannot be partitioned by {key!r}",
-                    detail=f"it is {types.get(key, 'computed')}",
-                    hint=f"such a column is of {', '.join(KEY_TYPES)}",
+                    f"cannot partition files by column {key!r}",
+                    detail=f"the column is {types.get(key, 'computed')}",
+                    hint=f"supported partition column types: {', '.join(KEY_TYPES)}",
                 )
         if len(types) == len(set(table.partition_keys)):
-            raise SqlError("a partitioned table needs a column that is in its files")
+            raise SqlError(
+                "a partitioned table needs at least one physical column that is not a partition key"
+            )
         self.commit_policies(table)
 
     def check_metadata(self, table: TableDescriptor) -> None:
@@ -86,12 +88,12 @@ class FileSystem(Connector):
         for column in table.schema.metadata:
             if column.metadata not in METADATA:
                 raise SqlError(
-                    f"the connector filesystem has no metadata {column.metadata!r}",
-                    detail=f"it has {', '.join(METADATA)}",
+                    f"the filesystem connector does not support metadata {column.metadata!r}",
+                    detail=f"available keys: {', '.join(METADATA)}",
                 )
             kind = METADATA[column.metadata][0]
             if str(column.data_type).removesuffix(" NOT NULL") != kind:
-                raise SqlError(f"the metadata {column.metadata!r} is {kind}")
+                raise SqlError(f"metadata {column.metadata!r} must have type {kind}")
 
     def format_options(self, table: TableDescriptor) -> Sequence[str]:
         return formats.options_of(table, "format", FileFormat)
@@ -145,11 +147,13 @@ class FileSystem(Connector):
         row_type, keys = rows.get_type(), table.partition_keys
         assert isinstance(row_type, RowTypeInfo)
         if any(not column.virtual for column in table.schema.metadata):
-            raise SqlError("metadata of files can only be read", hint="declare it VIRTUAL")
+            raise SqlError(
+                "file metadata columns can only be read", hint="declare the column VIRTUAL"
+            )
         buckets = BucketAssigner.base_path_bucket_assigner()
         if formats.is_true(table.options, _SHUFFLE):
             if not keys:
-                raise SqlError(f"{_SHUFFLE} is for tables that are PARTITIONED BY columns")
+                raise SqlError(f"{_SHUFFLE} requires a table with a PARTITIONED BY clause")
             rows = rows.key_by(*map(row_type.get_field_names().index, keys))._plain()
         if keys:
             buckets = PartitionBuckets(row_type, keys, _default_name(table))
@@ -175,7 +179,9 @@ class FileSystem(Connector):
             files = OverwritingSink(files, directory)
         policies = self.commit_policies(table)
         if policies:
-            assert isinstance(buckets, PartitionBuckets), "there are partitions"
+            assert isinstance(buckets, PartitionBuckets), (
+                "commit policies require a partitioned table"
+            )
             return partition_commit.sink_to(rows, files, buckets, table, policies)
         return rows.sink_to(files)
 

@@ -49,8 +49,8 @@ class HiveCatalogBackend(WritableCatalogBackend):
         unknown = [key for key in options if key not in _OPTIONS]
         if unknown:
             raise SqlError(
-                f"a catalog of type hive has no option {unknown[0]!r}",
-                detail=f"it has {', '.join(_OPTIONS)}",
+                f"unknown option {unknown[0]!r} for a hive catalog",
+                detail=f"supported options: {', '.join(_OPTIONS)}",
             )
         options = without_hadoop_directory(options)
         self._default = options.get(_DEFAULT, "default")
@@ -73,8 +73,8 @@ class HiveCatalogBackend(WritableCatalogBackend):
         if self._default not in databases:
             raise SqlError(
                 f"the Metastore has no database {self._default!r}",
-                detail=f"it has {', '.join(databases)}",
-                hint=f"'{_DEFAULT}' = 'one of them'",
+                detail=f"available databases: {', '.join(databases)}",
+                hint=f"set '{_DEFAULT}' to an existing database",
             )
         return [self._default, *[name for name in databases if name != self._default]]
 
@@ -117,18 +117,18 @@ class HiveCatalogBackend(WritableCatalogBackend):
         try:
             self.metastore.create_table(new)
         except AlreadyExistsError as error:
-            raise SqlError(f"Hive has a table {database}.{name} already") from error
+            raise SqlError(f"Hive table {database}.{name} already exists") from error
 
     def alter(self, database: str, name: str, table: TableDescriptor) -> None:
         hive_table = self.metastore.table(database, name)
         if hive_table is None:
-            raise SqlError(f"Hive has no table {database}.{name} any more")
+            raise SqlError(f"Hive table {database}.{name} no longer exists")
         self.metastore.alter_table(database, name, changed(hive_table, table))
 
     def rename(self, database: str, name: str, new_database: str, new_name: str) -> None:
         hive_table = self.metastore.table(database, name)
         if hive_table is None:
-            raise SqlError(f"Hive has no table {database}.{name} any more")
+            raise SqlError(f"Hive table {database}.{name} no longer exists")
         hive_table.database, hive_table.name = new_database, new_name
         self.metastore.alter_table(database, name, hive_table)
 
@@ -148,7 +148,7 @@ class HiveCatalogBackend(WritableCatalogBackend):
         if table_names and not cascade:
             raise SqlError(
                 f"the database {name!r} has tables: {', '.join(table_names[:3])}",
-                hint="DROP DATABASE ... CASCADE drops them, too",
+                hint="use DROP DATABASE ... CASCADE to drop the tables as well",
             )
         for table in table_names:
             self.drop(name, table)
@@ -197,7 +197,7 @@ def _delta(table: Table) -> TableDescriptor:
     ) or {}
     path = serde_parameters.get("path") or (storage.location if storage else None)
     if not path:
-        raise SqlError(f"the Metastore does not say where the Delta table {table.name!r} is")
+        raise SqlError(f"the Metastore has no location for Delta table {table.name!r}")
     return describe(path)
 
 
@@ -212,6 +212,6 @@ def _column(table: str, column: HiveColumn) -> Column:
     column_type = data_type(column.type)
     if column_type is None:
         raise SqlError(
-            f"the column {column.name!r} of {table!r} is of a type of Hive's own: {column.type}"
+            f"column {column.name!r} of table {table!r} has an unsupported Hive type: {column.type}"
         )
     return Column(column.name, column_type, comment=column.comment or None)

@@ -36,12 +36,14 @@ def new_table(
     options = dict(table.options)
     form, path = options.pop(_FORMAT, "parquet"), options.pop(_PATH, None)
     if form not in CLASSES:
-        raise SqlError(f"a table of Hive's has the format {', '.join(CLASSES)}, not {form!r}")
+        raise SqlError(
+            f"the format of a Hive table must be one of {', '.join(CLASSES)}, got {form!r}"
+        )
     unknown = [key for key in options if key not in KEPT]
     if unknown:
         raise SqlError(
-            f"a new table of Hive's has no option {unknown[0]!r}",
-            detail=f"it has {', '.join([_FORMAT, _PATH, *KEPT])}",
+            f"unknown option {unknown[0]!r} for a new Hive table",
+            detail=f"supported options: {', '.join([_FORMAT, _PATH, *KEPT])}",
         )
     columns, keys = _columns(table)
     new.storage, new.partition_keys = _storage(form, columns, path), keys
@@ -68,16 +70,18 @@ def changed(known: Table, table: TableDescriptor) -> Table:
         known.parameters = {**other_parameters, **flink_tables.written(table)}
         return known
     if table.connector != "hive":
-        raise SqlError(f"{known.name!r} is a table of {table.connector}: change it there")
+        raise SqlError(
+            f"cannot alter {table.connector} table {known.name!r} through a hive catalog"
+        )
     unknown = [key for key in table.options if key not in (*PLACE, *KEPT)]
     if unknown:
         raise SqlError(
-            f"the option {unknown[0]!r} of a table of Hive's cannot be set",
-            detail=f"there are {', '.join(KEPT)}",
-            hint="a hint of a query can: /*+ OPTIONS(...) */" if unknown[0] == FILTER else None,
+            f"cannot set option {unknown[0]!r} on a Hive table",
+            detail=f"supported options: {', '.join(KEPT)}",
+            hint="set it in a query hint: /*+ OPTIONS(...) */" if unknown[0] == FILTER else None,
         )
     columns, _ = _columns(table)
-    assert known.storage is not None, "it has files"
+    assert known.storage is not None, "a Hive table has a storage descriptor"
     known.storage.columns = columns
     other_parameters = {key: value for key, value in parameters.items() if key not in KEPT}
     new_options = {key: value for key, value in table.options.items() if key in KEPT}
@@ -96,11 +100,15 @@ def _columns(table: TableDescriptor) -> tuple[list[Column], list[Column]]:
         (column.name for column in schema.columns if column.expression or column.metadata), None
     )
     if odd is not None or schema.watermark is not None or schema.primary_key:
-        reason = f"the column {odd!r} is none of its files'" if odd else "it has a key or watermark"
+        reason = (
+            f"column {odd!r} is a computed or metadata column"
+            if odd
+            else "the table has a primary key or a watermark"
+        )
         raise SqlError(
-            "a table of Hive's has plain columns only",
+            "a Hive table supports only physical columns",
             detail=reason,
-            hint="a TEMPORARY VIEW can compute others",
+            hint="use a TEMPORARY VIEW to add computed columns",
         )
     by_name = {
         column.name: Column(

@@ -52,8 +52,8 @@ def read(name: str, parameters: Mapping[str, str]) -> TableDescriptor:
     connector = properties.pop("connector", None)
     if connector is None:
         raise SqlError(
-            f"{name!r} is a table of Flink 1.10 or older",
-            hint="CREATE TEMPORARY TABLE, with the connector's options of today",
+            f"table {name!r} was created by Flink 1.10 or older",
+            hint="define the table with CREATE TEMPORARY TABLE and the current connector options",
         )
     schema_prefix = "schema" if "schema.0.name" in properties else _OLD_SCHEMA
     schema = {
@@ -103,7 +103,7 @@ def _column(schema: Mapping[str, str], index: str) -> Column:
         parsed = parse_expression(expression)
         name = schema[f"{index}.name"]
         return Column(name, expression=parsed, comment=comment, text=expression)
-    assert type_text is not None, "a column has a type"
+    assert type_text is not None, "a non-computed column must have a type"
     return Column(
         schema[f"{index}.name"],
         parse_type(type_text),

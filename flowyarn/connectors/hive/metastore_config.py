@@ -31,14 +31,15 @@ def without_hadoop_directory(options: Mapping[str, str]) -> dict[str, str]:
     directory = Path(remaining.pop(HADOOP_DIRECTORY).removeprefix("file://")).expanduser()
     if not directory.is_dir():
         raise ConfigurationError(
-            f"there is no directory {directory}", detail=f"{HADOOP_DIRECTORY} names it"
+            f"directory {directory} does not exist",
+            detail=f"it is set in the option {HADOOP_DIRECTORY}",
         )
     default_fs, env_directory = _file_system(directory), os.environ.get("HADOOP_CONF_DIR")
     if default_fs.startswith(("hdfs:", "viewfs:")) and not (
         env_directory and _file_system(env_directory) == default_fs
     ):
         raise ConfigurationError(
-            f"{HADOOP_DIRECTORY} names the HDFS {default_fs}, and HADOOP_CONF_DIR does not",
+            f"{HADOOP_DIRECTORY} refers to the HDFS at {default_fs}, but HADOOP_CONF_DIR does not",
             hint=f"export HADOOP_CONF_DIR={directory}",
         )
     if (directory / "hive-site.xml").is_file():

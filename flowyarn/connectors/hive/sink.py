@@ -78,9 +78,10 @@ class MetastoreCommitPolicy(CommitPolicy):
         elsewhere = next((other for other in registered if _place(other) not in written), None)
         if elsewhere is not None:
             raise OutputTargetError(
-                f"a partition of {self.table} lies in {_place(elsewhere)}, "
-                "and new files of it are in the table's own directory",
-                hint="move them there, or write to that directory by the connector filesystem",
+                f"a partition of {self.table} is located at {_place(elsewhere)}, but its new "
+                "files were written under the table directory",
+                hint="move the files to the partition's location, or write to that location with "
+                "the filesystem connector",
             )
 
 
@@ -116,8 +117,8 @@ class HiveFiles(FileSystem):
         assert storage is not None and storage.location, "checked"
         if storage.bucket_columns:
             raise SqlError(
-                f"{self._table.name!r} is CLUSTERED BY {', '.join(storage.bucket_columns)}, "
-                "and only Hive divides rows as it does",
+                f"cannot write to {self._table.name!r}: it is CLUSTERED BY "
+                f"{', '.join(storage.bucket_columns)}, and Hive bucketing is not supported",
                 hint="write to a table without buckets",
             )
         options = {
@@ -157,11 +158,15 @@ def _format_options(form: StorageFormat, table: TableDescriptor) -> dict[str, st
         if field.data_type.name in ("MAP", "ROW")
     ]
     if nested or form.text.escape or form.text.header_lines:
-        reason = f"the column {nested[0]!r} is nested" if nested else "it has escapes or headers"
+        reason = (
+            f"column {nested[0]!r} has a nested type"
+            if nested
+            else "the table uses an escape character or header lines"
+        )
         raise SqlError(
-            "text files of such a table can only be read",
+            "the text format of this table is supported only for reading",
             detail=reason,
-            hint="write to one STORED AS PARQUET",
+            hint="write to a table that is STORED AS PARQUET",
         )
     return {
         "format": "csv",

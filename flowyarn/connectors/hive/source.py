@@ -146,7 +146,9 @@ class _HiveFormat(BulkFormat):
         return True
 
     def open(self, split: FileSplit, context: SourceReaderContext) -> SplitReader[FileSplit]:
-        assert isinstance(split, HiveSplit) and split.part is not None, "made by `_Finder`"
+        assert isinstance(split, HiveSplit) and split.part is not None, (
+            "the split must be created by `_Finder`"
+        )
         part = split.part
         stored = part.form.reader([field for field in self._fields if field.name not in self._keys])
         if not self._keys:

@@ -68,16 +68,17 @@ def check_readable(name: str, table: Table) -> None:
     parameters = table.parameters or {}
     if table.type == "VIRTUAL_VIEW":
         raise SqlError(
-            f"{name!r} is a view of Hive's, whose query is not SQL as it is understood here",
-            hint="CREATE TEMPORARY VIEW with that query says it anew: SHOW CREATE TABLE in Hive",
+            f"{name!r} is a Hive view, and Hive's SQL dialect is not supported",
+            hint="get its query with SHOW CREATE TABLE in Hive, and redefine it with CREATE "
+            "TEMPORARY VIEW",
         )
     if table.type == "MATERIALIZED_VIEW" or parameters.get(_TRANSACTIONAL, "").lower() == "true":
         raise SqlError(
-            f"{name!r} is a transactional table of Hive's: only Hive knows which of its rows count",
+            f"{name!r} is a transactional Hive table, which only Hive can read",
             hint="copy it in Hive: CREATE EXTERNAL TABLE ... STORED AS PARQUET AS SELECT ...",
         )
     if table.storage is None or not table.storage.location:
-        raise SqlError(f"{name!r} has no files: another system has its rows")
+        raise SqlError(f"{name!r} has no files: its rows are stored in another system")
 
 
 def file_form(name: str, storage: Storage, parameters: Mapping[str, str]) -> StorageFormat:
@@ -96,8 +97,8 @@ def file_form(name: str, storage: Storage, parameters: Mapping[str, str]) -> Sto
     form = _BY_SERDE.get(library)
     if form is None or storage.input_format != CLASSES[form][0]:
         raise SqlError(
-            f"{name!r} has files that only Hive reads: {library or storage.input_format}",
-            detail=f"those of {', '.join(CLASSES)} are read",
+            f"{name!r} has an unsupported storage format: {library or storage.input_format}",
+            detail=f"supported formats: {', '.join(CLASSES)}",
             hint="copy it in Hive: CREATE TABLE ... STORED AS PARQUET AS SELECT ...",
         )
     if form != "text":
@@ -112,7 +113,7 @@ def file_form(name: str, storage: Storage, parameters: Mapping[str, str]) -> Sto
     ):
         unknown.append(_CHARSET)
     if unknown:
-        raise SqlError(f"{name!r} has {unknown[0]}, which only Hive understands")
+        raise SqlError(f"{name!r} uses the unsupported property {unknown[0]}")
     return StorageFormat(form, _text_layout(serde_parameters, parameters))
 
 

@@ -134,7 +134,7 @@ def existing(metastore: Metastore, database: str, name: str) -> Table:
     """
     table = metastore.table(database, name)
     if table is None:
-        raise SqlError(f"Hive has no table {database}.{name} any more")
+        raise SqlError(f"Hive table {database}.{name} no longer exists")
     check_readable(name, table)
     return table
 
@@ -182,7 +182,7 @@ class _Partitions(Parts):
 
     def _part(self, table: Table, partition: Partition) -> HiveTablePartition:
         storage = partition.storage
-        assert storage is not None and storage.location, "partitions have files"
+        assert storage is not None and storage.location, "a partition must have a location"
         types = {field.name: field.data_type.to_type_info() for field in self.fields}
         keys = [key.name for key in table.partition_keys or ()]
         values = {
@@ -201,5 +201,5 @@ def _value(key: str, text: str, type_info: TypeInformation) -> Any:
         return parser_of(type_info)(text)
     except ValueError as error:
         raise InputError(
-            f"the partition {key}={text} is of no value of type {type_info}"
+            f"the value of partition {key}={text} is not a valid {type_info}"
         ) from error

@@ -132,7 +132,7 @@ def hive_type(sql_type: DataType, column: str) -> str:
     name = _TO_HIVE.get(sql_type.name)
     if name is None:
         raise SqlError(
-            f"the column {column!r} is {sql_type}, which Hive's tables do not have",
-            hint="CAST it to STRING or a number",
+            f"column {column!r} has type {sql_type}, which Hive tables do not support",
+            hint="CAST the column to STRING or a numeric type",
         )
     return name

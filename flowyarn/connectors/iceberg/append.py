@@ -93,7 +93,7 @@ class _Append(_FastAppendFiles):
         """Before retrying after a conflict, check that this checkpoint is not already committed."""
         metadata = self._transaction._table.metadata
         if committed_id(metadata, self.sink_id) >= self.checkpoint_id:
-            raise CommittedElsewhereError(f"checkpoint {self.checkpoint_id} is in the table")
+            raise CommittedElsewhereError(f"checkpoint {self.checkpoint_id} is already committed")
 
     def _current_branch_head_id(self) -> int | None:
         """Start a new branch from `main`, as Iceberg's Java library does. pyiceberg starts it
@@ -153,9 +153,9 @@ class _Append(_FastAppendFiles):
             if entries and not is_all and manifest.partition_spec_id != spec_id:
                 name = ".".join(self._transaction._table.name())
                 raise OutputTargetError(
-                    f"partitions of {name} cannot be replaced: it has files that were divided in "
-                    "another way",
-                    hint="rewrite_data_files of Spark divides them anew",
+                    f"cannot overwrite partitions of {name}: it has files written with a "
+                    "different partition spec",
+                    hint="repartition the files with Spark's rewrite_data_files procedure",
                 )
             removal_flags = [is_all or item.data_file.partition in partitions for item in entries]
             if not any(removal_flags):

@@ -68,7 +68,8 @@ def import_pyiceberg() -> None:
             import pyiceberg.table  # noqa: F401
         except ImportError as error:
             raise ConfigurationError(
-                "Iceberg tables need the package pyiceberg", hint="pip install 'flowyarn[iceberg]'"
+                "Iceberg tables require the pyiceberg package",
+                hint="pip install 'flowyarn[iceberg]'",
             ) from error
 
 
@@ -184,21 +185,21 @@ class CatalogLoader:
         kind = self._type
         if kind not in _TYPES:
             raise ConfigurationError(
-                f"catalog-type is one of {', '.join(_TYPES)}, not {kind!r}",
+                f"catalog-type must be one of {', '.join(_TYPES)}, got {kind!r}",
                 hint=nearest(kind, _TYPES),
             )
         if self.options.get("property-version", "1") != "1":
-            raise ConfigurationError("there is only the property-version 1")
+            raise ConfigurationError("only property-version 1 is supported")
         for key in [option for option in self.options if option.startswith("s3.")]:
             raise ConfigurationError(
-                f"{key} cannot be said of a catalog: all files in S3 are reached in one way",
-                hint="AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY say it",
+                f"{key} cannot be set per catalog, because all S3 access shares one configuration",
+                hint="set AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead",
             )
         needed = "warehouse" if kind == "hadoop" else "uri"
         self.travelling()
         if kind != "hive" and needed not in self.options:
             raise ConfigurationError(
-                f"an Iceberg catalog of type {kind} needs the option {needed!r}"
+                f"an Iceberg catalog of type {kind} requires the option {needed!r}"
             )
 
     @property
@@ -239,7 +240,7 @@ class CatalogLoader:
             ClusterUnreachableError: If the catalog server is unavailable.
         """
         self.check()
-        assert not self.is_directory, "see load_table"
+        assert not self.is_directory, "use load_table for Hadoop catalogs"
         import_pyiceberg()
         settings = self.travelling().metastore
         if settings is not None:
@@ -258,8 +259,8 @@ class CatalogLoader:
                 return DatabaseTables(self.name, **properties)
             except ImportError as error:
                 raise ConfigurationError(
-                    f"the database of the Iceberg catalog {self.name!r} needs a driver: {error}",
-                    hint="pip install 'flowyarn[iceberg,jdbc]', and the driver",
+                    f"the Iceberg catalog {self.name!r} requires a database driver: {error}",
+                    hint="run pip install 'flowyarn[iceberg,jdbc]' and install the database driver",
                 ) from error
 
     def _properties(self) -> dict[str, str]:
@@ -326,7 +327,7 @@ def _database(options: Mapping[str, str]) -> str:
         import sqlalchemy
     except ImportError as error:
         raise ConfigurationError(
-            "Iceberg catalogs in databases need the package sqlalchemy",
+            "Iceberg JDBC catalogs require the sqlalchemy package",
             hint="pip install 'flowyarn[iceberg,jdbc]'",
         ) from error
     url = parse_url(options["uri"])

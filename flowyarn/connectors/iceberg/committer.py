@@ -35,7 +35,11 @@ class IcebergCommitter(Committer):
         try:
             remaining = self._commit(committables)
         except ClusterUnreachableError as error:  # the retry detects files that were committed
-            logger.warning("the catalog is away table=%s %s", self._loader, error)
+            logger.warning(
+                "Iceberg catalog is unavailable; retrying the commit later table=%s %s",
+                self._loader,
+                error,
+            )
             return committables
         self._commits_to_expiry -= 1
         if not remaining and self._commits_to_expiry <= 0 and self._expire():
@@ -56,10 +60,10 @@ class IcebergCommitter(Committer):
                 retention = Retention.of(self._table.properties, str(self._loader))
                 count = expire(self._table, retention, SystemClock().now_ms())
         except FlowyarnError as error:
-            logger.warning("snapshots were not expired table=%s %s", self._loader, error)
+            logger.warning("Cannot expire snapshots table=%s %s", self._loader, error)
             return not isinstance(error.__cause__, CommitFailedException)
         if count:
-            logger.info("snapshots have expired count=%d table=%s", count, self._loader)
+            logger.info("Expired snapshots count=%d table=%s", count, self._loader)
         return count < EXPIRED_MAX
 
     def _commit(self, committables: Sequence[DataFile]) -> Sequence[DataFile]:
@@ -101,6 +105,10 @@ class IcebergCommitter(Committer):
             is_conflict = isinstance(cause, CommitFailedException | CommitStateUnknownException)
             if not (is_overtaken or is_conflict):
                 raise
-            logger.warning("another writer was faster table=%s %s", self._loader, error.detail)
+            logger.warning(
+                "Commit conflicts with another writer; retrying later table=%s %s",
+                self._loader,
+                error.detail,
+            )
             return False
         return True

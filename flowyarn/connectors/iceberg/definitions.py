@@ -27,7 +27,7 @@ def is_missing(loader: TableLoader) -> bool:
     if loader.catalog.is_directory:
         return False
     catalog = loader.catalog.load()
-    with translated(f"looking for {loader}", SqlError):
+    with translated(f"looking up {loader}", SqlError):
         return not catalog.table_exists((loader.database, loader.table))
 
 
@@ -40,7 +40,7 @@ def create_missing(loader: TableLoader, table: TableDescriptor) -> None:
     if not is_missing(loader):
         return
     catalog = loader.catalog.load()
-    with translated(f"looking for {loader}", SqlError):
+    with translated(f"looking up {loader}", SqlError):
         if not catalog.namespace_exists(loader.database):
             catalog.create_namespace_if_not_exists(loader.database)
     create(catalog, loader.database, loader.table, table)
@@ -61,8 +61,9 @@ def create(catalog: Catalog, database: str, name: str, table: TableDescriptor) -
     ]
     if computed or table.schema.watermark is not None:
         raise SqlError(
-            f"an Iceberg table has no {'column that is computed' if computed else 'watermark'}",
-            hint="say it of a TEMPORARY TABLE with the connector iceberg",
+            "an Iceberg table cannot have a "
+            f"{'column that is computed' if computed else 'watermark'}",
+            hint="declare it in a TEMPORARY TABLE that uses the iceberg connector",
         )
     # Primary key columns are NOT NULL, even if they are not declared that way.
     keys = table.schema.primary_key
@@ -157,7 +158,7 @@ def alter(table: Table, old: TableDescriptor, new: TableDescriptor) -> None:
         SqlError: If Iceberg does not allow the change.
     """
     before, after = properties_of(old), properties_of(new)
-    with translated(f"changing the Iceberg table {'.'.join(table.name())}", SqlError):
+    with translated(f"altering the Iceberg table {'.'.join(table.name())}", SqlError):
         transaction = table.transaction()
         removed = [key for key in before if key not in after]
         if removed:

@@ -72,7 +72,7 @@ class Retention:
 
         def wrong(key: str, wanted: str) -> ConfigurationError:
             return ConfigurationError(
-                f"{key} of {table_name} has to be {wanted}, not {properties[key]!r}",
+                f"{key} of {table_name} must be {wanted}, got {properties[key]!r}",
                 hint=f"ALTER TABLE ... SET ('{key}' = ...)",
             )
 
@@ -80,7 +80,7 @@ class Retention:
             key = f"history.expire.{name}"
             text = properties.get(key, str(default))
             if not text.isdecimal():
-                raise wrong(key, "a whole number")
+                raise wrong(key, "a non-negative integer")
             return int(text)
 
         def flag(key: str, default: bool) -> bool:
@@ -186,7 +186,7 @@ class _NoOtherRefs(ValidatableTableRequirement):
 
     def validate(self, base_metadata: TableMetadata | None) -> None:  # type: ignore[override]
         if base_metadata is None or not self.names.issuperset(base_metadata.refs):
-            raise CommitFailedException("a branch or tag was made meanwhile")
+            raise CommitFailedException("a branch or tag was created concurrently")
 
 
 def _unchanged(table: Table) -> tuple[Any, ...]:

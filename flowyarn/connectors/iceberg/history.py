@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from pyiceberg.table import Table
     from pyiceberg.table.snapshots import Snapshot
 
-_KEEP_LONGER: Final = "and keep snapshots for longer: history.expire.max-snapshot-age-ms"
+_KEEP_LONGER: Final = "and increase history.expire.max-snapshot-age-ms to retain snapshots longer"
 #: Maps Iceberg timestamp types to the unit of their column bounds.
 _TIME_UNITS: Final = {
     "timestamp": "MICROSECONDS",
@@ -93,7 +93,8 @@ def check_columns(names: Sequence[str], there: Sequence[str], loader: TableLoade
     missing = [name for name in names if name not in there]
     if missing:
         raise InputError(
-            f"{loader} has no column {missing[0]!r}", detail=f"its columns: {', '.join(there)}"
+            f"{loader} has no column {missing[0]!r}",
+            detail=f"available columns: {', '.join(there)}",
         )
 
 
@@ -184,12 +185,12 @@ class Snapshots(TableHistory):
             description = f"branch or tag {reading.ref!r}"
             snapshot = table.snapshot_by_name(reading.ref) if reading.ref in table.refs() else None
         elif reading.as_of_ms is not None:
-            description = f"snapshot at {reading.as_of_ms} ms since 1970"
+            description = f"snapshot as of {reading.as_of_ms} ms since the epoch"
             snapshot = table.snapshot_as_of_timestamp(reading.as_of_ms)
         if description and snapshot is None:
             raise InputError(
                 f"{self._loader} has no {description}",
-                detail=f"it has {len(table.snapshots())} snapshots; others may have expired",
+                detail=f"the table has {len(table.snapshots())} snapshots; others may have expired",
             )
         return snapshot
 
@@ -208,9 +209,9 @@ class Snapshots(TableHistory):
         if seen == lineage[-1].parent_snapshot_id or (seen == 0 and is_first(table, lineage[-1])):
             return lineage[::-1]
         raise InputError(
-            f"snapshots of {self._loader} have expired before this job has read them",
-            detail=f"the last one that it has read: {seen or 'none'}; it may have been rolled back",
-            hint=f"start the job anew, {_KEEP_LONGER}",
+            f"snapshots of {self._loader} expired before this job read them",
+            detail=f"last snapshot read: {seen or 'none'}; it may have been rolled back",
+            hint=f"restart the job without restoring its state, {_KEEP_LONGER}",
         )
 
     def _first(self, table: Table, ids: list[int], line: list[Snapshot]) -> int:
@@ -226,7 +227,7 @@ class Snapshots(TableHistory):
             if start_id not in ids:
                 raise InputError(
                     f"{self._loader} has no snapshot {reading.start_id}",
-                    detail="it may have expired, or be of another branch",
+                    detail="the snapshot may have expired or belong to another branch",
                 )
             return ids.index(start_id) + (reading.interval_ms is not None)
         if strategy is StreamingStartingStrategy.INCREMENTAL_FROM_EARLIEST_SNAPSHOT:
@@ -236,7 +237,7 @@ class Snapshots(TableHistory):
             if line[-1].timestamp_ms > start_ms and not is_first(table, line[-1]):
                 raise InputError(
                     f"snapshots of {self._loader} since {start_ms} ms may have expired",
-                    detail=f"the oldest one that it has is of {line[-1].timestamp_ms} ms",
+                    detail=f"the oldest retained snapshot has timestamp {line[-1].timestamp_ms} ms",
                     hint=f"start at that time or later, {_KEEP_LONGER}",
                 )
             return len([snapshot for snapshot in line if snapshot.timestamp_ms >= start_ms])
@@ -258,7 +259,7 @@ class Snapshots(TableHistory):
         if operation == Operation.REPLACE:  # compaction only rewrites existing rows
             return ()
         raise InputError(
-            f"snapshot {snapshot.snapshot_id} of {self._loader} changes or deletes rows, "
-            "which a stream of new rows cannot tell",
-            hint="read the table as it is, without 'streaming' = 'true'",
+            f"snapshot {snapshot.snapshot_id} of {self._loader} updates or deletes rows, which an "
+            "insert-only stream cannot represent",
+            hint="remove 'streaming' = 'true' to read the current contents of the table",
         )

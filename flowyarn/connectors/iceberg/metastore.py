@@ -103,7 +103,7 @@ class _MetastoreTables(MetadataFiles):
     def register_table(
         self, identifier: Any, metadata_location: str, overwrite: bool = False
     ) -> Table:
-        assert not overwrite, "nobody here asks for that"
+        assert not overwrite, "overwriting a registered table is not supported"
         names = self.identifier_to_database_and_table(identifier)
         files = self._load_file_io(location=metadata_location)
         metadata = FromInputFile.table_metadata(files.new_input(metadata_location))
@@ -119,9 +119,9 @@ class _MetastoreTables(MetadataFiles):
         try:
             self._metastore.create_table(new)
         except AlreadyExistsError as error:
-            raise TableAlreadyExistsError(f"there is a table {database}.{name}") from error
+            raise TableAlreadyExistsError(f"table {database}.{name} already exists") from error
         except NoSuchObjectError as error:
-            raise NoSuchNamespaceError(f"there is no database {database}") from error
+            raise NoSuchNamespaceError(f"database {database} does not exist") from error
 
     def commit_table(self, table: Table, requirements: Any, updates: Any) -> CommitTableResponse:
         database, name = self.identifier_to_database_and_table(table.name(), NoSuchTableError)
@@ -222,13 +222,13 @@ class _MetastoreTables(MetadataFiles):
         try:
             self._metastore.create_database(Database(name, comment, location, parameters))
         except AlreadyExistsError as error:
-            raise NamespaceAlreadyExistsError(f"there is a database {name}") from error
+            raise NamespaceAlreadyExistsError(f"database {name} already exists") from error
 
     def drop_namespace(self, namespace: Any) -> None:
         name = self.identifier_to_database(namespace, NoSuchNamespaceError)
         self._database(name)
         if self._metastore.tables(name):
-            raise NamespaceNotEmptyError(f"the database {name} has tables")
+            raise NamespaceNotEmptyError(f"database {name} is not empty")
         self._metastore.drop_database(name)
 
     def list_namespaces(self, namespace: Any = ()) -> list[tuple[str, ...]]:
@@ -261,8 +261,8 @@ class _MetastoreTables(MetadataFiles):
 
     def _refuse(self, *arguments: Any, **named: Any) -> NoReturn:
         raise ProgramError(
-            f"the Iceberg catalog {self.name!r} has no views, and cannot change a database",
-            hint="Spark and Hive can do that in the same Metastore",
+            f"the Iceberg catalog {self.name!r} does not support views or altering databases",
+            hint="use Spark or Hive with the same Metastore",
         )
 
     create_view = load_view = register_view = drop_view = update_namespace_properties = _refuse

@@ -137,10 +137,11 @@ def _check_format(table: Table, file: DataFile) -> None:
 
     if file.file_format != FileFormat.PARQUET:
         raise InputError(
-            f"the Iceberg table {'.'.join(table.name())} has a file of {file.file_format.value}",
+            f"the Iceberg table {'.'.join(table.name())} has a file in the unsupported format "
+            f"{file.file_format.value}",
             detail=file.file_path,
-            hint="rewrite_data_files of Spark, with 'write.format.default' = 'parquet', makes "
-            "Parquet of it",
+            hint="convert the files with Spark's rewrite_data_files and 'write.format.default' = "
+            "'parquet'",
         )
 
 

@@ -121,7 +121,7 @@ class IcebergSink(Sink):
             return  # any file might belong to the table, so delete nothing
         paths = {file.path for file in known}
         count = remove_abandoned(data_directory(table), sink_id, last_id, paths, is_later)
-        logger.info("removed files that nobody commits count=%d table=%s", count, table.name())
+        logger.info("Removed abandoned files count=%d table=%s", count, table.name())
 
 
 def _add_columns(loader: TableLoader, row_type: RowType) -> None:
@@ -155,7 +155,7 @@ def data_directory(table: Table) -> str:
 class IcebergLayout(Layout):
     """The file layout of an Iceberg table. Files store all columns with their field IDs."""
 
-    adds_columns = "'merge-schema' = 'true', or merge_schema(...) of the sink's builder,"
+    adds_columns = "'merge-schema' = 'true', or merge_schema(...) on the sink builder,"
 
     def __init__(self, loader: TableLoader, properties: Mapping[str, str]) -> None:
         table = loader.load()
@@ -178,7 +178,7 @@ class IcebergLayout(Layout):
                 effective_properties.get(_FILE_BYTES, str(self.target_bytes))
             )
         except ValueError as error:
-            raise ConfigurationError(f"{_FILE_BYTES} of {loader} is wrong: {error}") from error
+            raise ConfigurationError(f"invalid {_FILE_BYTES} for {loader}: {error}") from error
         self._version = table.format_version
         self._plan = compute_statistics_plan(table.schema(), effective_properties)
         self._ids = parquet_path_to_id_mapping(table.schema())
@@ -196,18 +196,19 @@ class IcebergLayout(Layout):
         missing = [key for key in keys if key not in names]
         if missing:
             raise ConfigurationError(
-                f"{self.name} has no column {missing[0]!r}", detail=f"it has {', '.join(names)}"
+                f"{self.name} has no column {missing[0]!r}",
+                detail=f"available columns: {', '.join(names)}",
             )
         non_key_columns = [name for name in self.partition_keys if name not in keys]
         if keys and non_key_columns:
             raise ConfigurationError(
-                f"{self.name} is divided by {non_key_columns[0]}, which is not in the key "
+                f"{self.name} is partitioned by {non_key_columns[0]}, which is not in the key "
                 f"{', '.join(keys)}",
-                detail="an older row of the key could be in any partition",
+                detail="the previous row for a key could be in any partition",
             )
         if keys and self._version < _FORMAT_MAX:
             raise ConfigurationError(
-                f"{self.name} has format {self._version}, in which no row can be replaced",
+                f"{self.name} uses format version {self._version}, which does not support upserts",
                 hint="'format-version' = '2'",
             )
 
@@ -238,21 +239,24 @@ def _check_writable(table: Table, loader: TableLoader, given: Mapping[str, str])
     Retention.of(table.properties, str(loader))
     reason = None
     if loader.catalog.is_directory:
-        reason = "is in a catalog of type hadoop, which says which version is the last by a file"
-        hint = "use a catalog of type hive, rest or jdbc; or a Delta table"
+        reason = "is read-only, because a hadoop catalog tracks the current version in a file"
+        hint = "use a catalog of type hive, rest or jdbc, or a Delta table"
     elif table.format_version > _FORMAT_MAX:
-        reason = f"has format {table.format_version}, which pyiceberg cannot write"
+        reason = f"uses format version {table.format_version}, which pyiceberg cannot write"
         hint = "create it with 'format-version' = '2'"
     elif given.get("write.format.default", "parquet").lower() != "parquet":
-        reason = f"wants files of {given['write.format.default']}"
+        reason = f"requires the unsupported file format {given['write.format.default']}"
         hint = "'write.format.default' = 'parquet'"
     elif given.get(_CODEC, _CODECS[0]).lower() not in _CODECS:
-        reason = f"wants files compressed by {given[_CODEC]!r}"
-        hint = f"there are {', '.join(_CODECS)}"
+        reason = f"requires the unsupported compression codec {given[_CODEC]!r}"
+        hint = f"supported codecs: {', '.join(_CODECS)}"
     elif any(map(_is_floating, table.spec().partition_type(table.schema()).fields)):
         # pyiceberg reads 0.1 as 0.10000000149 from manifests, and would write that back.
-        reason = "is divided by a floating-point number, which pyiceberg does not keep exactly"
-        hint = "divide it by a DECIMAL"
+        reason = (
+            "is partitioned by a floating-point column, whose values pyiceberg does not "
+            "preserve exactly"
+        )
+        hint = "partition it by a DECIMAL column"
     if reason is not None:
         raise OutputTargetError(f"{loader} {reason}", hint=hint)
 
@@ -276,8 +280,8 @@ def _transforms(table: Table, name: str) -> list[tuple[str, Callable[[pa.Array],
             apply = field.transform.pyarrow_transform(column.field_type)
         except (ImportError, NotInstalledError) as error:
             raise ConfigurationError(
-                f"{name} is divided by {field.transform} of {column.name}",
-                detail="that needs the package pyiceberg-core",
+                f"{name} is partitioned by {field.transform} of {column.name}",
+                detail="this transform requires the pyiceberg-core package",
                 hint="pip install 'flowyarn[iceberg]'",
             ) from error
         transforms.append((column.name, apply))

@@ -62,7 +62,7 @@ class SinkBuilder:
         if property not in OPTIONS and not property.startswith("write."):
             raise ConfigurationError(
                 f"an Iceberg sink has no option {property!r}",
-                detail=f"it has {', '.join(OPTIONS)}, write.*",
+                detail=f"supported options: {', '.join(OPTIONS)}, write.*",
                 hint=nearest(property, OPTIONS),
             )
         self._options[PROPERTIES.get(property, property)] = str(value)
@@ -124,22 +124,22 @@ class SinkBuilder:
         """
         if self._loader is None:
             raise ConfigurationError(
-                "the sink does not know its table", hint="table_loader(TableLoader...)"
+                "no table is set for the Iceberg sink", hint="table_loader(TableLoader...)"
             )
         table, options = self._loader.load(), self._options
         keys = self._upsert_keys(table)
         overwrites = self._named if _is_on(options, _OVERWRITE) else None
         branch = options.get(_BRANCH, MAIN)
         if branch in table.refs() and table.refs()[branch].snapshot_ref_type != "branch":
-            raise ConfigurationError(f"{branch!r} of {self._loader} is a tag, and no branch")
+            raise ConfigurationError(f"{branch!r} of {self._loader} is a tag, not a branch")
         if branch != MAIN and not table.snapshots():  # pyiceberg would reject every commit
             raise ConfigurationError(
-                f"{self._loader} has no snapshot from which the branch {branch!r} could begin",
+                f"{self._loader} has no snapshot to create the branch {branch!r} from",
                 hint=f"write to {MAIN} first",
             )
         subtasks = options.get(_PARALLELISM, "1")
         if not subtasks.isdecimal() or not int(subtasks):
-            raise ConfigurationError(f"{_PARALLELISM} is a number above 0, not {subtasks!r}")
+            raise ConfigurationError(f"{_PARALLELISM} must be a positive integer, got {subtasks!r}")
         sink = self._new_sink(self._loader, options, keys, self._merged_type, overwrites, branch)
         hash_columns = self._hashed(table)
         key_columns = keys or hash_columns
@@ -185,12 +185,12 @@ class SinkBuilder:
         ]
         is_overridden = mode != table.properties.get(key, "none").lower()
         if is_overridden and mode not in ("none", "hash"):
-            raise ConfigurationError(f"{_DISTRIBUTION} is one of none, hash, not {mode!r}")
+            raise ConfigurationError(f"{_DISTRIBUTION} must be one of none, hash, got {mode!r}")
         if is_overridden and mode == "hash" and fields and not names:
             raise ConfigurationError(
-                f"{_DISTRIBUTION} hash goes by columns, and {self._loader} is divided by "
-                f"{fields[0].transform} of one",
-                hint="key_by before the sink can do the same",
+                f"{_DISTRIBUTION} hash requires an identity partition column, but {self._loader} "
+                f"is partitioned by the transform {fields[0].transform}",
+                hint="use key_by before the sink instead",
             )
         return names if mode == "hash" else []
 
@@ -198,5 +198,5 @@ class SinkBuilder:
 def _is_on(options: Mapping[str, str], key: str) -> bool:
     text = options.get(key, "false")
     if text.lower() not in ("true", "false"):
-        raise ConfigurationError(f"{key} is true or false, not {text!r}")
+        raise ConfigurationError(f"{key} must be true or false, got {text!r}")
     return text.lower() == "true"

@@ -193,7 +193,7 @@ class IcebergSource(LakeSource):
             """
             if self._loader is None:
                 raise ConfigurationError(
-                    "the source does not know its table", hint="table_loader(TableLoader...)"
+                    "the Iceberg source has no table loader", hint="table_loader(TableLoader...)"
                 )
             row_type = table_type(self._loader.load())
             if self._names:

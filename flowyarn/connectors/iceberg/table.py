@@ -152,7 +152,9 @@ def reading(table: TableDescriptor) -> ScanOptions:
     for exclusive_keys in ((*_LAST, "branch"), (*_FIRST, "start-snapshot-timestamp")):
         chosen = [key for key in exclusive_keys if key in options]
         if len(chosen) > 1:
-            raise SqlError(f"{chosen[0]} and {chosen[1]} both say which snapshot: leave one out")
+            raise SqlError(
+                f"{chosen[0]} and {chosen[1]} both select a snapshot; remove one of them"
+            )
 
     def numbered(key: str) -> int | None:
         return number(table, key, 0) if key in options else None

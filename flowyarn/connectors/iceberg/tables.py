@@ -39,7 +39,7 @@ class IcebergCatalogBackend(WritableCatalogBackend):
             if key not in (*OPTIONS, "type", _DEFAULT) and not key.startswith(prefixes):
                 raise SqlError(
                     f"a catalog of type iceberg has no option {key!r}",
-                    detail=f"it has {', '.join((*OPTIONS, _DEFAULT))}",
+                    detail=f"supported options: {', '.join((*OPTIONS, _DEFAULT))}",
                     hint=nearest(key, OPTIONS),
                 )
         self._default = options.get(_DEFAULT, "default")
@@ -56,8 +56,8 @@ class IcebergCatalogBackend(WritableCatalogBackend):
     def _catalog(self) -> Catalog:
         if self._loader.is_directory:
             raise SqlError(
-                f"the catalog {self._loader.name!r} is of type hadoop, and can only be read",
-                hint="catalogs of type hive, rest and jdbc can be changed",
+                f"the catalog {self._loader.name!r} is of type hadoop, which is read-only",
+                hint="use a catalog of type hive, rest or jdbc to make changes",
             )
         return self._loader.load()
 
@@ -111,14 +111,14 @@ class IcebergCatalogBackend(WritableCatalogBackend):
             self._catalog.create_namespace_if_not_exists(database)
             if self._catalog.table_exists((database, name)):
                 raise SqlError(
-                    f"the catalog {self._loader.name!r} has a table {database}.{name} already",
-                    hint="CREATE TABLE IF NOT EXISTS leaves it as it is",
+                    f"table {database}.{name} already exists in the catalog {self._loader.name!r}",
+                    hint="use CREATE TABLE IF NOT EXISTS to keep the existing table",
                 )
         definitions.create(self._catalog, database, name, table)
 
     def alter(self, database: str, name: str, table: TableDescriptor) -> None:
         current = self.table(database, name)
-        assert current is not None, "it was there when it was altered"
+        assert current is not None, "the table to alter must exist"
         definitions.alter(TableLoader(self._loader, database, name).load(), current, table)
 
     def rename(self, database: str, name: str, new_database: str, new_name: str) -> None:
@@ -137,8 +137,8 @@ class IcebergCatalogBackend(WritableCatalogBackend):
         table_names = self.tables(name)
         if table_names and not cascade:
             raise SqlError(
-                f"the database {name!r} has tables: {', '.join(table_names[:3])}",
-                hint="DROP DATABASE ... CASCADE drops them, too",
+                f"the database {name!r} still contains tables: {', '.join(table_names[:3])}",
+                hint="use DROP DATABASE ... CASCADE to drop the tables as well",
             )
         for table_name in table_names:
             self.drop(name, table_name)

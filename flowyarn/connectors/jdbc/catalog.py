@@ -76,7 +76,7 @@ class JdbcCatalogBackend:
         if unknown:
             raise SqlError(
                 f"a catalog of type jdbc has no option {unknown[0]!r}",
-                detail=f"it has {', '.join(_NEEDED)}",
+                detail=f"supported options: {', '.join(_NEEDED)}",
             )
         self._options = options
         self._base_url = options["base-url"].rstrip("/")
@@ -84,7 +84,7 @@ class JdbcCatalogBackend:
         self._kind = "mysql" if database_kind == "mariadb" else database_kind
         if self._kind not in _DATABASES or self._base_url.count("/") != 2:
             raise SqlError(
-                f"{self._base_url!r} is no server whose tables can be read",
+                f"{self._base_url!r} is not a supported base URL for a JDBC catalog",
                 hint="'base-url' = 'jdbc:postgresql://host:5432' or 'jdbc:mysql://host:3306', "
                 "without a database",
             )
@@ -151,9 +151,9 @@ class JdbcCatalogBackend:
             data_type = _data_type(column["type"])
             if data_type is None:
                 raise SqlError(
-                    f"the column {column['name']!r} of {name!r} is of a type that cannot be read: "
+                    f"the column {column['name']!r} of {name!r} has an unsupported type: "
                     f"{column['type']}",
-                    hint="a TEMPORARY TABLE with the connector jdbc may leave it out",
+                    hint="create a TEMPORARY TABLE with the jdbc connector and omit this column",
                 )
             fields.append(
                 Column(column["name"], data_type if column["nullable"] else data_type.not_null())

@@ -103,11 +103,12 @@ class Database:
             # SQLAlchemy's pool is off: it could close a connection in the middle of other work.
             return create_engine(self._sqlalchemy_url(), poolclass=NullPool, creator=self.connect)
         except ArgumentError as error:
-            raise ConfigurationError(f"the URL of the database is wrong: {error}") from error
+            raise ConfigurationError(f"invalid database URL: {error}") from error
         except ImportError as error:
             raise ConfigurationError(
                 f"the driver of {self._url.drivername} is not installed: {error}",
-                hint="pip install the package that SQLAlchemy's page on that database names",
+                hint="install the driver package listed in SQLAlchemy's documentation for this "
+                "database",
             ) from error
 
     def _sqlalchemy_url(self) -> URL:
@@ -155,12 +156,12 @@ class Database:
                 if not self._may_be_back(error):
                     raise ConfigurationError(
                         f"the {self.address} refuses the connection: {reason_of(error)}",
-                        hint="see the user, the password and the name of the database",
+                        hint="check the user name, the password and the database name",
                     ) from error
                 delay_s = next(delays, None)
                 if delay_s is None or time.monotonic() > deadline:
                     raise self._failure(
-                        f"the {self.address} does not answer: {reason_of(error)}"
+                        f"the {self.address} is not responding: {reason_of(error)}"
                     ) from error
                 outage.warn("waiting for the %s reason=%s", self.address, reason_of(error))
             sleep(delay_s)
@@ -227,4 +228,4 @@ def closed_quietly(connection: Any) -> None:
             action()
         except Exception as error:
             # Exception classes differ between drivers, and socket errors can occur as well.
-            logger.debug("a connection did not end well reason=%s", error)
+            logger.debug("Failed to close a connection cleanly reason=%s", error)

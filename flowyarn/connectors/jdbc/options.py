@@ -10,7 +10,7 @@ CONNECTION_TIMEOUT_S = 60
 
 def _at_least(least: int, value: int, what: str) -> int:
     if not isinstance(value, int) or isinstance(value, bool) or value < least:
-        raise ConfigurationError(f"{what} is a whole number from {least} on, not {value!r}")
+        raise ConfigurationError(f"{what} must be an integer of at least {least}, got {value!r}")
     return value
 
 

@@ -51,7 +51,7 @@ class JdbcNumericBetweenParametersProvider(JdbcParameterValuesProvider):
 
     def __init__(self, min_val: int, max_val: int) -> None:
         if min_val > max_val:
-            raise ConfigurationError(f"there are no numbers from {min_val} to {max_val}")
+            raise ConfigurationError(f"the range from {min_val} to {max_val} is empty")
         self._min = min_val
         self._count = max_val - min_val + 1
         self._parts = 0
@@ -69,7 +69,7 @@ class JdbcNumericBetweenParametersProvider(JdbcParameterValuesProvider):
             ConfigurationError: If `batch_size` is less than 1.
         """
         if batch_size < 1:
-            raise ConfigurationError(f"a part cannot have {batch_size} numbers")
+            raise ConfigurationError(f"batch size must be at least 1, got {batch_size}")
         self._parts = -(-self._count // batch_size)
         return self
 
@@ -86,7 +86,7 @@ class JdbcNumericBetweenParametersProvider(JdbcParameterValuesProvider):
             ConfigurationError: If `batch_num` is less than 1.
         """
         if batch_num < 1:
-            raise ConfigurationError(f"a table cannot be read in {batch_num} parts")
+            raise ConfigurationError(f"the number of splits must be at least 1, got {batch_num}")
         self._parts = min(batch_num, self._count)
         return self
 
@@ -98,7 +98,7 @@ class JdbcNumericBetweenParametersProvider(JdbcParameterValuesProvider):
         """
         if not self._parts:
             raise ConfigurationError(
-                "it is not said into how many parts the numbers are cut",
+                "neither the number of splits nor the batch size is set",
                 hint="call of_batch_num() or of_batch_size()",
             )
         bounds = [self._min + self._count * i // self._parts for i in range(self._parts + 1)]

@@ -66,7 +66,7 @@ class JdbcReader(SourceReaderBase[QuerySplit]):
         self._query = query
         if CHECKPOINT_INTERVAL.key in context.configuration and not query.ordered:
             logger.warning(
-                "after a failure rows are read again: the statement has no ORDER BY sql=%s",
+                "Query has no ORDER BY, so rows will be read again after a failure sql=%s",
                 query.sql,
             )
 
@@ -119,10 +119,10 @@ class _PartReader(SplitReader[QuerySplit]):
                 can_resume = self._query.ordered or not self._position
                 if retry == _RETRIES or not (can_resume and database.may_pass(error)):
                     raise InputError(
-                        f"the {database.address} cannot be read: {reason_of(error)}",
+                        f"cannot read from the {database.address}: {reason_of(error)}",
                         detail=f"statement: {self._query.sql}\nparameters: {self._parameters}",
                     ) from error
-                logger.warning("a query is asked again reason=%s", reason_of(error))
+                logger.warning("Query failed; retrying reason=%s", reason_of(error))
                 self.close()
         raise AssertionError("unreachable")
 
@@ -159,7 +159,8 @@ def record_maker(query: Query, names: list[str]) -> Callable[[Sequence[Any]], li
     types = type_info.get_field_types()
     if len(types) != len(names):
         raise InputError(
-            f"a query finds {len(names)} columns, but the declared type has {len(types)} fields",
+            f"the query returns {len(names)} columns, but the declared type has {len(types)} "
+            "fields",
             detail=f"statement: {query.sql}\ncolumns: {', '.join(names)}\ndeclared: {type_info}",
         )
     make = row_maker(type_info.get_field_names())

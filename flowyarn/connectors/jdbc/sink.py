@@ -69,16 +69,17 @@ class JdbcSink(Sink):
     ) -> None:
         if not isinstance(type_info, RowTypeInfo | TupleTypeInfo):
             raise ConfigurationError(
-                f"a JDBC sink writes records with fields, not {type_info}",
-                hint="type_info=Types.ROW([Types.STRING(), ...]) has a type for each ?",
+                f"a JDBC sink requires a row or tuple type, got {type_info}",
+                hint="pass type_info=Types.ROW([Types.STRING(), ...]) with one type for each ?",
             )
         placeholder_count, field_count = count_placeholders(sql), len(type_info.get_field_types())
         if placeholder_count != field_count:
             raise ConfigurationError(
-                f"the statement of a JDBC sink takes {placeholder_count} values, but its records "
-                f"have {field_count}",
+                f"the statement of the JDBC sink has {placeholder_count} placeholders, but its "
+                "records have "
+                f"{field_count} fields",
                 detail=f"statement: {sql}\ntype_info: {type_info}",
-                hint="write a ? for each field, in their order",
+                hint="use one ? for each field, in field order",
             )
         self._sql = sql
         self._type_info = type_info
@@ -96,9 +97,9 @@ class JdbcSink(Sink):
             transactions_of(self._database)
             if execution.get_max_retries():
                 raise ConfigurationError(
-                    "a JDBC sink that writes exactly once cannot send records again by itself",
-                    hint="call with_max_retries(0): after a failure the job goes back to its last "
-                    "checkpoint",
+                    "an exactly-once JDBC sink does not support retries",
+                    hint="call with_max_retries(0); after a failure, the job restarts from its "
+                    "last checkpoint",
                 )
 
     @staticmethod
@@ -214,11 +215,11 @@ class JdbcSink(Sink):
             connection.rollback()
             for transaction in orphaned:
                 transactions.end(cursor, transaction, commit=False)
-                logger.info("a transaction was rolled back name=%s", transaction)
+                logger.info("Rolled back a transaction name=%s", transaction)
             closed_quietly(connection)
         except (OutputError, self._database.driver.Error, TransactionBusyError) as error:
             logger.warning(
-                "prepared transactions may be left, with their locks sinks=%s reason=%s",
+                "Cleanup failed; prepared transactions may still hold locks sinks=%s reason=%s",
                 ",".join(sorted(sinks)),
                 reason_of(error),
             )

@@ -26,8 +26,8 @@ from flowyarn.records.batch import RecordBatch
 logger = logging.getLogger(__name__)
 
 _LOCKED: Final = (
-    "another transaction has changed a row and is not committed yet: key_by the key of the table "
-    "before the sink, so that one subtask writes each row, and let nobody else change it"
+    "a row is locked by an uncommitted transaction; key_by the key of the table before the sink "
+    "so that only one subtask writes each row, and make sure that no other client changes it"
 )
 
 #: The interval at which a writer checks whether its last transaction is committed, in ms.
@@ -127,7 +127,7 @@ class JdbcWriter(BatchWriter):
                     raise
                 if retry == self._retries or not self._database.may_pass(error):
                     raise self._explained(error, batch) from error
-                logger.warning("a batch is sent again reason=%s", reason_of(error))
+                logger.warning("Failed to write a batch; retrying reason=%s", reason_of(error))
                 self._disconnect()
             self._sleep(retry)
 
@@ -151,7 +151,11 @@ class JdbcWriter(BatchWriter):
             except Exception as error:
                 # The job has ended for another reason, so this error is only logged.
                 count = len(self._waiting)
-                logger.warning("records are lost count=%d reason=%s", count, reason_of(error))
+                logger.warning(
+                    "Failed to flush on close; records are lost count=%d reason=%s",
+                    count,
+                    reason_of(error),
+                )
         self._disconnect()
 
 
@@ -214,7 +218,7 @@ class TransactionWriter(BatchWriter):
     def _is_prepared(self, transaction: Transaction) -> bool:
         if self._connection is None:
             self._connect()
-        with self._telling("tell its prepared transactions"):
+        with self._telling("list its prepared transactions"):
             prepared = self._transactions.prepared(self._connection.cursor())
             self._connection.rollback()
         return str(transaction) in map(str, prepared)

@@ -229,7 +229,7 @@ class JdbcSourceBuilder:
             ConfigurationError: If the fetch size is less than 1.
         """
         if result_set_fetch_size < 1:
-            raise ConfigurationError(f"{result_set_fetch_size} rows cannot be fetched at once")
+            raise ConfigurationError(f"fetch size must be at least 1, got {result_set_fetch_size}")
         self._fetch_size = result_set_fetch_size
         return self
 
@@ -250,9 +250,10 @@ class JdbcSourceBuilder:
         for part in parts:
             if len(part) != placeholder_count:
                 raise ConfigurationError(
-                    f"the query of a JDBC source takes {placeholder_count} values, but a part has "
-                    f"{len(part)}",
-                    detail=f"statement: {self._sql}\npart: {tuple(part)}",
+                    f"the query of the JDBC source has {placeholder_count} placeholders, but a "
+                    "split has "
+                    f"{len(part)} values",
+                    detail=f"statement: {self._sql}\nparameters: {tuple(part)}",
                     hint="call set_jdbc_parameter_values_provider()" if not part else None,
                 )
         query = Query(

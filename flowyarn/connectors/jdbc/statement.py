@@ -106,7 +106,7 @@ class Statement:
         if record is not None:
             detail += f"\nrecord: {short(tuple(record))}"
         return OutputError(
-            f"the {self.database.address} did not take {subject}: {reason_of(error)}",
+            f"the {self.database.address} rejected {subject}: {reason_of(error)}",
             detail=detail,
         )
 

@@ -81,7 +81,7 @@ class JdbcTable(Connector):
         parts = [key for key in table.options if key.startswith(_PARTITION)]
         if parts and len(parts) < 4:
             raise SqlError(
-                "scan.partition.column, num, lower-bound and upper-bound belong together"
+                "scan.partition.column, num, lower-bound and upper-bound must be set together"
             )
         self._cache(table)
 
@@ -111,7 +111,7 @@ class JdbcTable(Connector):
         table = replace(table, options=options)
         cache_kind = options.get("lookup.cache", "NONE").upper()
         if cache_kind not in ("NONE", "PARTIAL"):
-            raise SqlError(f"lookup.cache is NONE or PARTIAL, not {cache_kind!r}")
+            raise SqlError(f"lookup.cache must be NONE or PARTIAL, got {cache_kind!r}")
         configured_keys = [key for key in _CACHE_OPTIONS if key in options]
         if cache_kind == "NONE":
             if configured_keys:
@@ -226,7 +226,7 @@ class _Lookup:
                 assert isinstance(error, Exception)
                 if retry == self._retries or not self._database.may_pass(error):
                     raise InputError(
-                        f"the {self._database.address} cannot be read: {reason_of(error)}",
+                        f"cannot read from the {self._database.address}: {reason_of(error)}",
                         detail=f"statement: {self._sql}{self._one}",
                     ) from error
         raise AssertionError("unreachable")

@@ -101,9 +101,8 @@ def transactions_of(database: Database) -> PreparedTransactions:
     if database.kind in ("mysql", "mariadb"):
         return XaTransactions()
     raise ConfigurationError(
-        f"flowyarn cannot write exactly once to a {database.kind} database",
-        hint="use JdbcSink.sink() with a statement that inserts or updates: what it does twice is "
-        "there once",
+        f"exactly-once writes are not supported for {database.kind} databases",
+        hint="use JdbcSink.sink() with an upsert statement, which makes repeated writes idempotent",
     )
 
 
@@ -115,9 +114,10 @@ class PostgresTransactions:
         cursor.execute("SHOW max_prepared_transactions")
         if cursor.fetchone()[0] == "0":
             raise ConfigurationError(
-                "this PostgreSQL has no prepared transactions, which exactly once needs",
-                hint="set max_prepared_transactions in postgresql.conf to twice the number of "
-                "subtasks that write, at least, and start the server again",
+                "prepared transactions are disabled on this PostgreSQL server, but exactly-once "
+                "requires them",
+                hint="set max_prepared_transactions in postgresql.conf to at least twice the "
+                "number of sink subtasks, and restart the server",
             )
         cursor.execute(f"SET lock_timeout = '{LOCK_TIMEOUT_S}s'")
         cursor.connection.commit()
@@ -148,7 +148,7 @@ class PostgresTransactions:
                 cursor.execute("SELECT txid_status(%s)", (transaction.number,))
                 if cursor.fetchone()[0] == "aborted":
                     raise _lost(transaction) from error
-                logger.info("a transaction was committed before name=%s", transaction)
+                logger.info("Transaction was already committed name=%s", transaction)
 
     def prepared(self, cursor: Any) -> Iterable[Transaction]:
         """Return flowyarn's prepared transactions in the current database."""
@@ -199,7 +199,7 @@ class XaTransactions:
             if str(transaction) in map(str, self.prepared(cursor)):
                 raise TransactionBusyError from error
             if commit:
-                logger.info("a transaction was committed before name=%s", transaction)
+                logger.info("Transaction was already committed name=%s", transaction)
 
     def prepared(self, cursor: Any) -> Iterable[Transaction]:
         """Return flowyarn's prepared transactions in all databases of the server."""
@@ -228,7 +228,7 @@ class LostTransactionError(OutputError):
 
 def _lost(transaction: Transaction) -> LostTransactionError:
     return LostTransactionError(
-        f"{transaction.records} records are lost: somebody has rolled back their transaction",
+        f"{transaction.records} records are lost: their transaction was rolled back externally",
         detail=f"prepared transaction {transaction}",
-        hint="start from an earlier checkpoint to write them again",
+        hint="restore from an earlier checkpoint to write them again",
     )

@@ -149,9 +149,9 @@ def parse_url(url: str) -> DatabaseUrl:
         drivername, separator, _ = url.partition("://")
         if not separator:
             raise ConfigurationError(
-                f"{url!r} is not the URL of a database",
-                hint="write it as jdbc:mysql://host:3306/name, jdbc:postgresql://host:5432/name, "
-                "jdbc:sqlite:file.db, or as a URL of SQLAlchemy's",
+                f"{url!r} is not a database URL",
+                hint="use jdbc:mysql://host:3306/name, jdbc:postgresql://host:5432/name, "
+                "jdbc:sqlite:file.db, or a SQLAlchemy URL",
             )
         drivername = DRIVERS.get(drivername, drivername)
         return DatabaseUrl(drivername, drivername + url[url.index("://") :], {})
@@ -159,17 +159,17 @@ def parse_url(url: str) -> DatabaseUrl:
     kind = match["kind"] if match else url.split(":")[1]
     if match is None or kind not in DRIVERS:
         raise ConfigurationError(
-            f"flowyarn does not know the JDBC URLs of {kind}",
-            hint="give the URL as SQLAlchemy has it, such as oracle+oracledb://user@host/name",
+            f"JDBC URLs are not supported for {kind}",
+            hint="use a SQLAlchemy URL, such as oracle+oracledb://user@host/name",
         )
     if kind == "sqlite":
         return DatabaseUrl(DRIVERS[kind], {"database": match["rest"] or ":memory:"}, {})
     server = _SERVER.fullmatch(match["rest"])
     if server is None:
         raise ConfigurationError(
-            f"the URL of the database is not jdbc:{kind}://host:port/name",
-            detail=f"it is jdbc:{kind}:{match['rest']}",
-            hint="several hosts can be given in a URL of SQLAlchemy's" if "," in url else None,
+            f"database URL must have the form jdbc:{kind}://host:port/name",
+            detail=f"got jdbc:{kind}:{match['rest']}",
+            hint="use a SQLAlchemy URL to specify multiple hosts" if "," in url else None,
         )
     parts = {
         "host": (server["host"] or "127.0.0.1").strip("[]"),
@@ -186,14 +186,14 @@ def _arguments(kind: str, properties: str) -> dict[str, Any]:
         translate = _PROPERTIES[kind].get(name)
         if translate is None:
             raise ConfigurationError(
-                f"the property {name} in the URL of the database is not supported",
-                hint="leave it out, or give a URL of SQLAlchemy's, which takes the properties of "
-                f"Python's driver: {DRIVERS[kind]}://host/name?...",
+                f"property {name} in the database URL is not supported",
+                hint="remove it, or use a SQLAlchemy URL, which accepts the properties of the "
+                f"Python driver: {DRIVERS[kind]}://host/name?...",
             )
         try:
             arguments.update(translate(value))
         except (KeyError, ValueError) as error:
             raise ConfigurationError(
-                f"the property {name} in the URL of the database cannot be {value!r}"
+                f"property {name} in the database URL has an invalid value: {value!r}"
             ) from error
     return arguments

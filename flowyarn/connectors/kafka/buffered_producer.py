@@ -249,19 +249,17 @@ class BufferedProducer:
 
 def explained(error: KafkaError, topic: str) -> OutputError:
     """Convert a client error to a user-facing error."""
-    message = (
-        f"Kafka did not take a record for topic {topic}" if topic else "Kafka refuses to write"
-    )
+    message = f"Kafka rejected a record for topic {topic}" if topic else "cannot write to Kafka"
     name = error.name()
     is_missing = name in ("UNKNOWN_TOPIC_OR_PART", "_UNKNOWN_TOPIC")
     if is_missing:
-        message = f"there is no topic {topic} in Kafka"
+        message = f"topic {topic} does not exist in Kafka"
     output_error = OutputError(message, detail=error.str(), hint=_HINTS.get(name))
     output_error.persists = is_missing  # brokers that have just started may not know the topic yet
     return output_error
 
 
-_FENCED: Final = "does another job use the same transactional id prefix?"
+_FENCED: Final = "check whether another job uses the same transactional id prefix"
 _WRITE_TOPIC: Final = "the user needs the ACL WRITE on the topic"
 
 #: Maps librdkafka error names to hints.
@@ -270,14 +268,15 @@ _HINTS: Final = {
     "INVALID_PRODUCER_EPOCH": _FENCED,
     "INVALID_TRANSACTION_TIMEOUT": "set transaction.timeout.ms to at most the brokers' "
     "transaction.max.timeout.ms",
-    "MSG_SIZE_TOO_LARGE": "set max.request.size for the sink, and max.message.bytes for the topic, "
-    "if records are to be so large",
+    "MSG_SIZE_TOO_LARGE": "to allow larger records, increase max.request.size for the sink and "
+    "max.message.bytes for the topic",
     "PRODUCER_FENCED": _FENCED,
     "TOPIC_AUTHORIZATION_FAILED": _WRITE_TOPIC,
     "TRANSACTIONAL_ID_AUTHORIZATION_FAILED": "the user needs the ACL WRITE on the TransactionalIds "
     "that begin with the sink's transactional id prefix",
     "UNKNOWN_TOPIC_OR_PART": "create it first",
     "_FENCED": _FENCED,
-    "_MSG_TIMED_OUT": "the brokers did not confirm it in time (delivery.timeout.ms): are they up?",
+    "_MSG_TIMED_OUT": "the brokers did not acknowledge the record within delivery.timeout.ms; "
+    "check that they are running",
     "_UNKNOWN_TOPIC": "create it first",
 }

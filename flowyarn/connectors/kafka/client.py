@@ -63,12 +63,11 @@ def make_client(kind: Callable[[dict[str, Any]], T], properties: Mapping[str, An
         hint = None
         if "GSSAPI" in text:
             hint = (
-                "install librdkafka-dev from Confluent's packages, and build the client on it: pip "
-                "install --force-reinstall --no-deps --no-binary confluent-kafka confluent-kafka"
+                "install librdkafka-dev from Confluent's packages, and build the client against "
+                "it: pip install --force-reinstall --no-deps --no-binary confluent-kafka "
+                "confluent-kafka"
             )
-        raise ConfigurationError(
-            f"the Kafka client refuses its properties: {text}", hint=hint
-        ) from error
+        raise ConfigurationError(f"invalid Kafka client properties: {text}", hint=hint) from error
 
 
 class Connection:
@@ -107,20 +106,20 @@ class Connection:
         if name in ("_AUTHENTICATION", "SASL_AUTHENTICATION_FAILED"):
             identity = f"the user {self._user}" if self._user else "the login"
             return InputError(
-                f"Kafka at {self.address} refuses {identity}",
+                f"Kafka at {self.address} rejected {identity}",
                 detail=text,
                 hint="check sasl.mechanism, sasl.username and sasl.password",
             )
         if name == "_SSL":
             return InputError(
-                f"there is no TLS connection to Kafka at {self.address}",
+                f"cannot establish a TLS connection to Kafka at {self.address}",
                 detail=text,
-                hint="set ssl.ca.location to the certificate of the cluster's authority (PEM)",
+                hint="set ssl.ca.location to the cluster's CA certificate (PEM)",
             )
         return InputError(
             f"Kafka at {self.address} cannot be reached",
             detail=text,
-            hint="check bootstrap.servers, security.protocol, and that the brokers run",
+            hint="check bootstrap.servers, security.protocol, and that the brokers are running",
         )
 
 

@@ -54,8 +54,8 @@ class FlinkKafkaConsumerBase(SourceFunction):
         reset = self._properties.pop("auto.offset.reset", "latest")
         if reset not in _RESET:
             raise ConfigurationError(
-                f"the Kafka property auto.offset.reset is {reset!r}",
-                hint="earliest, latest or none",
+                f"invalid value for the Kafka property auto.offset.reset: {reset!r}",
+                hint="use earliest, latest or none",
             )
         self._reset = _RESET[reset]
         self._starting: KafkaOffsetsInitializer | None = None
@@ -120,7 +120,8 @@ class FlinkKafkaConsumerBase(SourceFunction):
         starting = self._starting or KafkaOffsetsInitializer.committed_offsets(self._reset)
         if starting.needs_group and not properties.get("group.id"):
             raise ConfigurationError(
-                "a FlinkKafkaConsumer needs the property group.id to begin where its group stands",
+                "FlinkKafkaConsumer requires the property group.id to start from committed group "
+                "offsets",
                 hint="set it, or call set_start_from_earliest()",
             )
         return KafkaSource(

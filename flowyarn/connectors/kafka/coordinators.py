@@ -41,7 +41,7 @@ def require_kafka_python(settings: Mapping[str, Any]) -> None:
     """
     if importlib.util.find_spec("kafka") is None:
         raise ConfigurationError(
-            "Kafka's records can be written exactly once only with the package kafka-python",
+            "exactly-once writes to Kafka require the package kafka-python",
             hint="pip install 'flowyarn[kafka]'",
         )
     if uses_kerberos(settings):
@@ -104,7 +104,7 @@ def client_options(settings: Mapping[str, Any]) -> dict[str, Any]:
             options["ssl_check_hostname"] = value != "none"
         elif key.startswith(("ssl.", "sasl.", "enable.ssl.")) and key not in _NOT_PASSED:
             raise ConfigurationError(
-                f"{key} cannot be used where Kafka's records are to be written exactly once",
+                f"{key} cannot be used with exactly-once writes to Kafka",
                 detail="the client that commits transactions has no such setting",
                 hint=f"use {', '.join(sorted(_NAMES))} or {_CHECK_NAMES}",
             )

@@ -220,7 +220,7 @@ class Fetcher(threading.Thread):
         """
         if error is not None:
             self.commits_failed += 1
-            logger.warning("offsets were not committed to the group: %s", error.str())
+            logger.warning("Cannot commit offsets to the consumer group: %s", error.str())
             return
         self.commits_succeeded += 1
         self.committed.update(

@@ -36,8 +36,7 @@ def require_gssapi() -> None:
     """
     if importlib.util.find_spec("gssapi") is None:
         raise ConfigurationError(
-            "with Kerberos, Kafka's records can be written exactly once only with the package "
-            "gssapi",
+            "exactly-once writes to Kafka with Kerberos require the package gssapi",
             hint="install libkrb5-dev (krb5-devel) and a C compiler, then: pip install gssapi",
         )
 
@@ -57,14 +56,16 @@ def log_in(settings: Mapping[str, Any]) -> None:
         result = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_S)
     except FileNotFoundError as error:
         raise InputError(
-            "Kafka with a keytab needs the command kinit",
+            "Kafka authentication with a keytab requires the command kinit",
             hint="install krb5-user (krb5-workstation) on all machines of the cluster",
         ) from error
     except subprocess.TimeoutExpired as error:
-        raise InputError(f"the KDC gives no ticket for Kafka within {_TIMEOUT_S} s") from error
+        raise InputError(
+            f"the KDC did not issue a ticket for Kafka within {_TIMEOUT_S} s"
+        ) from error
     if result.returncode:
         raise InputError(
-            f"there is no Kerberos ticket for Kafka with the keytab {settings[KEYTAB]}",
+            f"cannot obtain a Kerberos ticket for Kafka with the keytab {settings[KEYTAB]}",
             detail=result.stderr.strip(),
             hint="check keyTab and principal in sasl.jaas.config; the keytab has to be at that "
             "path on all machines of the cluster",

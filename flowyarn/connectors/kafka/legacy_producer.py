@@ -37,7 +37,7 @@ class FlinkKafkaProducerBase(KafkaSink):
         """
         if log_failures_only:
             raise ConfigurationError(
-                "FlinkKafkaProducer cannot go on after records that Kafka did not take"
+                "FlinkKafkaProducer cannot continue after Kafka rejects a record"
             )
         return self
 

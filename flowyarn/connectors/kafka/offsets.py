@@ -176,8 +176,8 @@ class KafkaOffsetsInitializer:
             return retriever.latest(partitions)
         raise InputError(
             f"the group has no committed offset for {', '.join(map(str, partitions))}",
-            hint="say where to begin instead: KafkaOffsetsInitializer.committed_offsets("
-            "KafkaOffsetResetStrategy.EARLIEST)",
+            hint="specify a reset strategy: "
+            "KafkaOffsetsInitializer.committed_offsets(KafkaOffsetResetStrategy.EARLIEST)",
         )
 
     def __str__(self) -> str:
@@ -193,6 +193,6 @@ def check_initializer(value: object, where: str) -> KafkaOffsetsInitializer:
     if isinstance(value, KafkaOffsetsInitializer):
         return value
     raise ConfigurationError(
-        f"{where} takes a KafkaOffsetsInitializer, not {value!r}",
+        f"{where} requires a KafkaOffsetsInitializer, got {value!r}",
         hint="for example KafkaOffsetsInitializer.earliest()",
     )

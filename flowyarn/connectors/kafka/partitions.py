@@ -123,7 +123,7 @@ class Cluster:
             return partitions
         if missing := wanted.partitions - partitions:
             raise InputError(
-                f"there is no partition {', '.join(map(str, sorted(missing)))} in Kafka at "
+                f"cannot find partition {', '.join(map(str, sorted(missing)))} in Kafka at "
                 f"{self._connection.address}"
             )
         return set(wanted.partitions)
@@ -220,7 +220,7 @@ class Cluster:
             error = raised.args[0]
             if error.name() == "UNKNOWN_TOPIC_OR_PART":
                 missing = InputError(
-                    f"there is no {what} in Kafka at {address}",
+                    f"cannot find {what} in Kafka at {address}",
                     hint="check its name, or create it before the job starts",
                 )
                 missing.persists = True  # brokers that have just started may not know the topic yet
@@ -231,7 +231,7 @@ class Cluster:
                     hint=f"the user needs the ACL: {_ACLS[error.name()]}",
                 ) from raised
             raise InputError(
-                f"Kafka at {address} does not tell about {what}", detail=error.str()
+                f"Kafka at {address} returned an error for {what}", detail=error.str()
             ) from raised
 
 
@@ -325,14 +325,14 @@ class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
                 raise error
             # Readers continue with their partitions meanwhile, and wait if the whole cluster is
             # unavailable.
-            logger.warning("cannot look for new partitions of %s: %s", self._wanted, error)
+            logger.warning("Cannot discover new partitions of %s: %s", self._wanted, error)
             return
         if not self._begun and not found:
-            logger.warning("there is no partition of %s yet", self._wanted)
+            logger.warning("No partitions found for %s yet", self._wanted)
         self._begun = True
         self._known |= {KafkaTopicPartition(split.topic, split.partition) for split in found}
         for split in found:
-            logger.info("reading %s from offset %d on", split.split_id, split.offset)
+            logger.info("Reading %s from offset %d", split.split_id, split.offset)
         # Skip partitions whose stopping offset is not after their starting offset.
         self._waiting += [
             split for split in found if split.stop is None or split.offset < split.stop
@@ -357,7 +357,7 @@ class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
 
     def handle_split_request(self, subtask_index: int) -> None:
         """Raise an error, because Kafka readers receive their splits without requesting them."""
-        raise AssertionError("readers of Kafka do not ask for splits")
+        raise AssertionError("Kafka readers do not request splits")
 
     def snapshot_state(self, checkpoint_id: int) -> EnumeratorState:
         """Return the discovered partitions and the unassigned splits."""

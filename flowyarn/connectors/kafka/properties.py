@@ -38,26 +38,27 @@ _WITHOUT_EFFECT: Final = frozenset(
     }
 )
 
-_NO_JAVA: Final = "it names a Java class, and there is no JVM: leave it out"
+_NO_JAVA: Final = "remove the property: it names a Java class, and flowyarn does not use a JVM"
 
 #: Java properties without a librdkafka equivalent -> hint for the user.
 _REFUSED: Final = {
     "config.providers": _NO_JAVA,
     "interceptor.classes": _NO_JAVA,
     "metric.reporters": _NO_JAVA,
-    "partition.assignment.strategy": "the source assigns partitions itself: leave it out",
-    "partitioner.class": "set `partitioner` to one of librdkafka's: murmur2_random is Java's",
+    "partition.assignment.strategy": "remove the property: the source assigns partitions itself",
+    "partitioner.class": "set `partitioner` to a librdkafka partitioner; murmur2_random matches the Java "
+    "client",
     "sasl.client.callback.handler.class": _NO_JAVA,
     "sasl.login.callback.handler.class": _NO_JAVA,
     "sasl.login.class": _NO_JAVA,
     "security.providers": _NO_JAVA,
-    "ssl.enabled.protocols": "OpenSSL takes the best protocol that both sides have: leave it out",
+    "ssl.enabled.protocols": "remove the property: OpenSSL negotiates the best protocol that both sides support",
     "ssl.engine.factory.class": _NO_JAVA,
-    "ssl.keymanager.algorithm": "there is no JVM: leave it out",
-    "ssl.protocol": "OpenSSL takes the best protocol that both sides have: leave it out",
-    "ssl.provider": "there is no JVM: leave it out",
-    "ssl.secure.random.implementation": "there is no JVM: leave it out",
-    "ssl.trustmanager.algorithm": "there is no JVM: leave it out",
+    "ssl.keymanager.algorithm": "remove the property: flowyarn does not use a JVM",
+    "ssl.protocol": "remove the property: OpenSSL negotiates the best protocol that both sides support",
+    "ssl.provider": "remove the property: flowyarn does not use a JVM",
+    "ssl.secure.random.implementation": "remove the property: flowyarn does not use a JVM",
+    "ssl.trustmanager.algorithm": "remove the property: flowyarn does not use a JVM",
 }
 
 #: Java truststore and keystore properties, which `_stores` translates together.
@@ -172,13 +173,13 @@ def _login(text: str) -> dict[str, str]:
     }
     if module in ("PlainLoginModule", "ScramLoginModule"):
         if not {"username", "password"} <= options.keys():
-            raise ConfigurationError("sasl.jaas.config has no username and password")
+            raise ConfigurationError("sasl.jaas.config must specify both username and password")
         return {"sasl.username": options["username"], "sasl.password": options["password"]}
     if module == "Krb5LoginModule":
         return _ticket(options)
     raise _refused(
         f"sasl.jaas.config with {module or 'no login module'}",
-        "PlainLoginModule, ScramLoginModule and Krb5LoginModule are understood",
+        "use PlainLoginModule, ScramLoginModule or Krb5LoginModule",
     )
 
 
@@ -187,10 +188,10 @@ def _ticket(options: Mapping[str, str]) -> dict[str, str]:
     if "ticketCache" in options:
         raise _refused(
             "sasl.jaas.config with ticketCache",
-            "leave it out, and set KRB5CCNAME where the job runs; or give a keyTab",
+            "remove ticketCache and set KRB5CCNAME in the job's environment, or specify a keyTab",
         )
     if "keyTab" in options and "principal" not in options:
-        raise ConfigurationError("sasl.jaas.config has a keyTab and no principal")
+        raise ConfigurationError("sasl.jaas.config specifies a keyTab but no principal")
     names = {"keyTab": KEYTAB, "principal": PRINCIPAL, "serviceName": "sasl.kerberos.service.name"}
     return {
         property_name: options[jaas_name]

@@ -251,21 +251,22 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
             first, end = self._fetcher.bounds(split.topic, split.partition)
             lost = f": {first - split.offset:,} records are lost" if first > split.offset else ""
             return InputError(
-                f"offset {split.offset} of {split.topic}, partition {split.partition}, is not "
-                f"there any more{lost}",
+                f"offset {split.offset} of {split.topic}, partition {split.partition}, is no "
+                f"longer available{lost}",
                 detail=f"the partition has offsets {first} to {end}\n{error.str()}",
-                hint="to go on without them, start the job anew, without its checkpoint, and with "
-                "KafkaOffsetsInitializer.earliest(); a longer retention.ms of the topic keeps "
-                "records until a job that was down has read them",
+                hint="to skip the lost records, restart the job without its checkpoint and with "
+                "KafkaOffsetsInitializer.earliest(); increase the topic's retention.ms to "
+                "retain records during job downtime",
             )
         place = message.topic() or "the topic"
         hints = {
-            "TOPIC_AUTHORIZATION_FAILED": "the user needs the ACL: READ and DESCRIBE on the topic",
-            "UNKNOWN_TOPIC_OR_PART": "the topic was deleted while the job ran, or before it came "
-            "back: create it, and start the job without its checkpoint",
+            "TOPIC_AUTHORIZATION_FAILED": "grant the user the READ and DESCRIBE ACLs on the topic",
+            "UNKNOWN_TOPIC_OR_PART": "the topic was deleted while the job was running or before "
+            "it was restored; create the topic and start the job "
+            "without its checkpoint",
         }
         return InputError(
-            f"{place} cannot be read any more: {error.str()}", hint=hints.get(error.name())
+            f"{place} can no longer be read: {error.str()}", hint=hints.get(error.name())
         )
 
     def _make_ready(self, one: _Partition) -> None:
@@ -312,7 +313,7 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
         if not self._errors.get_count():
             first = unreadable[0]
             logger.warning(
-                "records that cannot be read are left out; the first is %s %s",
+                "Skipping records that cannot be deserialized; the first is at %s reason: %s",
                 place(first.record),
                 first.reason,
             )

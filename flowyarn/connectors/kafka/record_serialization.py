@@ -265,7 +265,7 @@ class KafkaRecordSerializationSchemaBuilder:
             ConfigurationError: If `partitioner` is not a `KafkaPartitioner`.
         """
         if not isinstance(partitioner, KafkaPartitioner):
-            raise ConfigurationError(f"{partitioner!r} is no KafkaPartitioner")
+            raise ConfigurationError(f"{partitioner!r} is not a KafkaPartitioner")
         self._partitioner = partitioner
         return self
 
@@ -278,11 +278,12 @@ class KafkaRecordSerializationSchemaBuilder:
         """
         if self._topic is None and self._select_topic is None:
             raise ConfigurationError(
-                "records for Kafka need a topic", hint="call set_topic() or set_topic_selector()"
+                "a Kafka record serializer requires a topic",
+                hint="call set_topic() or set_topic_selector()",
             )
         if self._value_schema is None:
             raise ConfigurationError(
-                "records for Kafka need a schema for their values",
+                "a Kafka record serializer requires a value serialization schema",
                 hint="call set_value_serialization_schema(SimpleStringSchema()), for example",
             )
         return KafkaRecordSerializationSchema(
@@ -297,5 +298,5 @@ class KafkaRecordSerializationSchemaBuilder:
 
 def _checked(schema: SerializationSchema) -> SerializationSchema:
     if not isinstance(schema, SerializationSchema):
-        raise ConfigurationError(f"{schema!r} is no SerializationSchema")
+        raise ConfigurationError(f"{schema!r} is not a SerializationSchema")
     return schema

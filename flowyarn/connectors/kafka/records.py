@@ -132,8 +132,8 @@ class ValueOnly(KafkaRecordDeserializationSchema):
     def __init__(self, schema: DeserializationSchema) -> None:
         if type(schema).is_end_of_stream is not DeserializationSchema.is_end_of_stream:
             raise ConfigurationError(
-                f"{type(schema).__name__}.is_end_of_stream would not be asked by a Kafka source",
-                hint="say where it ends: KafkaSourceBuilder.set_bounded()",
+                f"{type(schema).__name__}.is_end_of_stream is not supported by the Kafka source",
+                hint="set stopping offsets with KafkaSourceBuilder.set_bounded()",
             )
         self.schema = schema
 
@@ -288,7 +288,7 @@ class Decoder:
                 cause.add_note(f"Kafka: {place(record)}")
                 raise
         first = place(record_of(messages[0]))
-        error.add_note(f"Kafka: {first} or one of the {len(messages) - 1} behind it")
+        error.add_note(f"Kafka: {first} or one of the next {len(messages) - 1} messages")
 
 
 def _timestamps(messages: list[Message]) -> array[int] | None:

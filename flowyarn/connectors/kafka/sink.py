@@ -86,15 +86,15 @@ class KafkaSink(Sink, SupportsPreprocessing):
     def _check(self) -> None:
         if not self._prefix:
             raise ConfigurationError(
-                "a Kafka sink that writes exactly once needs a prefix for its transactional ids",
-                hint="call set_transactional_id_prefix(); no other job may use the same",
+                "an exactly-once Kafka sink requires a transactional ID prefix",
+                hint="call set_transactional_id_prefix() with a prefix that no other job uses",
             )
         if "transactional.id" in self._settings:
             raise ConfigurationError(
                 "transactional.id cannot be set", hint="call set_transactional_id_prefix()"
             )
         if self._timeout_ms < TIMEOUT_MS_MIN:
-            raise ConfigurationError(f"{TIMEOUT} is less than {TIMEOUT_MS_MIN}")
+            raise ConfigurationError(f"{TIMEOUT} must be at least {TIMEOUT_MS_MIN}")
         client_options(self._settings)
         require_kafka_python(self._settings)
 
@@ -120,7 +120,7 @@ class KafkaSink(Sink, SupportsPreprocessing):
         interval = Configuration(configuration).get(options.CHECKPOINT_INTERVAL)
         if self.two_phase and interval and 2 * interval.to_millis() > self._timeout_ms:
             raise ConfigurationError(
-                f"a checkpoint every {interval.to_millis()} ms is too seldom for Kafka's "
+                f"the checkpoint interval of {interval.to_millis()} ms is too long for Kafka "
                 f"transactions, which are aborted after {self._timeout_ms} ms",
                 hint=f"set execution.checkpointing.interval to at most half of {TIMEOUT}",
             )
@@ -178,8 +178,8 @@ class KafkaSink(Sink, SupportsPreprocessing):
             count = client.clear(self._prefix, operator_of(sink_id), is_later)
         except (Unavailable, OutputError) as error:
             logger.warning(
-                "transactions may be open until they time out, and readers wait prefix=%s "
-                "timeout_ms=%d reason=%s",
+                "Cannot abort open transactions; consumers may block until they time out "
+                "prefix=%s timeout_ms=%d reason=%s",
                 self._prefix,
                 self._timeout_ms,
                 error,
@@ -208,7 +208,7 @@ class KafkaCommitter(Committer):
             try:
                 self._client.commit(transaction)
             except Unavailable as error:
-                logger.warning("Kafka does not commit now reason=%s", error)
+                logger.warning("Cannot commit a Kafka transaction; retrying later reason=%s", error)
                 return committables[index:]
             except LostTransactionError as error:
                 if not self._ignore_lost:
@@ -292,8 +292,9 @@ class KafkaSinkBuilder:
         """
         if not isinstance(record_serializer, KafkaRecordSerializationSchema):
             raise ConfigurationError(
-                f"a Kafka sink takes a KafkaRecordSerializationSchema, not {record_serializer!r}",
-                hint="make one by KafkaRecordSerializationSchema.builder()",
+                "a Kafka sink requires a KafkaRecordSerializationSchema, got "
+                f"{record_serializer!r}",
+                hint="use KafkaRecordSerializationSchema.builder()",
             )
         self._schema = record_serializer
         return self
@@ -325,11 +326,11 @@ class KafkaSinkBuilder:
         """
         if "bootstrap.servers" not in self._properties:
             raise ConfigurationError(
-                "a Kafka sink needs to know brokers", hint="call set_bootstrap_servers()"
+                "a Kafka sink requires bootstrap servers", hint="call set_bootstrap_servers()"
             )
         if self._schema is None:
             raise ConfigurationError(
-                "a Kafka sink needs to know how records are written",
+                "a Kafka sink requires a record serializer",
                 hint="call set_record_serializer()",
             )
         settings = client_properties(self._properties)

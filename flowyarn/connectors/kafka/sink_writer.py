@@ -89,8 +89,9 @@ class _Sender:
         invalid_partitions = set(target_partitions) - set(partitions)
         if invalid_partitions:
             raise OutputError(
-                f"the partitioner of topic {topic} chose partition {invalid_partitions.pop()}",
-                detail=f"the topic has {partitions}",
+                f"the partitioner for topic {topic} returned nonexistent partition "
+                f"{invalid_partitions.pop()}",
+                detail=f"the topic has partitions {partitions}",
             )
         return target_partitions
 
@@ -346,7 +347,7 @@ class TransactionWriter(SinkWriter):
                 state = self._client.describe(written.id)
         except Unavailable as error:
             raise OutputError(
-                f"Kafka does not tell the state of transaction {written.id}", detail=str(error)
+                f"cannot get the state of Kafka transaction {written.id}", detail=str(error)
             ) from error
         if state is None or state.state != ONGOING or state.generation != written.generation:
             # No data is lost because the job restarts from the last checkpoint.

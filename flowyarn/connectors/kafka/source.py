@@ -243,7 +243,7 @@ def _number(properties: Mapping[str, str], name: str) -> int:
         return int(properties[name])
     except ValueError as error:
         raise ConfigurationError(
-            f"the Kafka property {name} is a whole number, not {properties[name]!r}"
+            f"the Kafka property {name} must be an integer, got {properties[name]!r}"
         ) from error
 
 
@@ -297,7 +297,7 @@ class KafkaSourceBuilder:
                 if topics, a pattern or partitions are already set.
         """
         if not topics or not all(isinstance(topic, str) and topic for topic in topics):
-            raise ConfigurationError(f"set_topics takes names of topics, not {topics!r}")
+            raise ConfigurationError(f"set_topics requires one or more topic names, got {topics!r}")
         return self._subscribe(Subscription(topics=topics))
 
     def set_topic_pattern(self, topic_pattern: str) -> KafkaSourceBuilder:
@@ -314,7 +314,7 @@ class KafkaSourceBuilder:
             re.compile(topic_pattern)
         except re.error as error:
             raise ConfigurationError(
-                f"the topic pattern {topic_pattern!r} is no regular expression: {error}"
+                f"the topic pattern {topic_pattern!r} is not a valid regular expression: {error}"
             ) from error
         return self._subscribe(Subscription(pattern=topic_pattern))
 
@@ -333,15 +333,17 @@ class KafkaSourceBuilder:
             isinstance(partition, KafkaTopicPartition) for partition in partitions
         ):
             raise ConfigurationError(
-                f"set_partitions takes a set of KafkaTopicPartition, not {partitions!r}"
+                "set_partitions requires a non-empty set of KafkaTopicPartition, got "
+                f"{partitions!r}"
             )
         return self._subscribe(Subscription(partitions=frozenset(partitions)))
 
     def _subscribe(self, subscription: Subscription) -> KafkaSourceBuilder:
         if self._subscription is not None:
             raise ConfigurationError(
-                f"the source reads {self._subscription} already",
-                hint="use one of set_topics, set_topic_pattern and set_partitions, once",
+                f"the source already subscribes to {self._subscription}",
+                hint="call only one of set_topics, set_topic_pattern and set_partitions, and "
+                "only once",
             )
         self._subscription = subscription
         return self
@@ -406,7 +408,7 @@ class KafkaSourceBuilder:
         """
         if not isinstance(deserialization_schema, DeserializationSchema):
             raise ConfigurationError(
-                f"set_value_only_deserializer takes a DeserializationSchema, not "
+                "set_value_only_deserializer requires a DeserializationSchema, got "
                 f"{deserialization_schema!r}"
             )
         return self.set_deserializer(ValueOnly(deserialization_schema))
@@ -424,9 +426,9 @@ class KafkaSourceBuilder:
         """
         if not isinstance(record_deserializer, KafkaRecordDeserializationSchema):
             raise ConfigurationError(
-                f"set_deserializer takes a KafkaRecordDeserializationSchema, not "
+                "set_deserializer requires a KafkaRecordDeserializationSchema, got "
                 f"{record_deserializer!r}",
-                hint="a schema for values goes to set_value_only_deserializer",
+                hint="pass a schema for message values to set_value_only_deserializer",
             )
         self._schema = record_deserializer
         return self
@@ -454,7 +456,7 @@ class KafkaSourceBuilder:
         """
         if not isinstance(output_tag, OutputTag):
             raise ConfigurationError(
-                f"side_output_deserialization_errors takes an OutputTag, not {output_tag!r}"
+                f"side_output_deserialization_errors requires an OutputTag, got {output_tag!r}"
             )
         self._unreadable_tag = output_tag.tag_id
         return self.skip_deserialization_errors()
@@ -504,7 +506,9 @@ class KafkaSourceBuilder:
         if any(
             initializer is not None and initializer.needs_group for initializer in initializers
         ) and (not self._properties.get("group.id")):
-            raise _missing("group, whose offsets are asked for", "set_group_id('name')")
+            raise _missing(
+                "group ID, which is required to look up committed offsets", "set_group_id('name')"
+            )
         return KafkaSource(
             self._subscription,
             self._schema,

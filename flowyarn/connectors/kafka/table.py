@@ -100,9 +100,12 @@ class KafkaTable(Connector):
         """Validate the table's options."""
         super().check(table)
         if ("topic" in table.options) == ("topic-pattern" in table.options):
-            raise SqlError(f"the connector {self.name} needs 'topic' or 'topic-pattern'")
+            raise SqlError(
+                f"connector {self.name} requires exactly one of the options 'topic' and "
+                "'topic-pattern'"
+            )
         if self._value_option(table) not in table.options:
-            raise SqlError(f"the connector {self.name} needs the option 'format'")
+            raise SqlError(f"connector {self.name} requires the option 'format'")
         self._start(table)
         self._end(table)
         self._guarantee(table)
@@ -110,7 +113,7 @@ class KafkaTable(Connector):
 
     def format_options(self, table: TableDescriptor) -> Sequence[str]:
         if "format" in table.options and "value.format" in table.options:
-            raise SqlError("'format' and 'value.format' are the same: a table has one of them")
+            raise SqlError("options 'format' and 'value.format' are aliases and cannot both be set")
         value, changes = self._value_option(table), self._changes
         return [
             *formats.options_of(table, "key.format", MessageFormat, changes=False),
@@ -122,12 +125,12 @@ class KafkaTable(Connector):
         for column in table.schema.metadata:
             if column.metadata not in _METADATA:
                 raise SqlError(
-                    f"the connector {self.name} has no metadata {column.metadata!r}",
-                    detail=f"it has {', '.join(_METADATA)}",
+                    f"connector {self.name} does not support the metadata key {column.metadata!r}",
+                    detail=f"supported metadata keys: {', '.join(_METADATA)}",
                 )
             if not column.virtual and column.metadata != "timestamp":
                 raise SqlError(
-                    f"the metadata {column.metadata!r} can only be read",
+                    f"metadata {column.metadata!r} is read-only",
                     hint=f"`{column.name}` {column.data_type} METADATA ... VIRTUAL",
                 )
 
@@ -164,9 +167,9 @@ class KafkaTable(Connector):
         names = [field.name for field in table.schema.physical_fields]
         for name in key_names:
             if name not in names:
-                raise SqlError(f"key.fields names {name!r}, and there is no such column")
+                raise SqlError(f"key.fields refers to unknown column {name!r}")
         if bool(key_names) != ("key.format" in table.options):
-            raise SqlError("'key.format' and 'key.fields' belong together")
+            raise SqlError("options 'key.format' and 'key.fields' must be set together")
         return key_names
 
     def _value_fields(self, table: TableDescriptor, keys: Sequence[str]) -> list[RowField]:
@@ -211,7 +214,7 @@ class KafkaTable(Connector):
         form = self._value_format(table)
         keys = self._key_fields(table)
         if self._tells_changes(table) and (keys or table.schema.metadata):
-            raise SqlError(f"{form.format} has neither keys nor metadata here")
+            raise SqlError(f"format {form.format} does not support key fields or metadata columns")
         values = self._value_fields(table, keys)
         schema = _reading(form, values)
         if not keys and not table.schema.metadata:
@@ -237,7 +240,7 @@ class KafkaTable(Connector):
             reset = table.options.get("properties.auto.offset.reset", "none").upper()
             if reset not in KafkaOffsetResetStrategy.__members__:
                 raise SqlError(
-                    f"auto.offset.reset is earliest, latest or none, not {reset.lower()!r}"
+                    f"auto.offset.reset must be earliest, latest or none, got {reset.lower()!r}"
                 )
             return KafkaOffsetsInitializer.committed_offsets(KafkaOffsetResetStrategy[reset])
         return _offsets(table, mode, "scan.startup")
@@ -262,11 +265,11 @@ class KafkaTable(Connector):
         partitioner_name = choice(table, "sink.partitioner", ("default", "fixed", "round-robin"))
         if partitioner_name == "round-robin" and self._key_fields(table):
             raise SqlError(
-                "sink.partitioner = 'round-robin' is for messages without keys",
-                hint="without the option messages of a key are in the same partition",
+                "sink.partitioner = 'round-robin' requires messages without keys",
+                hint="remove the option to write messages with the same key to the same partition",
             )
         if partitioner_name == "round-robin" and self.gives_changes(table):
-            raise SqlError("sink.partitioner = 'round-robin' would mix up the changes of a row")
+            raise SqlError("sink.partitioner = 'round-robin' would reorder the changes of a row")
         return (
             FixedPartitioner()
             if partitioner_name == "fixed" or self._writes_changes(table)
@@ -281,12 +284,15 @@ class KafkaTable(Connector):
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         if "topic" not in table.options:
-            raise SqlError(f"the table {name!r} can only be read: it has no topic to write to")
+            raise SqlError(f"table {name!r} is read-only because it has no 'topic' option")
         keys = self._key_fields(table)
         if keys and self.gives_changes(table):
-            raise SqlError(f"{self._value_format(table).format} has no keys here")
+            raise SqlError(f"format {self._value_format(table).format} does not support key fields")
         if any(not column.virtual for column in table.schema.metadata):
-            raise SqlError(f"the metadata of {name!r} can only be read", hint="declare it VIRTUAL")
+            raise SqlError(
+                f"metadata columns of table {name!r} are read-only",
+                hint="declare the metadata columns VIRTUAL",
+            )
         return rows.sink_to(self._sink(table, self._messages(rows.get_type(), table, keys)))
 
     def _sink(self, table: TableDescriptor, messages: KafkaRecordSerializationSchema) -> KafkaSink:
@@ -302,7 +308,9 @@ class KafkaTable(Connector):
         if prefix is not None:
             builder.set_transactional_id_prefix(prefix)
         elif guarantee is DeliveryGuarantee.EXACTLY_ONCE:
-            raise SqlError("exactly-once needs the option 'sink.transactional-id-prefix'")
+            raise SqlError(
+                "exactly-once delivery requires the option 'sink.transactional-id-prefix'"
+            )
         return builder.build()
 
     def _messages(
@@ -337,7 +345,7 @@ class UpsertKafkaTable(KafkaTable):
         """Validate the table's primary key and options."""
         if not table.schema.primary_key:
             raise SqlError(
-                "the connector upsert-kafka needs a primary key: it is the key of the messages",
+                "connector upsert-kafka requires a primary key to use as the message key",
                 hint="PRIMARY KEY (column) NOT ENFORCED",
             )
         super().check(table)
@@ -347,9 +355,7 @@ class UpsertKafkaTable(KafkaTable):
         """Return the buffer's row limit and flush interval in ms, or (0, 0) for no buffering."""
         max_rows, interval_ms = number(table, _MAX_ROWS, 0), milliseconds(table, _INTERVAL)
         if (max_rows > 0) != (interval_ms > 0):
-            raise SqlError(
-                f"{_MAX_ROWS} and {_INTERVAL} belong together: both are above 0, or none is"
-            )
+            raise SqlError(f"{_MAX_ROWS} and {_INTERVAL} must both be greater than 0, or both be 0")
         return max_rows, interval_ms
 
     def gives_changes(self, table: TableDescriptor) -> bool:
@@ -388,7 +394,7 @@ def _offsets(table: TableDescriptor, mode: str, prefix: str) -> KafkaOffsetsInit
     key = f"{prefix}.{'timestamp-millis' if mode == 'timestamp' else 'specific-offsets'}"
     text = table.options.get(key)
     if text is None:
-        raise SqlError(f"{prefix}.mode = {mode!r} needs the option {key!r}")
+        raise SqlError(f"{prefix}.mode = {mode!r} requires the option {key!r}")
     try:
         if mode == "timestamp":
             return KafkaOffsetsInitializer.timestamp(int(text))
@@ -397,7 +403,9 @@ def _offsets(table: TableDescriptor, mode: str, prefix: str) -> KafkaOffsetsInit
         form = (
             "1700000000000" if mode == "timestamp" else "partition:0,offset:42;partition:1,offset:7"
         )
-        raise SqlError(f"{key} cannot be read: {text!r}", hint=f"the form is {form}") from error
+        raise SqlError(
+            f"invalid value for {key}: {text!r}", hint=f"use a value such as {form}"
+        ) from error
 
 
 def _specific(table: TableDescriptor, text: str) -> Mapping[KafkaTopicPartition, int]:

@@ -176,7 +176,7 @@ class TransactionClient:
         state = self.describe(transaction.id)
         if state is None or (state.generation == transaction.generation and not state.committed):
             raise _lost(transaction, answer, state)
-        logger.info("a transaction was committed before id=%s", transaction.id)
+        logger.info("Transaction was already committed id=%s", transaction.id)
 
     def describe(self, transactional_id: str) -> TransactionState | None:
         """Return the state of a transactional ID, or None if the ID is unknown.
@@ -226,7 +226,7 @@ class TransactionClient:
             if answer in _ELSEWHERE:
                 self._coordinators.close()
             if answer == _BUSY or answer in _ELSEWHERE:
-                raise Unavailable(f"Kafka answers with error {answer}")
+                raise Unavailable(f"Kafka returned error code {answer}")
             return answer
 
         return self._with_retry(ask)
@@ -246,24 +246,27 @@ class TransactionClient:
 def _refused(answer: int, name: str) -> OutputError:
     if answer == _NOT_AUTHORIZED:
         return OutputError(
-            f"Kafka does not let this user end the transaction {name}",
-            hint="the user needs the ACL WRITE on the TransactionalIds that begin with the sink's "
-            "transactional id prefix",
+            f"not authorized to end Kafka transaction {name}",
+            hint="grant the user the ACL WRITE on the TransactionalIds that begin with the "
+            "sink's transactional id prefix",
         )
-    return OutputError(f"Kafka refused to end the transaction {name} with error {answer}")
+    return OutputError(f"cannot end transaction {name}: Kafka returned error code {answer}")
 
 
 def _lost(transaction: Transaction, answer: int, state: TransactionState | None) -> OutputError:
     state_description = (
-        "nothing is known of its id" if state is None else f"its id is {state.state}"
+        "the transactional id is unknown"
+        if state is None
+        else f"the transactional id is in state {state.state}"
     )
     return LostTransactionError(
-        f"{transaction.records} records for {', '.join(transaction.topics)} are lost: Kafka has "
-        f"aborted their transaction {transaction.id}",
-        detail=f"Kafka answered with error {answer}; {state_description}",
-        hint="the job was away for longer than transaction.timeout.ms, or another job uses the "
-        "same transactional id prefix; start from an earlier checkpoint to write them again, or "
-        "call ignore_lost_transactions() on the sink's builder to go on without them",
+        f"{transaction.records} records for {', '.join(transaction.topics)} are lost: Kafka "
+        f"aborted transaction {transaction.id}",
+        detail=f"Kafka returned error code {answer}; {state_description}",
+        hint="the job was down for longer than transaction.timeout.ms, or another job uses the "
+        "same transactional id prefix; restore an earlier checkpoint to write the records "
+        "again, or call ignore_lost_transactions() on the sink's builder to continue "
+        "without them",
     )
 
 

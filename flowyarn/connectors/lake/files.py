@@ -84,7 +84,7 @@ def not_committed(files: Sequence[DataFile], known: Collection[str]) -> list[Dat
         if fs.exists(file.path):
             uncommitted.append(file)
         else:  # merged, or compacted and then removed
-            logger.warning("a file is gone, and counts as committed path=%s", file.path)
+            logger.warning("File no longer exists; treating it as committed path=%s", file.path)
     if written and not uncommitted:
         return []
     return [*uncommitted, *[file for file in files if isinstance(file, Replacement)]]

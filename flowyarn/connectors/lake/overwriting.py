@@ -24,12 +24,12 @@ def check_overwriting(table: str, keys: Sequence[str], configuration: Mapping[st
     """
     if keys:
         raise ConfigurationError(
-            f"{table} cannot be overwritten by upserts",
+            f"cannot overwrite {table} in upsert mode",
             hint="INSERT OVERWRITE t /*+ OPTIONS('upsert-enabled' = 'false') */ ...",
         )
     if configuration.get("execution.runtime-mode", "").upper() != "BATCH":
         raise ConfigurationError(
-            f"overwriting {table} needs batch mode: a stream replaces nothing",
+            f"overwriting {table} requires batch mode",
             hint="env.set_runtime_mode(RuntimeExecutionMode.BATCH)",
         )
 

@@ -87,7 +87,7 @@ class LakeSource(Source):
     ) -> None:
         if part_bytes is not None and part_bytes < _PART_BYTES_MIN:
             raise ConfigurationError(
-                f"split-size is {_PART_BYTES_MIN} bytes or more, not {part_bytes}"
+                f"split-size must be at least {_PART_BYTES_MIN} bytes, got {part_bytes}"
             )
         self._part_bytes = part_bytes
         self.row_type = row_type

@@ -102,9 +102,9 @@ def time_column(table: TableDescriptor) -> TimeColumn | None:
     # An event time computed in another way, such as with a time zone, may be hours before the
     # files' bounds.
     raise ConfigurationError(
-        f"the event time {watermark.column!r} is not the {TIME_OPTIONS[0]} {name!r}"
+        f"event time column {watermark.column!r} does not match {TIME_OPTIONS[0]} {name!r}"
         + (f" in {option_column.unit}" if unit else ""),
-        hint="leave the option out; or let the WATERMARK be for that column, or for "
+        hint="remove the option, or define the WATERMARK on that column or on "
         f"TO_TIMESTAMP_LTZ({name}, 3)",
     )
 

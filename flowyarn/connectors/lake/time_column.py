@@ -39,7 +39,7 @@ class TimeColumn:
     def __post_init__(self) -> None:
         if self.unit not in _UNITS:
             raise ConfigurationError(
-                f"the unit of a watermark-column is one of {', '.join(_UNITS)}, not {self.unit!r}"
+                f"watermark-column time unit must be one of {', '.join(_UNITS)}, got {self.unit!r}"
             )
 
     def milliseconds(self, number: int) -> int:
@@ -49,6 +49,6 @@ class TimeColumn:
     def wrong_type(self, table: object, type_name: object) -> InputError:
         """Create the error for a column whose type cannot represent event time."""
         return InputError(
-            f"the watermark-column {self.name!r} of {table} is a {type_name}",
-            hint="name a column of TIMESTAMP, TIMESTAMP_LTZ or BIGINT",
+            f"watermark-column {self.name!r} of {table} has unsupported type {type_name}",
+            hint="specify a column of type TIMESTAMP, TIMESTAMP_LTZ or BIGINT",
         )

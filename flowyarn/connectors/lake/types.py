@@ -87,8 +87,8 @@ def arrow_type(data_type: DataType, name: str) -> pa.DataType:
     if isinstance(data_type, RowType):
         return pa.struct([_arrow_field(field.name, field.data_type) for field in data_type.fields])
     raise ProgramError(
-        f"the column {name!r} is {data_type}, which lake tables do not have",
-        hint="CAST it to STRING or a number",
+        f"column {name!r} has type {data_type}, which lake tables do not support",
+        hint="CAST the column to STRING or a numeric type",
     )
 
 
@@ -128,5 +128,5 @@ def data_type(kind: Any, field: pa.Field) -> DataType:
     if sql_type is None and pa.types.is_struct(kind):
         sql_type = DataTypes.ROW([RowField(child.name, inner(child)) for child in kind])
     if sql_type is None:
-        raise ProgramError(f"the column {field.name!r} is of a type that SQL lacks: {kind}")
+        raise ProgramError(f"column {field.name!r} has a type with no SQL equivalent: {kind}")
     return sql_type if field.nullable else sql_type.not_null()

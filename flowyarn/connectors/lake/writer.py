@@ -136,7 +136,8 @@ class LakeWriter(SinkWriter):
     def __init__(self, layout: Layout, context: SinkWriterContext) -> None:
         if context.at_once:
             raise ConfigurationError(
-                f"{layout.name} gets new rows at checkpoints, and this stream without end has none",
+                f"writing an unbounded stream to {layout.name} requires checkpointing, because "
+                "rows are committed at checkpoints",
                 hint="call env.enable_checkpointing(60_000), or SET "
                 "'execution.checkpointing.interval' = '1 min'",
             )
@@ -209,8 +210,8 @@ class LakeWriter(SinkWriter):
                     [f"{name}={records.column(i)[place]}" for i, name in enumerate(names)]
                 )
                 raise TypeMismatchError(
-                    f"a row has no value for {field.name}, which {self._layout.name} needs",
-                    detail=f"the row: {row}",
+                    f"row has no value for {field.name}, which {self._layout.name} requires",
+                    detail=f"row: {row}",
                 )
             arrays.append(array)
         return pa.RecordBatch.from_arrays(arrays, schema=self._layout.schema)
@@ -281,8 +282,9 @@ def named_rows(type_info: TypeInformation | None, table: str) -> RowTypeInfo:
     """
     if not isinstance(type_info, RowTypeInfo):
         raise ConfigurationError(
-            f"{table} takes Rows with named fields, and the stream's type is {type_info}",
-            hint="say it in the step before: output_type=Types.ROW_NAMED([...], [...])",
+            f"{table} requires Rows with named fields, but the stream's type is {type_info}",
+            hint="declare the type on the preceding operator: output_type=Types.ROW_NAMED([...], "
+            "[...])",
         )
     return type_info
 
@@ -302,8 +304,7 @@ def check_columns(layout: Layout, names: Sequence[str]) -> None:
         raise ConfigurationError(
             f"{layout.name} has no column {unknown[0]!r}"
             if unknown
-            else f"{layout.name} needs the column {missing[0]!r}",
-            detail=f"the table's columns: {', '.join(table_columns)}\nthe records': "
-            f"{', '.join(names)}",
-            hint=f"{layout.adds_columns} adds it" if unknown else None,
+            else f"{layout.name} requires the column {missing[0]!r}",
+            detail=f"table columns: {', '.join(table_columns)}\nrecord fields: {', '.join(names)}",
+            hint=f"{layout.adds_columns} adds the column" if unknown else None,
         )

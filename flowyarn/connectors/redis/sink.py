@@ -81,15 +81,15 @@ class RedisCommandDescription:
         name = redis_command.name
         if additional_key is None and redis_command in _WITH_ADDITIONAL_KEY:
             raise ConfigurationError(
-                f"{name} needs an additional key",
-                hint="it is the name of the hash or sorted set: "
+                f"{name} requires an additional key",
+                hint="pass the name of the hash or sorted set: "
                 'RedisCommandDescription(RedisCommand.HSET, "sensor_temp")',
             )
         if additional_ttl is not None and redis_command not in _WITH_TTL:
-            raise ConfigurationError(f"{name} takes no additional TTL")
+            raise ConfigurationError(f"{name} does not support an additional TTL")
         if redis_command is RedisCommand.SETEX and additional_ttl is None:
             raise ConfigurationError(
-                "SETEX needs a time to live, in seconds",
+                "SETEX requires a time to live in seconds",
                 hint="RedisCommandDescription(RedisCommand.SETEX, additional_ttl=60)",
             )
         self._command = redis_command
@@ -255,7 +255,7 @@ class FlinkJedisPoolConfig:
                 ConfigurationError: If no host is set.
             """
             if not self._host:
-                raise ConfigurationError("a Redis sink needs a host", hint="call set_host()")
+                raise ConfigurationError("Redis sink requires a host", hint="call set_host()")
             return FlinkJedisPoolConfig(
                 host=self._host,
                 port=self._port,
@@ -291,11 +291,12 @@ class RedisSink(Sink):
     ) -> None:
         if importlib.util.find_spec("redis") is None:
             raise ConfigurationError(
-                "the Redis connector needs the package redis", hint="pip install 'flowyarn[redis]'"
+                "the Redis connector requires the package redis",
+                hint="pip install 'flowyarn[redis]'",
             )
         if not isinstance(redis_sink_mapper.get_command_description(), RedisCommandDescription):
             raise ConfigurationError(
-                f"{type(redis_sink_mapper).__name__}.get_command_description() returns no "
+                f"{type(redis_sink_mapper).__name__}.get_command_description() must return a "
                 "RedisCommandDescription"
             )
         self._config = flink_jedis_config_base

@@ -93,7 +93,10 @@ class RedisWriter(SinkWriter):
             if pause_s is None:
                 raise self._explained(error, commands[0]) from error
             self._outages.warn(
-                "Redis at %s: %d commands wait reason=%s", self._address, len(commands), error
+                "Cannot write to Redis at %s; retrying %d commands reason=%s",
+                self._address,
+                len(commands),
+                error,
             )
             sleep(pause_s)
 
@@ -115,21 +118,21 @@ class RedisWriter(SinkWriter):
     def _explained(self, error: exceptions.RedisError, command: Command) -> OutputError:
         """Convert a Redis error to a user-facing `OutputError`."""
         if isinstance(error, exceptions.AuthenticationError):
-            login = f"the user {self._user}" if self._user else "the login"
+            login = f"user {self._user}" if self._user else "the default user"
             return OutputError(
-                f"Redis at {self._address} refuses {login}",
+                f"authentication with Redis at {self._address} failed for {login}",
                 detail=str(error),
                 hint="check set_username() and set_password()",
             )
         if isinstance(error, exceptions.ConnectionError | exceptions.TimeoutError):
             return OutputError(
-                f"Redis at {self._address} cannot be reached",
+                f"cannot reach Redis at {self._address}",
                 detail=str(error),
-                hint="check host and port, and that the server runs",
+                hint="check the host and port, and that the server is running",
             )
         command_text = " ".join(part if isinstance(part, str) else repr(part) for part in command)
         return OutputError(
-            f"Redis at {self._address} refuses {command_text:.200}", detail=str(error)
+            f"Redis at {self._address} rejected the command {command_text:.200}", detail=str(error)
         )
 
     def close(self) -> None:
@@ -160,9 +163,9 @@ def _argument(value: Any, what: str, record: Any) -> str | bytes:
     if isinstance(value, Real | Decimal) and not isinstance(value, bool):
         return str(value)
     raise OutputError(
-        f"a {what} for Redis is a text, bytes or a number, not {value!r:.200}",
+        f"Redis {what} must be a string, bytes or a number, got {value!r:.200}",
         detail=f"record: {record!r:.200}",
-        hint=f"see get_{what}_from_data() of the mapper",
+        hint=f"check the mapper's get_{what}_from_data()",
     )
 
 

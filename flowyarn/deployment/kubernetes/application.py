@@ -35,10 +35,9 @@ def run_application(
         store = shared_store(configuration)
         if store is None:
             raise UsageError(
-                "-pyreq, -pyarch: a program that runs on Kubernetes cannot bring them itself",
-                hint=f"set {options.KUBERNETES_UPLOAD_TARGET.key} to a directory that pods reach "
-                "too, "
-                "or have them in the image",
+                "-pyreq and -pyarch require a shared upload directory on Kubernetes",
+                hint=f"set {options.KUBERNETES_UPLOAD_TARGET.key} to a directory that the pods "
+                "can also access, or include the dependencies in the image",
             )
         context = {**context, **kept_packages(context, store)}
     cluster = KubernetesCluster(configuration)

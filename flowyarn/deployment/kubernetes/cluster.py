@@ -66,9 +66,9 @@ class KubernetesCluster:
         self.id = configured_id or f"flowyarn-cluster-{uuid.uuid4().hex[:8]}"
         if not _CLUSTER_ID.fullmatch(self.id):
             raise ConfigurationError(
-                f"{options.KUBERNETES_CLUSTER_ID.key}: {self.id!r} is not allowed",
-                detail="Kubernetes' objects are called so",
-                hint="write up to 45 small letters, digits and hyphens, a letter first",
+                f"{options.KUBERNETES_CLUSTER_ID.key}: invalid cluster ID {self.id!r}",
+                detail="the ID is used in the names of Kubernetes objects",
+                hint="use up to 45 lowercase letters, digits and hyphens, starting with a letter",
             )
         self._api = KubernetesApi.of(values)
 
@@ -101,9 +101,10 @@ class KubernetesCluster:
         except KubernetesError as error:
             if error.status == 409:
                 raise ClusterError(
-                    f"there is a cluster {self.id} in namespace {self.namespace} already",
-                    hint=f"choose another {options.KUBERNETES_CLUSTER_ID.key}, or end that one: "
-                    f"`kubectl delete deployment -n {self.namespace} {self.id}`",
+                    f"cluster {self.id} already exists in namespace {self.namespace}",
+                    hint=f"choose another {options.KUBERNETES_CLUSTER_ID.key}, or delete the "
+                    f"existing cluster: `kubectl delete deployment -n {self.namespace} "
+                    f"{self.id}`",
                 ) from error
             raise
         line = StatusLine()
@@ -134,8 +135,11 @@ class KubernetesCluster:
         try:
             self._api.delete("deployment", self.id)
         except ClusterError as error:
-            say(f"warning: the cluster may still be there: {error.message}")
-            say(f"`kubectl delete deployment -n {self.namespace} {self.id}` ends it")
+            say(f"warning: the cluster may still exist: {error.message}")
+            say(
+                f"to delete the cluster, run `kubectl delete deployment -n {self.namespace} "
+                f"{self.id}`"
+            )
 
     @property
     def namespace(self) -> str:
@@ -162,7 +166,7 @@ class KubernetesCluster:
             f"kubectl port-forward -n {self.namespace} deployment/{self.id} "
             f"{REST_PORT}:{OWNER_PORT}"
         )
-        return f"{forwarded_page()}{token_fragment}, behind `{forward}`"
+        return f"{forwarded_page()}{token_fragment}, after running `{forward}`"
 
     def _files(
         self,
@@ -174,8 +178,9 @@ class KubernetesCluster:
         """Return the files of the cluster's Secret, base64-encoded and keyed by name."""
         if configuration.get(options.KERBEROS_KEYTAB):
             raise ConfigurationError(
-                f"{options.KERBEROS_KEYTAB.key}: clusters on Kubernetes do not log in to Kerberos",
-                hint="leave it out; a file system with Kerberos cannot be reached from there",
+                f"{options.KERBEROS_KEYTAB.key}: Kerberos login is not supported on Kubernetes",
+                hint="remove the option; clusters on Kubernetes cannot access file systems that "
+                "require Kerberos",
             )
         task_manager = task_manager_pod(self.id, configuration)
         memory = task_manager["spec"]["containers"][0]["resources"]["limits"]["memory"]
@@ -209,10 +214,11 @@ class KubernetesCluster:
         directory = self._configuration.get(options.KUBERNETES_UPLOAD_TARGET)
         if directory is None:
             raise ConfigurationError(
-                f"the program takes {len(packed) / 1e6:.1f} MB, more than a Secret holds (1 MB)",
-                hint=f"set {options.KUBERNETES_UPLOAD_TARGET.key} to a directory that pods reach "
-                "too "
-                "(hdfs://, s3://), or have it in the image and name it local:///path/job.py",
+                f"the program is {len(packed) / 1e6:.1f} MB, which exceeds the size limit of a "
+                "Secret (1 MB)",
+                hint=f"set {options.KUBERNETES_UPLOAD_TARGET.key} to a directory that the pods "
+                "can also access (hdfs://, s3://), or include the program in the image and "
+                "specify it as local:///path/job.py",
             )
         path = join(directory, f"{self.id}-{uuid.uuid4().hex}-{PROGRAM_FILE}")
         write_anew(path, lambda file: copy_all(BytesIO(packed), file))
@@ -245,15 +251,17 @@ class KubernetesCluster:
             if get(options.HA_STORAGE_DIR) is None:
                 raise ConfigurationError(
                     f"{options.HA_STORAGE_DIR.key} is not set",
-                    detail="the next JobManager has to find the jobs of the one that led",
-                    hint="name a directory that all pods reach: hdfs://..., s3://..., or of a "
-                    "volume",
+                    detail="a new JobManager needs this directory to recover the previous "
+                    "leader's jobs",
+                    hint="specify a directory that all pods can access: hdfs://..., s3://..., or "
+                    "a mounted volume",
                 )
         elif replicas > 1:
             raise ConfigurationError(
-                f"{options.KUBERNETES_JOBMANAGER_REPLICAS.key}: {replicas} JobManagers would all "
-                "lead",
-                hint=f"set {options.HA_TYPE.key}: kubernetes, and {options.HA_STORAGE_DIR.key}",
+                f"{options.KUBERNETES_JOBMANAGER_REPLICAS.key}: {replicas} JobManagers require "
+                "leader election",
+                hint=f"set {options.HA_TYPE.key} to kubernetes and configure "
+                f"{options.HA_STORAGE_DIR.key}",
             )
         return replicas
 
@@ -309,7 +317,9 @@ class KubernetesCluster:
                 if is_ready(pod):
                     return
                 if reason := end_reason(pod):
-                    raise ClusterError(f"the JobManager of {self.id} does not start", detail=reason)
+                    raise ClusterError(
+                        f"the JobManager of {self.id} failed to start", detail=reason
+                    )
                 line.say(waiting_reason(pod))
             if not pods:
                 self._check_deployment()
@@ -322,11 +332,11 @@ class KubernetesCluster:
         """
         deployment = self._api.get("deployment", self.id)
         if deployment is None:
-            raise ClusterError(f"somebody has deleted the Deployment {self.id}")
+            raise ClusterError(f"the Deployment {self.id} was deleted")
         for condition in (deployment.get("status") or {}).get("conditions") or ():
             if condition["type"] == "ReplicaFailure" and condition["status"] == "True":
                 raise ClusterError(
-                    f"Kubernetes makes no pod for the JobManager of {self.id}",
+                    f"Kubernetes cannot create the JobManager pod of {self.id}",
                     detail=condition.get("message"),
                 )
 

@@ -124,8 +124,8 @@ def job_manager_pod(cluster_id: str, configuration: Configuration) -> Object:
         probe = {"tcpSocket": {"port": REST_PORT}}
     if pod["spec"].get("hostNetwork"):
         raise ConfigurationError(
-            "the JobManager's pod cannot have hostNetwork",
-            detail="every process of the node could run code in the cluster",
+            "the JobManager pod must not use hostNetwork",
+            detail="any process on the node would be able to run code in the cluster",
         )
     container = _main_container(pod)
     container["ports"] = [
@@ -241,7 +241,7 @@ def _environ(role: _Role, configuration: Configuration) -> list[Object]:
     except KeyError as error:
         raise ConfigurationError(
             f"{option.key}: {error.args[0]} is missing",
-            hint="write env:VARIABLE,secret:NAME,key:KEY",
+            hint="use the format env:VARIABLE,secret:NAME,key:KEY",
         ) from None
     if configuration.get(options.EXTERNAL_RESOURCES):
         raise ConfigurationError(
@@ -268,7 +268,8 @@ def _objects(option: ConfigOption[Any], texts: list[str] | None) -> list[dict[st
         pairs = [part.partition(":") for part in text.split(",")]
         if not all(separator for _, separator, _ in pairs):
             raise ConfigurationError(
-                f"{option.key}: {text!r} is not allowed", hint="write key:value,key:value;..."
+                f"{option.key}: invalid entry {text!r}",
+                hint="use the format key:value,key:value;...",
             )
         objects.append({key.strip(): value.strip() for key, _, value in pairs})
     return objects
@@ -286,10 +287,10 @@ def _template(path: str | None) -> Object:
         try:
             pod = yaml.safe_load(Path(path).expanduser().read_text(encoding="utf-8"))
             if not isinstance(pod, dict) or not isinstance(pod.get("spec", {}), dict):
-                raise ValueError("it is no pod")
+                raise ValueError("the file is not a pod manifest")
         except (OSError, ValueError, yaml.YAMLError) as error:
             raise ConfigurationError(
-                f"the pod template {path} cannot be used", detail=str(error)
+                f"cannot load the pod template {path}", detail=str(error)
             ) from error
     pod = {
         "apiVersion": "v1",

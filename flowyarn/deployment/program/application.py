@@ -43,7 +43,7 @@ class _Archive:
         path = Path(source.removeprefix("file://")).expanduser().absolute()
         if not path.exists():
             raise ProgramError(
-                f"there is no file {source}", hint=f"paths are relative to {Path.cwd()}"
+                f"file {source} does not exist", hint=f"paths are relative to {Path.cwd()}"
             )
         if path.is_dir():
             for file in sorted(path.rglob("*")):
@@ -161,7 +161,7 @@ def _imported(path: Path) -> list[str]:
     try:
         tree = ast.parse(path.read_bytes())
     except (SyntaxError, ValueError) as error:
-        raise ProgramError(f"{path} cannot be read as Python", detail=str(error)) from error
+        raise ProgramError(f"cannot parse {path} as Python", detail=str(error)) from error
     names: set[str] = set()
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):

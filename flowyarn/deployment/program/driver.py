@@ -120,15 +120,15 @@ def _no_job(run: ProgramRun) -> ProgramError:
     rejection = run.context.refused
     if rejection is not None:
         return ProgramError(
-            f"the program {run.target} started no job: it caught the error of its execute()",
+            f"the program {run.target} started no job: it caught the error raised by execute()",
             detail=str(rejection),
         )
-    detail = "no plan was made" if run.plan_only else "it ended without having started a job"
+    detail = "no plan was created" if run.plan_only else "the program exited without starting a job"
     return ProgramError(
         f"the program {run.target} never called execute()",
         detail=detail,
-        hint="end it with env.execute(), execute_async() or execute_and_collect(); a program "
-        'that only does so under `if __name__ == "__main__"` must be run as a script',
+        hint="end the program with env.execute(), execute_async() or execute_and_collect(); if "
+        'the call is under `if __name__ == "__main__"`, run the program as a script',
     )
 
 

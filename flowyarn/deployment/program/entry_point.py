@@ -34,9 +34,9 @@ def find_entry(name: str) -> Callable[[], Any]:
         if error.name is None or not f"{module_name}.".startswith(f"{error.name}."):
             raise  # the module exists, but one that it imports does not
         raise ProgramError(
-            f"-c {name}: there is no module {error.name}",
+            f"-c {name}: no module named {error.name}",
             detail=f"looked in: {_contents(sys.path[0])}",
-            hint="write -c module:function; modules come from the program and from -pyfs",
+            hint="use -c module:function; modules are loaded from the program and from -pyfs",
         ) from None
     target: Any = module
     for part in attribute.split("."):
@@ -48,13 +48,13 @@ def find_entry(name: str) -> Callable[[], Any]:
         if not callable(main):
             raise ProgramError(
                 f"-c {name}: {target.__name__} has no method main",
-                hint="write -c module:function, or give it a `main`",
+                hint="use -c module:function, or define `main`",
             )
         if isinstance(target, type) and "self" in inspect.signature(main).parameters:
             main = target().main
         target = main
     if not callable(target):
-        raise ProgramError(f"-c {name} is no function but a {type(target).__name__}")
+        raise ProgramError(f"-c {name} must be a function, got {type(target).__name__}")
     entry: Callable[..., Any] = target
     parameters = inspect.signature(entry).parameters.values()
     if [
@@ -76,16 +76,17 @@ def check_module(name: str) -> None:
     try:
         spec = find_spec(name)
         if spec is None:
-            problem = f"there is no module {name}"
+            problem = f"no module named {name}"
         elif spec.submodule_search_locations and not find_spec(f"{name}.__main__"):
             problem = "the package has no __main__.py"
     except ModuleNotFoundError as error:
         if error.name is None or not f"{name}.".startswith(f"{error.name}."):
             raise  # the module exists, but one that it imports does not
-        problem = f"there is no module {error.name}"
+        problem = f"no module named {error.name}"
     if problem is not None:
         raise ProgramError(
-            f"-pym {name}: {problem}", hint="modules come from -pyfs, and from what is installed"
+            f"-pym {name}: {problem}",
+            hint="modules are loaded from -pyfs and from installed packages",
         )
 
 
@@ -106,7 +107,7 @@ def _split_dotted(name: str) -> tuple[str, str]:
 def _contents(path: str) -> str:
     """Describe a directory or archive and the modules in it, for an error message."""
     modules = sorted(module.name for module in pkgutil.iter_modules([path]))
-    return f"{path}, which has the modules: {', '.join(modules)}" if modules else path
+    return f"{path}, which contains the modules: {', '.join(modules)}" if modules else path
 
 
 def _no_attribute(name: str, module: types.ModuleType, part: str, where: Any) -> ProgramError:
@@ -118,7 +119,7 @@ def _no_attribute(name: str, module: types.ModuleType, part: str, where: Any) ->
         and getattr(value, "__module__", None) == module.__name__
     )
     return ProgramError(
-        f"-c {name}: {module.__name__} has no {part}",
-        detail=f"it has: {', '.join(names) or 'no functions or classes of its own'}",
-        hint="write -c module:function",
+        f"-c {name}: {module.__name__} has no attribute {part}",
+        detail=f"it defines: {', '.join(names) or 'no functions or classes of its own'}",
+        hint="use -c module:function",
     )

@@ -50,9 +50,10 @@ class JobFileExecutor:
         if self._path.exists():
             raise ProgramError(
                 "the program starts a second job",
-                detail="an entry of jobs.yaml stands for one",
-                hint="let the program's arguments (`args`) say which job it starts, and write an "
-                "entry for each; INSERTs of SQL become one job in EXECUTE STATEMENT SET",
+                detail="each entry in jobs.yaml must correspond to exactly one job",
+                hint="select the job with the program's arguments (`args`) and add one entry per "
+                "job; in SQL, combine INSERT statements into one job with EXECUTE STATEMENT "
+                "SET",
             )
         executor: Any = find_executor(self._target)
         session: SessionExecutor = executor
@@ -76,10 +77,10 @@ class _UnstartedJob(JobClient):
         return self._job_id
 
     def get_job_status(self) -> CompletableFuture[JobStatus]:
-        _refuse("its status")
+        _refuse("the job's status")
 
     def cancel(self) -> CompletableFuture[None]:
-        _refuse("its end")
+        _refuse("the job's cancellation")
 
     def stop_with_savepoint(
         self, advance_to_end_of_event_time: bool, savepoint_directory: str | None = None
@@ -90,20 +91,21 @@ class _UnstartedJob(JobClient):
         _refuse("a savepoint")
 
     def get_accumulators(self) -> CompletableFuture[dict[str, Any]]:
-        _refuse("its accumulators")
+        _refuse("the job's accumulators")
 
     def get_job_execution_result(self) -> CompletableFuture[JobExecutionResult]:
-        _refuse("its end")
+        _refuse("the job to finish")
 
     def collect(self, operator_id: str) -> Iterator[Any]:
-        _refuse("its results")
+        _refuse("the job's results")
 
     def progress(self) -> JobProgress:
-        _refuse("its progress")
+        _refuse("the job's progress")
 
 
 def _refuse(what: str) -> NoReturn:
     raise ProgramError(
-        f"the program waits for {what}, but `flow apply` starts the job when the program has ended",
-        hint="write results into a sink, and end the program with execute() or execute_async()",
+        f"the program waits for {what}, but `flow apply` starts the job only after the program "
+        "exits",
+        hint="write results to a sink, and end the program with execute() or execute_async()",
     )

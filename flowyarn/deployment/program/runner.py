@@ -174,8 +174,9 @@ class ProgramRun:
             if not (client.embedded or (self.cancel_on_exit and wished)):
                 cluster_options = f" {client.cluster}" if client.cluster else ""
                 say(
-                    f"job {job_id} goes on: `flow list{cluster_options}` shows it, "
-                    f"`flow cancel{cluster_options} {job_id}` ends it"
+                    f"job {job_id} is still running: view it with `flow list{cluster_options}`, or "
+                    "cancel "
+                    f"it with `flow cancel{cluster_options} {job_id}`"
                 )
                 continue
             try:

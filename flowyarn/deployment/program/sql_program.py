@@ -34,4 +34,4 @@ def run_sql_file(path: str) -> None:
 
 def _refuse_jobs_of_others(node: Node) -> None:
     if isinstance(node, StopJob) or (isinstance(node, Show) and node.what == "JOBS"):
-        raise SqlError("SHOW JOBS and STOP JOB are for `flow sql`, not for a program")
+        raise SqlError("SHOW JOBS and STOP JOB are supported only in `flow sql`, not in a program")

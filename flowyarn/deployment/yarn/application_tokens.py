@@ -53,7 +53,7 @@ def metastore_tokens(user: str) -> list[Token]:
     try:
         return [new_token(metastore, user)]
     except ClusterError as error:
-        say(f"warning: jobs cannot ask the Hive Metastore: {error.message}")
+        say(f"warning: jobs will not be able to access the Hive Metastore: {error.message}")
         return []
     finally:
         metastore.close()

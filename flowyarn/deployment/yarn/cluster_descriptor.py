@@ -126,7 +126,7 @@ class YarnClusterDescriptor:
         """
         with tempfile.TemporaryDirectory(prefix="flowyarn-yarn-") as directory:
             shipped = shipped_files(self._configuration, Path(directory))
-            self._line.say("making the environment ready")
+            self._line.say("preparing the environment")
             environment = self._prepared.environment.result()
             request = self._request(payload, environment, shipped, Path(directory))
             self._warn_of_its_end()
@@ -183,15 +183,18 @@ class YarnClusterDescriptor:
         if setting.lower() != "true":
             self._line.clear()
             say(
-                "warning: after some days (dfs.namenode.delegation.token.max-lifetime) this "
-                "application gets no new containers, for YARN may not fetch new tokens for it. "
-                f"Its administrator can change that: {_NEW_TOKENS}=true in yarn-site.xml, and "
-                "hadoop.proxyuser.yarn.hosts and .groups in the NameNode's core-site.xml "
-                "(with the ResourceManager's user for yarn)"
+                "warning: this application will stop getting new containers after some days "
+                "(dfs.namenode.delegation.token.max-lifetime), because YARN is not allowed to "
+                "fetch new tokens for it. To allow this, an administrator must set "
+                f"{_NEW_TOKENS}=true in yarn-site.xml, and hadoop.proxyuser.yarn.hosts and "
+                ".groups in the NameNode's core-site.xml (replace yarn with the "
+                "ResourceManager's user)"
             )
 
     def _say_interrupted(self) -> None:
-        self._line.say("interrupted: waiting for the application's id, to take it back")
+        self._line.say(
+            "interrupted: waiting for the application ID in order to kill the application"
+        )
 
     def _take_back(self, cluster: YarnCluster) -> None:
         """Kill the application and delete its files after a failed or interrupted deployment."""

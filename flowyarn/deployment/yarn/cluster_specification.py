@@ -50,7 +50,7 @@ class ClusterSpecification:
         if task_manager_mib < TASK_MANAGER_MIB_MIN:
             raise ConfigurationError(
                 f"a TaskManager of {task_manager_mib} MiB is too small",
-                detail=f"it needs {TASK_MANAGER_MIB_MIN} MiB at least",
+                detail=f"the minimum is {TASK_MANAGER_MIB_MIN} MiB",
                 hint="set -tm, or taskmanager.memory.process.size",
             )
         return cls(
@@ -84,9 +84,10 @@ class ClusterSpecification:
         ):
             if largest_mib and size > largest_mib:
                 raise NoResourceError(
-                    f"YARN gives no container of {size} MiB, which the {role} shall have",
-                    detail=f"the largest one has {largest_mib} MiB",
-                    hint=f"ask for less with {option}; `yarn-session -q` shows what nodes have",
+                    f"YARN cannot allocate a container of {size} MiB for the {role}",
+                    detail=f"the largest possible container has {largest_mib} MiB",
+                    hint=f"request less memory with {option}; `yarn-session -q` shows the "
+                    "resources of the nodes",
                 )
         vcores = min(self.task_manager_vcores, largest_vcores or self.task_manager_vcores)
         return replace(self, task_manager_mib=task_manager_mib, task_manager_vcores=vcores)
@@ -101,7 +102,7 @@ def memory_option(text: str, option: str, least_mib: int) -> str:
     try:
         size = parse_memory_size(f"{text}m" if text.strip().isdigit() else text)
     except ValueError as error:
-        raise UsageError(f"{option} {text}: not a size of memory", detail=str(error)) from None
+        raise UsageError(f"{option} {text}: invalid memory size", detail=str(error)) from None
     if size < least_mib * MIB:
-        raise UsageError(f"{option} {text}: such a container needs {least_mib} MiB at least")
+        raise UsageError(f"{option} {text}: the container needs at least {least_mib} MiB")
     return f"{size // MIB}m"

@@ -78,7 +78,7 @@ def _session(configuration: Mapping[str, str]) -> YarnCluster:
     application_id = configuration.get(options.YARN_APPLICATION_ID.key)
     if not application_id:
         raise ConfigurationError(
-            "no session on YARN is named",
+            "no YARN session is specified",
             hint=f"set {options.YARN_APPLICATION_ID.key}; `yarn-session` prints the id",
         )
     return YarnCluster(configuration, application_id)
@@ -160,7 +160,7 @@ def _check_size(built: BuiltJob, pipeline: Pipeline) -> None:
     size = sum(map(len, built.blobs.values()))
     if size > limit:
         raise ProgramError(
-            f"the job ships {size} bytes, more than the {limit} of "
+            f"the job ships {size} bytes, which exceeds the limit of {limit} set by "
             f"{options.REST_SERVER_MAX_CONTENT.key}",
-            hint="large files go as archives (-pyarch): nodes fetch those from HDFS",
+            hint="ship large files as archives (-pyarch), which the nodes fetch from HDFS",
         )

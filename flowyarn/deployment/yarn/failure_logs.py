@@ -37,7 +37,7 @@ def last_words(user: str, report: ApplicationReport) -> str:
             )
             lines = [line for line in data.decode(errors="replace").splitlines() if line.strip()]
             if lines:
-                return f"the end of {name}:\n" + "\n".join(lines[-_LINES:])
+                return f"last lines of {name}:\n" + "\n".join(lines[-_LINES:])
     except ClusterError:
         pass  # the log would only improve the message, so an error here is ignored
     return ""

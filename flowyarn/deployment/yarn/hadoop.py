@@ -110,9 +110,9 @@ class HadoopConfiguration:
         url = self.get("fs.defaultFS", self.values.get("fs.default.name", "")).rstrip("/")
         if not url or url.startswith("file:"):
             raise ConfigurationError(
-                "the default file system of Hadoop is not one that all nodes see",
+                "Hadoop's default file system is not shared by all nodes",
                 detail=f"fs.defaultFS in {self.directory / 'core-site.xml'} is {url or 'not set'}",
-                hint="HADOOP_CONF_DIR must be the directory of the cluster's configuration",
+                hint="set HADOOP_CONF_DIR to the cluster's configuration directory",
             )
         return url
 
@@ -199,22 +199,22 @@ def check_tools(environ: Mapping[str, str] | None = None) -> None:
     path = environ.get("PATH")
     if shutil.which("yarn", path=path) is None:
         raise ConfigurationError(
-            "there is no `yarn` command on the PATH",
-            detail="flowyarn asks it for Hadoop's class path when it submits an application",
+            "the `yarn` command was not found on the PATH",
+            detail="flowyarn runs it to get Hadoop's class path when submitting an application",
             hint="put the bin directory of the Hadoop installation on the PATH",
         )
     home = environ.get("JAVA_HOME")
     java = Path(home, "bin", "java") if home else None
     if java is not None and not os.access(java, os.X_OK):
         raise ConfigurationError(
-            f"there is no Java in JAVA_HOME ({home})",
-            detail="YARN's client library needs Java 8 or later, while an application is submitted",
-            hint="set JAVA_HOME to the directory that has bin/java",
+            f"Java was not found in JAVA_HOME ({home})",
+            detail="YARN's client library needs Java 8 or later to submit an application",
+            hint="set JAVA_HOME to the directory that contains bin/java",
         )
     if java is None and shutil.which("java", path=path) is None:
         raise ConfigurationError(
-            "there is no Java on this machine",
-            detail="YARN's client library needs Java 8 or later, while an application is submitted",
+            "Java was not found on this machine",
+            detail="YARN's client library needs Java 8 or later to submit an application",
             hint="install a Java runtime, or set JAVA_HOME",
         )
 
@@ -225,8 +225,8 @@ def _directory(environ: Mapping[str, str]) -> Path:
             directory = Path(text).expanduser()
             if not directory.is_dir():
                 raise ConfigurationError(
-                    f"the directory of Hadoop's configuration does not exist: {directory}",
-                    detail=f"it was named by {name}",
+                    f"the Hadoop configuration directory does not exist: {directory}",
+                    detail=f"the path is set by {name}",
                 )
             return directory
     if home := environ.get("HADOOP_HOME"):
@@ -234,6 +234,6 @@ def _directory(environ: Mapping[str, str]) -> Path:
         if directory.is_dir():
             return directory
     raise ConfigurationError(
-        "no Hadoop cluster is configured here: HADOOP_CONF_DIR is not set",
-        hint="export HADOOP_CONF_DIR=the directory of core-site.xml and yarn-site.xml",
+        "no Hadoop cluster is configured: HADOOP_CONF_DIR is not set",
+        hint="set HADOOP_CONF_DIR to the directory that contains core-site.xml and yarn-site.xml",
     )

@@ -116,12 +116,12 @@ class Preparation:
         if queue is None:
             queue_names = ", ".join(candidate.name for candidate in self.resource_manager.queues())
             raise ClusterError(
-                f"YARN has no queue {name}",
-                detail=f"it has: {queue_names}",
-                hint="name one with -qu",
+                f"YARN queue {name} does not exist",
+                detail=f"available queues: {queue_names}",
+                hint="specify a queue with -qu",
             )
         if queue.state != "RUNNING":
-            raise ClusterError(f"queue {name} takes no applications: it is {queue.state}")
+            raise ClusterError(f"queue {name} does not accept applications: it is {queue.state}")
         return queue
 
     def _ship_environment(self) -> ShippedEnvironment:
@@ -161,7 +161,7 @@ class Preparation:
     def _say(self, text: str) -> None:
         """Show a progress message, or raise `ClusterError` if the deployment was aborted."""
         if self._given_up:
-            raise ClusterError("the deployment was given up")
+            raise ClusterError("the deployment was aborted")
         self.line.say(text)
 
     def _begin(self, work: Callable[[], T], name: str) -> Future[T]:

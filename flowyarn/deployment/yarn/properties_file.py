@@ -57,7 +57,7 @@ def read_properties(path: Path) -> LastSession | None:
     """
     try:
         if (owner := path.lstat().st_uid) not in (os.getuid(), 0):
-            say(f"warning: {path} is left alone: it belongs to user {owner}")
+            say(f"warning: ignoring {path}: it belongs to user {owner}")
             return None
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     except FileNotFoundError:
@@ -72,7 +72,7 @@ def read_properties(path: Path) -> LastSession | None:
         if status.st_uid not in (os.getuid(), 0):
             raise _not_believed(path, f"it belongs to user {status.st_uid}")
         if status.st_mode & 0o022:
-            raise _not_believed(path, "others may write it")
+            raise _not_believed(path, "it is writable by other users")
         lines = [line.partition("=") for line in file]
     entries = {key.strip(): value.strip() for key, _, value in lines}
     if not entries.get(_ID_KEY):
@@ -80,7 +80,7 @@ def read_properties(path: Path) -> LastSession | None:
     try:
         return LastSession(entries[_ID_KEY], json.loads(entries.get(_PROPERTIES_KEY, "{}")))
     except ValueError as error:
-        raise _not_believed(path, f"its {_PROPERTIES_KEY} cannot be read") from error
+        raise _not_believed(path, f"its {_PROPERTIES_KEY} value is not valid JSON") from error
 
 
 def write_properties(path: Path, session: LastSession) -> None:
@@ -95,9 +95,8 @@ def write_properties(path: Path, session: LastSession) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         with os.fdopen(os.open(partial, flags, 0o600), "w") as file:
             file.write(
-                "# The session that `flow` goes to by itself.\n"
-                f"{_ID_KEY}={session.application_id}\n"
-                f"{_PROPERTIES_KEY}={json.dumps(dict(session.properties))}\n"
+                "# The session that `flow` connects to by "
+                f"default.\n{_ID_KEY}={session.application_id}\n{_PROPERTIES_KEY}={json.dumps(dict(session.properties))}\n"
             )
         partial.replace(path)  # replaces a link, too, instead of writing to its target
     except OSError as error:
@@ -119,7 +118,8 @@ def forget(path: Path, application_id: str) -> None:
 
 def _not_believed(path: Path, why: str) -> ClusterError:
     return ClusterError(
-        f"{path} is not believed: {why}",
-        detail="it names the session on YARN that programs are sent to",
-        hint=f"delete it, or name a cluster: -t yarn-session -D {options.YARN_APPLICATION_ID.key}=",
+        f"{path} is not trusted: {why}",
+        detail="this file specifies the YARN session that programs are submitted to",
+        hint="delete the file, or specify a cluster: -t yarn-session -D "
+        f"{options.YARN_APPLICATION_ID.key}=",
     )

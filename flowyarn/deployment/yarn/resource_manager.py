@@ -195,10 +195,11 @@ class ResourceManager:
         while not (running := [node for node in self.nodes() if node.state == "RUNNING"]):
             if waited_s >= FAILOVER_TIMEOUT_S:
                 raise ClusterError(
-                    "no NodeManager of YARN is up", hint="`yarn node -list -all` shows their states"
+                    "no YARN NodeManager is running",
+                    hint="`yarn node -list -all` shows their states",
                 )
             if not waited_s:
-                say("no NodeManager of YARN is up at the moment: waiting for one")
+                say("no YARN NodeManager is running; waiting for one to register")
             self._sleep(_FAILOVER_PAUSE_S)
             waited_s += _FAILOVER_PAUSE_S
         return running
@@ -320,18 +321,18 @@ class ResourceManager:
             if len(self._urls) == 1 or waited_s >= FAILOVER_TIMEOUT_S:
                 raise self._unreachable(problems)
             if not waited_s:
-                say("no ResourceManager of YARN is active at the moment: waiting for one")
+                say("no YARN ResourceManager is active; waiting for one to take over")
             self._sleep(_FAILOVER_PAUSE_S)
             waited_s += _FAILOVER_PAUSE_S
 
     def _unreachable(self, problems: Sequence[str]) -> ClusterUnreachableError:
         several = len(self._urls) > 1
         return ClusterUnreachableError(
-            f"no ResourceManager of YARN became active within {FAILOVER_TIMEOUT_S:.0f} s"
+            f"no YARN ResourceManager became active within {FAILOVER_TIMEOUT_S:.0f} s"
             if several
-            else "the ResourceManager of YARN cannot be reached",
+            else "cannot reach the YARN ResourceManager",
             detail="\n".join(problems),
-            hint=f"yarn-site.xml in {self._hadoop.directory} says where "
+            hint=f"yarn-site.xml in {self._hadoop.directory} specifies where "
             f"{'they are' if several else 'it is'}",
         )
 
@@ -359,7 +360,7 @@ def _asked(url: str, missing: bool, method: str, body: bytes | None) -> Any:
                 return None
             if answer.headers.get_content_type() != "application/json":
                 # A ResourceManager in standby answers with an HTML page.
-                raise _NotActiveError("is not the active one")
+                raise _NotActiveError("not the active ResourceManager")
             text = answer.read()
             return json.loads(text) if text else None
     except urllib.error.HTTPError as error:
@@ -371,7 +372,9 @@ def _asked(url: str, missing: bool, method: str, body: bytes | None) -> Any:
         if error.code == HTTPStatus.TEMPORARY_REDIRECT or (
             error.code == HTTPStatus.SERVICE_UNAVAILABLE and not message
         ):
-            raise _NotActiveError(f"is not the active one (HTTP status {error.code})") from error
+            raise _NotActiveError(
+                f"not the active ResourceManager (HTTP status {error.code})"
+            ) from error
         raise _refused(error, message, url) from error
     except GssError as error:
         raise refused(error) from error
@@ -392,11 +395,12 @@ def _refused(error: urllib.error.HTTPError, said: str, url: str) -> ClusterError
     detail = f"{url}: {said or error.reason}"
     if error.code == HTTPStatus.UNAUTHORIZED:
         return AuthenticationError(
-            "YARN's web interface does not believe who you are",
+            "authentication with YARN's web interface failed",
             detail=detail,
-            hint="it must ask for Kerberos, or for nothing; a gateway before it is not supported",
+            hint="the web interface must use Kerberos or no authentication; gateways are not "
+            "supported",
         )
-    return ClusterError(f"YARN refused a request (HTTP status {error.code})", detail=detail)
+    return ClusterError(f"YARN rejected a request (HTTP status {error.code})", detail=detail)
 
 
 def _kill_by_command(application_id: str) -> None:
@@ -408,7 +412,7 @@ def _kill_by_command(application_id: str) -> None:
     except (OSError, subprocess.TimeoutExpired) as error:
         raise ClusterError(f"{application_id} cannot be killed", detail=str(error)) from error
     if process.returncode:
-        last = process.stderr.strip().splitlines()[-1:] or ["the command said nothing"]
+        last = process.stderr.strip().splitlines()[-1:] or ["the command printed no error message"]
         raise ClusterError(f"{application_id} cannot be killed", detail=last[0])
 
 

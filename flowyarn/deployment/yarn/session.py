@@ -107,7 +107,7 @@ def _obey(cluster: YarnCluster) -> None:
             # A ResourceManager may be restarting, or a ticket may have expired; the session itself
             # still runs.
             if not warned:
-                say(f"{error}\n{cluster.application_id} is asked after again and again")
+                say(f"{error}\nCannot get the status of {cluster.application_id}; retrying")
             warned = True
             continue
         warned = False

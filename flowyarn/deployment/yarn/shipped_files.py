@@ -55,8 +55,8 @@ class ShippedFiles:
         conflicts = sorted(self.files.keys() & {*own, *_OTHERS})
         if conflicts:
             raise ConfigurationError(
-                f"{conflicts[0]} cannot be shipped: containers have something else of that name",
-                hint="give the file or directory another name",
+                f"{conflicts[0]} cannot be shipped: the name is reserved in containers",
+                hint="rename the file or directory",
             )
 
 
@@ -82,8 +82,8 @@ def shipped_files(configuration: Configuration, work: Path) -> ShippedFiles:
         name = text.rpartition("/")[2]
         if not name.endswith(ARCHIVES) or (path is not None and path.is_dir()):
             raise ConfigurationError(
-                f"{options.YARN_SHIP_ARCHIVES.key}: {text} is no archive",
-                hint=f"known are {', '.join(ARCHIVES)}",
+                f"{options.YARN_SHIP_ARCHIVES.key}: {text} is not an archive",
+                hint=f"the supported formats are {', '.join(ARCHIVES)}",
             )
         archives.add(name)
         _add(files, name, str(path or text))

@@ -183,12 +183,12 @@ class SkeinDriver:
         """
         if request.special:
             raise ConfigurationError(
-                f"this cluster lets nobody choose the {' and the '.join(request.special)} of an "
-                "application",
-                detail="that goes over the ResourceManager's web server, which does not believe "
-                "here who asks",
-                hint="leave out yarn.application.type, .priority and yarn.application-attempt-"
-                "failures-validity-interval",
+                f"this cluster does not support setting the {' and the '.join(request.special)} "
+                "of an application",
+                detail="this requires the ResourceManager's REST API, which does not "
+                "authenticate users on this cluster",
+                hint="unset yarn.application.type, .priority and "
+                "yarn.application-attempt-failures-validity-interval",
             )
         if request.max_attempts > 1:
             say(
@@ -239,20 +239,21 @@ class SkeinDriver:
             raise
         except FileNotFoundError as error:
             raise ConfigurationError(
-                f"{error.filename} is not there",
+                f"{error.filename} was not found",
                 detail="flowyarn submits applications through Hadoop's `yarn` command and Java",
                 hint="put the bin directory of the Hadoop installation on the PATH",
             ) from error
         except subprocess.CalledProcessError as error:
             raise ConfigurationError(
-                "`yarn classpath --glob` failed", detail=f"it ended with status {error.returncode}"
+                "`yarn classpath --glob` failed",
+                detail=f"the command exited with status {error.returncode}",
             ) from error
         except Exception as error:
             raise ClusterError(
                 "the JVM that submits to YARN cannot be started",
                 detail=self._log_tail() or str(error),
-                hint="Java 8 or later, and a directory for temporary files without noexec, are "
-                "needed",
+                hint="the JVM needs Java 8 or later and a temporary directory that is not "
+                "mounted noexec",
             ) from error
 
     def _log_tail(self) -> str:
@@ -276,7 +277,7 @@ def refusal(text: str, request: ApplicationRequest) -> ClusterError:
     first = _telling_line(text)
     if "queue" in text.lower():
         return ClusterError(
-            f"YARN does not take the application into queue {request.queue}",
+            f"YARN rejected the application for queue {request.queue}",
             detail=first,
             hint="`yarn-session -q` shows the queues",
         )
@@ -284,11 +285,12 @@ def refusal(text: str, request: ApplicationRequest) -> ClusterError:
         return ClusterError("HDFS is in safe mode", detail=first)
     if "maximum" in text and ("memory" in text or "resource" in text.lower()):
         return ClusterError(
-            "YARN does not give containers of that size",
+            "the requested container size exceeds YARN's maximum",
             detail=first,
-            hint="ask for less with -jm and -tm; `yarn-session -q` shows what nodes have",
+            hint="request less memory with -jm and -tm; `yarn-session -q` shows the nodes' "
+            "resources",
         )
-    return ClusterError("YARN did not take the application", detail=first or None)
+    return ClusterError("YARN rejected the application", detail=first or None)
 
 
 def classes() -> Path:

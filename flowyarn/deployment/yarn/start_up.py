@@ -104,10 +104,10 @@ class StartUp:
         name = report.queue if report is not None else ""
         queue = self._cluster.resource_manager.queue(name) if name else None
         return NoResourceError(
-            f"{self._cluster.application_id} did not come up within {self._limit}: {why}",
+            f"{self._cluster.application_id} did not start within {self._limit}: {why}",
             detail=asked_and_free(self._wanted, queue, name),
-            hint="ask for less (-jm, -tm, -n), use another queue (-qu), or wait longer: "
-            f"-D {options.YARN_DEPLOYMENT_TIMEOUT.key}=30min",
+            hint="request fewer resources (-jm, -tm, -n), use another queue (-qu), or wait "
+            f"longer: -D {options.YARN_DEPLOYMENT_TIMEOUT.key}=30min",
         )
 
 
@@ -115,7 +115,7 @@ def _failed(report: ApplicationReport, user: str) -> ClusterError:
     """Return the error for an application that ended before its JobManager was up."""
     if report.state == "KILLED":
         return ClusterError(
-            f"{report.application_id} was killed while it was waited for",
+            f"{report.application_id} was killed during startup",
             detail=first_line(report.diagnostics) or None,
         )
     log_excerpt = last_words(user, report)

@@ -21,7 +21,7 @@ def reason(
         wanted: The requested resources.
     """
     if report is None or report.state in ("NEW", "NEW_SAVING", "SUBMITTED"):
-        return "YARN is taking the application in"
+        return "waiting for YARN to accept the application"
     if report.state == "RUNNING":
         return f"the JobManager is starting on {report.host.partition(':')[0] or 'its node'}"
     if report.host or "Launched" in report.diagnostics or report.containers:
@@ -30,30 +30,34 @@ def reason(
     if queue is not None and queue.state != "RUNNING":
         return f"queue {queue.name} is {queue.state}"
     if queue is not None and queue.free_mib < requested_mib:
-        return f"queue {queue.name} is full: asked {requested_mib} MiB, {queue.free_mib} MiB free"
+        return (
+            f"queue {queue.name} is full: requested {requested_mib} MiB, {queue.free_mib} MiB free"
+        )
     if "AM resource limit" in report.diagnostics or "am resource limit" in report.diagnostics:
         return (
-            f"queue {report.queue} has no room for another JobManager: asked {requested_mib} MiB, "
-            "and the "
-            "share of a queue that ApplicationMasters may have is used up"
+            f"queue {report.queue} has no room for another JobManager: requested {requested_mib} "
+            "MiB, but "
+            "the queue's ApplicationMaster resource limit is reached"
         )
     diagnostics = first_line(report.diagnostics)
-    return f"YARN looks for a node: {diagnostics}" if diagnostics else "YARN looks for a node"
+    return (
+        f"YARN is looking for a node: {diagnostics}"
+        if diagnostics
+        else "YARN is looking for a node"
+    )
 
 
 def task_managers_reason(
     there: int, report: ApplicationReport, queue: Queue | None, wanted: ClusterSpecification
 ) -> str:
     """Return a one-line explanation of why TaskManagers are missing. See `beyond_queue`."""
-    text = f"{there} of {wanted.minimum_task_managers} TaskManagers are there"
+    text = f"{there} of {wanted.minimum_task_managers} TaskManagers have registered"
     starting = report.containers - 1 - there  # the JobManager has a container, too
     if starting > 0:
         text += f", {starting} starting (a new node fetches the files first)"
     requested_mib = wanted.task_manager_mib
     if queue is not None and queue.free_mib < requested_mib:
-        text += (
-            f"; queue {queue.name} is full: asked {requested_mib} MiB, {queue.free_mib} MiB free"
-        )
+        text += f"; queue {queue.name} is full: requested {requested_mib} MiB, {queue.free_mib} MiB free"
     return text
 
 
@@ -73,7 +77,11 @@ def beyond_queue(
         return ""
     if queue.free_mib >= wanted.task_manager_mib or report.containers != there + 1:
         return ""  # some containers are still starting (one belongs to the JobManager)
-    return f"all of them need {requested_mib} MiB, and queue {queue.name} has {queue.limit_mib} MiB at most"
+    return (
+        f"the cluster needs {requested_mib} MiB, but queue {queue.name} has {queue.limit_mib} MiB "
+        "at "
+        "most"
+    )
 
 
 def first_line(diagnostics: str) -> str:
@@ -87,7 +95,7 @@ def first_line(diagnostics: str) -> str:
 
 def asked_and_free(wanted: ClusterSpecification, queue: Queue | None, queue_name: str) -> str:
     """Describe the requested and the available memory, for a timeout error."""
-    requested = f"asked {wanted.job_manager_mib} MiB for the JobManager"
+    requested = f"requested {wanted.job_manager_mib} MiB for the JobManager"
     if wanted.minimum_task_managers:
         requested += (
             f" and {wanted.minimum_task_managers} x {wanted.task_manager_mib} MiB for TaskManagers"

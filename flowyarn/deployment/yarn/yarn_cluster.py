@@ -50,8 +50,8 @@ def check_application_id(text: str) -> str:
     """
     if not re.fullmatch(r"application_\d+_\d+", text):
         raise UsageError(
-            f"{text!r} is not the id of an application",
-            hint="write it as YARN does: application_1795475648968_0001",
+            f"{text!r} is not an application ID",
+            hint="use YARN's format, such as application_1795475648968_0001",
         )
     return text
 
@@ -117,15 +117,15 @@ class YarnCluster:
     def gone(self, report: ApplicationReport | None) -> ApplicationGoneError:
         """Return the error for an ended or unknown application, listing its lost jobs."""
         if report is None:
-            message = f"YARN knows no {self.application_id}"
-            details = [f"asked: {self.resource_manager.url}"]
-            hint = "`yarn application -list` shows those that run"
+            message = f"YARN has no record of {self.application_id}"
+            details = [f"ResourceManager: {self.resource_manager.url}"]
+            hint = "`yarn application -list` shows the running applications"
         else:
             status = report.state if report.state != "FINISHED" else report.final_status
             message, details = f"{self.application_id} has ended ({status})", [report.diagnostics]
             hint = (
-                "`yarn-session` starts a new session, `flow run -m yarn-cluster` a cluster of its "
-                "own"
+                "start a new session with `yarn-session`, or a dedicated cluster with `flow run "
+                "-m yarn-cluster`"
             )
         recovery = ""
         with suppress(FlowyarnError):  # report the application's status even if this fails
@@ -159,7 +159,7 @@ class YarnCluster:
         if report.user != self.hadoop.user:
             raise AuthenticationError(
                 f"{self.application_id} belongs to {report.user}",
-                detail=f"this is {self.hadoop.user}",
+                detail=f"the current user is {self.hadoop.user}",
                 hint="run as the user who started the cluster",
             )
         raise ClusterError(
@@ -183,8 +183,8 @@ class YarnCluster:
         credentials = self.directory.read_credentials()
         if credentials is None:
             raise AuthenticationError(
-                f"the token of {self.application_id} is not there",
-                detail=f"looked for in {self.directory.url}/credentials",
+                f"the token of {self.application_id} was not found",
+                detail=f"expected in {self.directory.url}/credentials",
                 hint="run as the user who started the cluster",
             )
         token, authority = credentials

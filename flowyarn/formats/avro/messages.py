@@ -80,7 +80,7 @@ class AvroDeserializationSchema(DeserializationSchema):
         try:
             return self._read(messages)
         except (*_CORRUPT, SchemaResolutionError) as error:
-            raise InputError(f"a message is no Avro record of the schema: {error!r}") from error
+            raise InputError(f"cannot decode message with the Avro schema: {error!r}") from error
 
     def _read(self, messages: list[bytes]) -> list[Any]:
         read, stream = fastavro_library().schemaless_reader, io.BytesIO
@@ -237,11 +237,11 @@ class AvroRowSerializationSchema(AvroSerializationSchema):
 def _given(record_class: str | None, text: str | None) -> AvroSchema:
     if record_class is not None:
         raise ConfigurationError(
-            f"the Avro class {record_class} is Java's, and there is no JVM",
+            f"cannot use the Java Avro class {record_class} without a JVM",
             hint="pass its schema as avro_schema_string",
         )
     if text is None:
-        raise ConfigurationError("an Avro row schema needs avro_schema_string")
+        raise ConfigurationError("avro_schema_string is required for an Avro row schema")
     return AvroSchema.parse_string(text)
 
 

@@ -69,7 +69,7 @@ class _Column:
         elif kind in _ARROW_NAMES:
             self.type: pa.DataType = getattr(pa, _ARROW_NAMES[kind].replace("bool", "bool_"))()
         else:
-            raise ConfigurationError(f"the Avro type {kind} has no form in Parquet here")
+            raise ConfigurationError(f"Avro type {kind} is not supported in Parquet files")
 
     def _record(self, fields: dict[str, _Column]) -> None:
         import pyarrow as pa
@@ -110,7 +110,7 @@ class _Column:
             for name, kind, column in zip(names, kinds, members, strict=True):
                 if _is_of(kind, value):
                     return {name: (column.encode or _same)(value)}
-            raise TypeError(f"{value!r} is of no type of the union {kinds}")
+            raise TypeError(f"{value!r} does not match any type in the union {kinds}")
 
         def decode(value: Any) -> Any:
             for name, column in zip(names, members, strict=True):

@@ -40,7 +40,9 @@ class AvroRowFormat(StreamFormat):
             try:
                 rows = converter.rows(records.rows())
             except ValueError as error:
-                raise InputError(f"{split.path} does not fit the table: {error}") from error
+                raise InputError(
+                    f"{split.path} does not match the table schema: {error}"
+                ) from error
             return RecordBatch.from_rows(rows, type_info=row_type, private=True)
 
         return ConvertingReader(AvroReaderFormat(None).open(split, context), convert)

@@ -68,7 +68,8 @@ def schema_of(fields: Sequence[RowField], name: str = "record") -> dict[str, Any
     for field in fields:
         if not _NAME.fullmatch(field.name):
             raise SqlError(
-                f"Avro has no field {field.name!r}", hint="its names are letters, digits and _"
+                f"invalid Avro field name {field.name!r}",
+                hint="use only letters, digits and _, and do not start with a digit",
             )
         field_schema = _schema(field.data_type, f"{name}_{field.name}")
         column: dict[str, Any] = {"name": field.name, "type": field_schema}
@@ -160,7 +161,7 @@ def _time_of_day(value: Any) -> datetime.time:
 
 def _whole(bits: int, value: Any) -> int:
     if type(value) is not int or not -(1 << bits - 1) <= value < 1 << bits - 1:
-        raise TypeError(f"{value!r} is no whole number of {bits} bits")
+        raise TypeError(f"{value!r} is not an integer that fits in {bits} bits")
     return value
 
 
@@ -183,7 +184,7 @@ def _number(value: Any) -> float:
 
 def _of(kind: type[T], value: Any) -> T:
     if type(value) is not kind:
-        raise TypeError(f"{value!r} is no {kind.__name__}")
+        raise TypeError(f"{value!r} is not of type {kind.__name__}")
     return value
 
 
@@ -237,11 +238,11 @@ class AvroToRowConverter:
     ) -> list[Any]:
         values = [record.get(name) for record in records]
         if not nullable and None in values:
-            raise ValueError(f"the column {name!r} is NOT NULL, and a message has no value for it")
+            raise ValueError(f"column {name!r} is NOT NULL, but a record has no value for it")
         try:
             return [None if value is None else change(value) for value in values]
         except (AttributeError, TypeError, ValueError, OverflowError) as error:
-            raise ValueError(f"the column {name!r}: {error}") from error
+            raise ValueError(f"column {name!r}: {error}") from error
 
 
 class AvroRowDecoder(DeserializationSchema):
@@ -275,7 +276,7 @@ class AvroRowDecoder(DeserializationSchema):
         try:
             return self._rows.rows(records)
         except ValueError as error:
-            raise InputError(f"a message does not fit the table: {error}") from error
+            raise InputError(f"message does not match the table schema: {error}") from error
 
     def get_produced_type(self) -> TypeInformation:
         return DataTypes.ROW(list(self._columns)).to_type_info()

@@ -23,8 +23,8 @@ def fastavro_library() -> Any:
         import fastavro
     except ImportError as error:
         raise ConfigurationError(
-            "the Avro formats need the package fastavro",
-            hint="pip install fastavro, in the job's environment",
+            "the Avro formats require the fastavro package",
+            hint="run pip install fastavro in the job's environment",
         ) from error
     return fastavro
 
@@ -71,7 +71,7 @@ class AvroSchema:
         try:
             _ = schema.parsed
         except (ValueError, KeyError, TypeError, SchemaParseException, UnknownType) as error:
-            raise ConfigurationError(f"that is no Avro schema: {error!r}") from error
+            raise ConfigurationError(f"invalid Avro schema: {error!r}") from error
         return schema
 
     @staticmethod
@@ -200,5 +200,5 @@ def _check_numbers(numbers: list[Any], kind: str, path: str) -> None:
         raise TypeMismatchError(
             f"{short(invalid)} in {path.lstrip('.') or 'a record'} does not fit into the Avro type "
             f"{kind}",
-            hint="choose a type of the schema that has room for it",
+            hint="use a wider type in the Avro schema",
         )

@@ -119,7 +119,7 @@ class _CsvRowSettings:
 
     def __init__(self, type_info: TypeInformation) -> None:
         if not isinstance(type_info, RowTypeInfo):
-            raise TypeError(f"CSV rows are described by Types.ROW, not {type_info}")
+            raise TypeError(f"type of CSV rows must be Types.ROW, got {type_info}")
         self.type_info = type_info
         self.delimiter = ","
         self.array_delimiter = ";"
@@ -179,7 +179,7 @@ class CsvRowDeserializationSchema(DeserializationSchema):
             if settings.ignore_parse_errors:
                 return None
             raise InputError(
-                f"a CSV line is not a record of {settings.type_info}",
+                f"cannot parse CSV line as {settings.type_info}",
                 detail=f"line: {text.rstrip()[:200]}\nreason: {error}",
             ) from error
 
@@ -195,7 +195,7 @@ class CsvRowDeserializationSchema(DeserializationSchema):
         )
         values = next(reader, [])
         if len(values) != len(self._parsers):
-            raise ValueError(f"{len(values)} fields, {len(self._parsers)} are declared")
+            raise ValueError(f"found {len(values)} fields, expected {len(self._parsers)}")
         null = settings.null_literal
         row = Row(
             *[

@@ -85,9 +85,9 @@ class RecordBlocks(LineBlocks):
             left = block
             if len(left) > LINE_BYTES_MAX:
                 raise InputError(
-                    f"{self._path} has a record of more than {LINE_BYTES_MAX >> 20} MiB",
-                    detail=f"it begins at byte {self.position - len(left)}",
-                    hint="is a closing quote missing?",
+                    f"{self._path} contains a record larger than {LINE_BYTES_MAX >> 20} MiB",
+                    detail=f"the record starts at byte {self.position - len(left)}",
+                    hint="check for a missing closing quote",
                 )
         return block, finished
 
@@ -237,7 +237,7 @@ class CsvReader(FileSplitReader):
         names = [name.strip().strip(quote) for name in line.split(self._schema.column_separator)]
         if names != self._schema.names:
             raise InputError(
-                f"the header of {self.split.path} is not that of the schema",
+                f"the header of {self.split.path} does not match the schema",
                 detail=f"header: {line[:SHOWN_CHARS]}\n"
                 f"schema: {self._schema.column_separator.join(self._schema.names)}",
             )
@@ -415,9 +415,9 @@ class CsvParser:
         if len(text) > SHOWN_CHARS:
             text = text[:SHOWN_CHARS] + "..."
         return InputError(
-            f"{self._path}: {line_at(self._path, offset)} is not a record of the declared columns",
+            f"{self._path}: {line_at(self._path, offset)} does not match the declared columns",
             detail=f"line: {text}\nexpected: {self._schema}\nreason: {reason}",
-            hint="correct the line, or declare the columns as they are",
+            hint="fix the line, or change the declared columns to match the data",
         )
 
 

@@ -137,7 +137,7 @@ class CsvSchemaBuilder:
 
     def _add(self, column: CsvColumn) -> CsvSchemaBuilder:
         if any(column.name == existing.name for existing in self._columns):
-            raise ConfigurationError(f"the CSV schema has a column {column.name!r} already")
+            raise ConfigurationError(f"the CSV schema already has a column named {column.name!r}")
         self._columns.append(column)
         return self
 

@@ -69,8 +69,8 @@ class JsonLineReader(FileSplitReader):
                 return InputError(
                     f"{self.split.path}: {location} is not a record of the declared type",
                     detail=f"{error.detail}\nexpected: {self._type}",
-                    hint="correct the line, declare the fields as they are, or call "
-                    "ignore_parse_errors() on the schema's builder",
+                    hint="fix the line, change the declared field types to match the data, or "
+                    "call ignore_parse_errors() on the schema's builder",
                 )
             begin += len(line)
         return None

@@ -162,7 +162,7 @@ class JsonRowDeserializationSchema(DeserializationSchema):
             if self._ignore_parse_errors:
                 return None
             raise InputError(
-                f"a JSON text is not a record of {self._type}",
+                f"JSON message is not a record of type {self._type}",
                 detail=f"text: {message[:200].decode(errors='replace')}\nreason: {error}",
             ) from error
 
@@ -242,12 +242,12 @@ class JsonRowDeserializationSchema(DeserializationSchema):
             """
             if not isinstance(self._type, RowTypeInfo):
                 raise ConfigurationError(
-                    f"a JSON row schema needs a row type, not {self._type}",
+                    f"a JSON row schema needs a row type, got {self._type}",
                     hint="call type_info(Types.ROW_NAMED(...)) or json_schema(...)",
                 )
             if self._fail_on_missing_field and self._ignore_parse_errors:
                 raise ConfigurationError(
-                    "fail_on_missing_field and ignore_parse_errors contradict each other"
+                    "fail_on_missing_field and ignore_parse_errors cannot both be enabled"
                 )
             return JsonRowDeserializationSchema(
                 self._type, self._fail_on_missing_field, self._ignore_parse_errors
@@ -341,7 +341,7 @@ class JsonRowSerializationSchema(SerializationSchema):
             """
             if not isinstance(self._type, RowTypeInfo):
                 raise ConfigurationError(
-                    f"a JSON row schema needs a row type, not {self._type}",
+                    f"a JSON row schema needs a row type, got {self._type}",
                     hint="call with_type_info(Types.ROW_NAMED(...))",
                 )
             return JsonRowSerializationSchema(self._type)
@@ -393,7 +393,7 @@ def _plain(value: Any) -> Any:
         return number if is_exact else f"{_DIGITS}{value}{_DIGITS}"
     if isinstance(value, datetime.timedelta):
         return TimeIntervalTypeInfo().to_internal_type(value)
-    raise TypeError(f"{value!r} has no form in JSON")
+    raise TypeError(f"{value!r} cannot be represented in JSON")
 
 
 _encoder = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, default=_plain)
@@ -439,7 +439,7 @@ def _from_json(type_info: TypeInformation, strict: bool) -> Convert:
 
 def _of(kind: type, value: Any) -> Any:
     if not isinstance(value, kind):
-        raise ValueError(f"{value!r} is no {kind.__name__}")
+        raise ValueError(f"{value!r} is not a {kind.__name__}")
     return value
 
 
@@ -456,7 +456,7 @@ def _row_from_json(type_info: RowTypeInfo, strict: bool) -> Convert:
         if strict:
             missing = [name for name in names if name not in value]
             if missing:
-                raise ValueError(f"there is no field {', '.join(missing)}")
+                raise ValueError(f"missing fields: {', '.join(missing)}")
         values = [
             None if (item := value.get(name)) is None else convert_field(item)
             for name, convert_field in fields
@@ -478,7 +478,7 @@ def _integer(type_info: TypeInformation) -> Convert:
 
     def convert(value: Any) -> int:
         if isinstance(value, bool | float):
-            raise ValueError(f"{value!r} is no whole number")
+            raise ValueError(f"{value!r} is not an integer")
         return int(parse(str(value)))
 
     return convert
@@ -487,7 +487,7 @@ def _integer(type_info: TypeInformation) -> Convert:
 def _float(_: TypeInformation) -> Convert:
     def convert(value: Any) -> float:
         if isinstance(value, bool):
-            raise ValueError(f"{value!r} is no number")
+            raise ValueError(f"{value!r} is not a number")
         return float(value)
 
     return convert
@@ -545,7 +545,8 @@ def _to_json(type_info: TypeInformation) -> Convert:
 def _key(key: Any) -> str:
     if key is None:
         raise TypeMismatchError(
-            "a map has a value without a key, which JSON cannot say", hint="leave such values out"
+            "a map with a null key cannot be represented in JSON",
+            hint="remove the entries with null keys",
         )
     return str(key)
 
@@ -570,7 +571,7 @@ def type_of_json_schema(text: str) -> RowTypeInfo:
     try:
         schema = json.loads(text)
     except ValueError as error:
-        raise ConfigurationError(f"the JSON schema is no JSON: {error}") from error
+        raise ConfigurationError(f"the JSON schema is not valid JSON: {error}") from error
     type_info = _type_of(schema, "the JSON schema")
     if not isinstance(type_info, RowTypeInfo):
         raise ConfigurationError("the JSON schema does not describe an object")
@@ -601,4 +602,4 @@ def _type_of(schema: Any, where: str) -> TypeInformation:
     simple = {"number": Types.BIG_DEC, "integer": Types.BIG_INT, "boolean": Types.BOOLEAN}
     if kinds in simple:
         return simple[kinds]()
-    raise ConfigurationError(f"{where} has no type that is supported: {schema}")
+    raise ConfigurationError(f"{where} has a missing or unsupported type: {schema}")

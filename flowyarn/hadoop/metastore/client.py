@@ -62,7 +62,7 @@ _INSERT_ONLY: Final = 2
 _ALL: Final = -1
 #: A server that requires Kerberos closes the connection of an unauthenticated client.
 _KERBEROS_HINT: Final = (
-    "does it want Kerberos? hive-site.xml says so by hive.metastore.sasl.enabled"
+    "if the Metastore requires Kerberos, set hive.metastore.sasl.enabled in hive-site.xml"
 )
 
 _TABLE, _PARTITION, _DATABASE = struct_of(Table), struct_of(Partition), struct_of(Database)
@@ -112,14 +112,14 @@ class MetastoreSettings:
         uris = uris or _value(site, "uris")
         if not uris:
             raise ConfigurationError(
-                "hive-site.xml does not say where the Metastore is",
+                "hive-site.xml does not specify the Metastore address",
                 hint="hive.metastore.uris = thrift://host:9083",
             )
         has_kerberos = _value(site, "sasl.enabled").lower() == "true"
         principal = _value(site, "kerberos.principal") if has_kerberos else ""
         if has_kerberos and not principal:
             raise ConfigurationError(
-                "hive-site.xml has hive.metastore.sasl.enabled, and not the server's principal",
+                "hive-site.xml sets hive.metastore.sasl.enabled but not the server's principal",
                 hint="hive.metastore.kerberos.principal = hive/_HOST@REALM",
             )
         addresses = tuple([_address(uri) for uri in uris.split(",") if uri.strip()])
@@ -167,12 +167,14 @@ def _hive_site(directory: str | None, needed: bool) -> dict[str, str]:
             return site_files.read(path)
         if directory:
             raise ConfigurationError(
-                f"there is no {path}", detail="hive-conf-dir names its directory"
+                f"{path} does not exist",
+                detail="hive-conf-dir must be the directory that contains this file",
             )
     if needed:
         raise ConfigurationError(
-            "nothing says where the Hive Metastore is",
-            hint="'hive-conf-dir' = 'the directory of hive-site.xml', or HIVE_CONF_DIR",
+            "the Hive Metastore address is not configured",
+            hint="set 'hive-conf-dir' or HIVE_CONF_DIR to the directory that contains "
+            "hive-site.xml",
         )
     return {}
 
@@ -183,7 +185,7 @@ def _address(uri: str) -> str:
     if scheme not in ("", "thrift") or not host:
         host, port = address.strip("/"), str(PORT)
     if scheme not in ("", "thrift") or not host or not port.isdecimal():
-        raise ConfigurationError(f"{uri!r} is no Metastore's address", hint="thrift://host:9083")
+        raise ConfigurationError(f"invalid Metastore address {uri!r}", hint="thrift://host:9083")
     return f"{host}:{port}"
 
 
@@ -375,9 +377,9 @@ class Metastore:
                     error.number, MetastoreError
                 )
                 reason = (
-                    str(error).removeprefix("java.lang.RuntimeException: ") or "it says no more"
+                    str(error).removeprefix("java.lang.RuntimeException: ") or "no reason given"
                 )
-                raise error_class(f"the Hive Metastore refuses {call}: {reason}") from error
+                raise error_class(f"the Hive Metastore rejected {call}: {reason}") from error
             except (SaslRefusedError, GssError) as error:
                 self.close()
                 raise AuthenticationError(
@@ -405,7 +407,7 @@ class Metastore:
     def _opened(self) -> thrift.Channel:
         if self._channel is not None:
             return self._channel
-        failures, hint = [], "hive.metastore.uris in hive-site.xml says where it is"
+        failures, hint = [], "check hive.metastore.uris in hive-site.xml"
         for address in self.settings.addresses:
             host, _, port = address.rpartition(":")
             try:
@@ -425,7 +427,7 @@ class Metastore:
                 self.close()
                 raise
         raise ClusterUnreachableError(
-            "no Hive Metastore answers", detail="\n".join(failures), hint=hint
+            "cannot connect to the Hive Metastore", detail="\n".join(failures), hint=hint
         )
 
     def _proved(self, channel: thrift.Channel, host: str) -> thrift.Channel:

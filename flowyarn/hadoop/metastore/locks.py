@@ -88,7 +88,7 @@ class TableLock:
             TableLockedError: If the lock was lost.
         """
         if self._state() != _ACQUIRED:
-            raise TableLockedError(f"the lock of {self._database}.{self._name} was taken away")
+            raise TableLockedError(f"the lock on {self._database}.{self._name} was lost")
 
     def _state(self) -> int:
         argument = struct_of(LockId), LockId(self._lock_id)
@@ -121,7 +121,7 @@ class TableLock:
         others = [lock for lock in locks.locks if lock.lock_id != self._lock_id]
         for lock in others:
             if lock.agent == _AGENT and now_ms - (lock.heartbeat_ms or 0) > _DEAD_MS:
-                logger.warning("taking away the lock of a dead process host=%s", lock.host)
+                logger.warning("Releasing the Metastore lock of a dead process host=%s", lock.host)
                 self._unlock(lock.lock_id)
         return others
 
@@ -131,7 +131,7 @@ class TableLock:
         except NoSuchObjectError:
             pass
         except ClusterError as error:  # without heartbeats, the lock expires anyway
-            logger.warning("a lock was not given back error=%s", error)
+            logger.warning("Cannot release the Metastore lock error=%s", error)
 
     def _stay_alive(self) -> None:
         """Send periodic heartbeats for the lock over a separate connection."""
@@ -141,6 +141,6 @@ class TableLock:
             while not self._released.wait(_HEARTBEAT_S):
                 metastore.ask("heartbeat", argument)
         except ClusterError as error:  # `check` detects whether the lock was actually lost
-            logger.warning("a lock may end error=%s", error)
+            logger.warning("Metastore heartbeat failed; the lock may expire error=%s", error)
         finally:
             metastore.close()

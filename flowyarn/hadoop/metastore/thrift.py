@@ -82,7 +82,7 @@ class _Reader:
         """Read the length of a string or a collection."""
         length: int = struct.unpack(">i", self.take(4))[0]
         if not 0 <= length <= _SIZE_MAX:
-            raise ThriftError(f"a length of {length} bytes")
+            raise ThriftError(f"invalid length of {length} bytes")
         return length
 
 
@@ -163,7 +163,7 @@ TEXTS: Final = Codec(13, _read_texts, _write_texts)
 
 def _expect(wanted: int, code: int) -> None:
     if code != wanted:
-        raise ThriftError(f"a value of type {code} where {wanted} was expected")
+        raise ThriftError(f"expected a value of type {wanted}, got type {code}")
 
 
 # ------------------------------------------------------------------------------------- structs
@@ -234,7 +234,7 @@ def _write_struct(out: bytearray, value: Struct) -> None:
 def _skip(reader: _Reader, code: int, depth: int = 0) -> None:
     """Read and discard a value of any type."""
     if depth > 64:  # the limit of Apache Thrift
-        raise ThriftError("a value that is nested too deeply")
+        raise ThriftError("value is nested too deeply")
     sizes = {2: 1, 3: 1, 4: 8, 6: 2, 8: 4, 10: 8}
     if code in sizes:
         reader.take(sizes[code])
@@ -250,7 +250,7 @@ def _skip(reader: _Reader, code: int, depth: int = 0) -> None:
             for inner in codes:
                 _skip(reader, inner, depth + 1)
     else:
-        raise ThriftError(f"a value of an unknown type {code}")
+        raise ThriftError(f"unknown value type {code}")
 
 
 # --------------------------------------------------------------------------------------- calls
@@ -280,7 +280,7 @@ def call(channel: Channel, name: str, *arguments: tuple[Codec, Any], result: Cod
     reader = _Reader(channel.receive)
     version, kind = struct.unpack(">HH", reader.take(4))
     if version != _VERSION or kind not in (_ANSWER, _EXCEPTION):
-        raise ThriftError(f"an answer that begins with {version:04x}{kind:04x}")
+        raise ThriftError(f"invalid response header {version:04x}{kind:04x}")
     reader.take(reader.size() + 4)
     return _result(reader, kind, result)
 

@@ -211,7 +211,7 @@ class SecurityContext:
         _call("unwrap", c_uint32(), self._context, *arguments)
         message = _taken(out)
         if hidden and not state.value:
-            raise GssError("the service has sent an unencrypted message")
+            raise GssError("the service sent an unencrypted message")
         return message
 
     def close(self) -> None:
@@ -294,5 +294,5 @@ def _library() -> ctypes.CDLL:
         return ctypes.CDLL(LIBRARY)
     except OSError as error:
         raise GssError(
-            f"{error}; apt-get install libgssapi-krb5-2, or yum install krb5-libs, brings it"
+            f"{error}; install it with apt-get install libgssapi-krb5-2 or yum install krb5-libs"
         ) from error

@@ -39,7 +39,7 @@ def log_in(keytab: str | None, principal: str | None, conf: str | None) -> None:
     for path in filter(None, (keytab, conf)):
         if not os.access(path, os.R_OK):
             raise ConfigurationError(
-                f"{path} cannot be read", detail="it was named by a key security.kerberos.*"
+                f"{path} cannot be read", detail="the path is set by a security.kerberos.* option"
             )
     if conf is not None:
         os.environ["KRB5_CONFIG"] = conf
@@ -54,9 +54,9 @@ def log_in(keytab: str | None, principal: str | None, conf: str | None) -> None:
     except gssapi.GssError as error:
         principal_prefix = f"{principal} in " if principal else ""
         raise AuthenticationError(
-            f"Kerberos does not take the key of {principal_prefix}{keytab}",
+            f"Kerberos login failed for {principal_prefix}{keytab}",
             detail=str(error),
-            hint=f"`klist -kt {keytab}` shows whose keys it has",
+            hint=f"run `klist -kt {keytab}` to list the principals in the keytab",
         ) from error
     os.environ["KRB5_CLIENT_KTNAME"] = f"FILE:{keytab}"
     os.environ["KRB5CCNAME"] = f"FILE:{cache}"
@@ -81,9 +81,9 @@ def refused(error: gssapi.GssError) -> AuthenticationError:
     except gssapi.GssError as ticket_error:
         return _without_ticket(ticket_error)
     return AuthenticationError(
-        f"Kerberos does not let {ticket.principal} prove who that is",
+        f"Kerberos authentication failed for {ticket.principal}",
         detail=str(error),
-        hint="the server's name in Hadoop's configuration must be that of its principal",
+        hint="the server's host name in the Hadoop configuration must match its principal",
     )
 
 
@@ -92,12 +92,12 @@ def _without_ticket(why: gssapi.GssError) -> AuthenticationError:
         return AuthenticationError(
             "your Kerberos ticket has expired",
             detail=str(why),
-            hint=f"`kinit` gets a new one; {KEYTAB_KEY} does so whenever one is needed",
+            hint=f"run `kinit` to get a new ticket, or set {KEYTAB_KEY} to log in automatically",
         )
     return AuthenticationError(
-        "you have no Kerberos ticket, and this cluster wants one",
+        "you have no Kerberos ticket, but this cluster requires one",
         detail=str(why),
-        hint=f"`kinit` gets one, `klist` shows it; with {KEYTAB_KEY} none is needed",
+        hint=f"run `kinit` to get a ticket and `klist` to check it, or set {KEYTAB_KEY}",
     )
 
 

@@ -72,7 +72,7 @@ class NameNode:
         """Fetch a token for the authenticated user that only `renewer` may renew."""
         token = self._call("getDelegationToken", pb.Renewer(name=renewer), pb.OneToken).token
         if not token.identifier:
-            raise ConnectionError("it makes no tokens now")
+            raise ConnectionError("the NameNode is not currently issuing tokens")
         return Token(b"", token.identifier, token.password, token.kind, token.service)
 
     def renew(self, token: Token) -> int:
@@ -99,7 +99,7 @@ class NameNode:
             (candidate for candidate in offered if candidate.method == "KERBEROS"), None
         )
         if auth_method is None:
-            raise ConnectionError("it does not ask for Kerberos")
+            raise ConnectionError("the server does not offer Kerberos authentication")
         _check_principal(f"{auth_method.service}/{auth_method.host}", host, site)
         mechanism = GssapiMechanism(
             auth_method.service, auth_method.host, keytab, required_protection(site)
@@ -114,7 +114,7 @@ class NameNode:
                 pb.Sasl(state=pb.Sasl.RESPONSE, token=mechanism.answer(response.token))
             )
         if not mechanism.done or response.state != pb.Sasl.SUCCESS:
-            raise ConnectionError("it has not proved who it is")
+            raise ConnectionError("the server has not authenticated itself")
         return mechanism
 
     def _negotiate(self, message: pb.Sasl) -> Any:
@@ -144,7 +144,7 @@ class NameNode:
     def _read(self, size: int) -> bytes:
         data = self._file.read(size)
         if len(data) < size:
-            raise ConnectionError("it has closed the connection")
+            raise ConnectionError("the server closed the connection")
         return data
 
     def _read_unwrapped(self, size: int) -> bytes:
@@ -181,7 +181,7 @@ def _answer(read: Callable[[int], bytes], kind: type) -> Any:
     """
     (size,) = struct.unpack(">I", read(4))
     if size > _FRAME_BYTES_MAX:
-        raise ConnectionError("it is no NameNode")
+        raise ConnectionError("the server is not a NameNode")
     data = io.BytesIO(read(size))
     try:
         header = proto.parse_length_prefixed(pb.ResponseHeader, data)
@@ -189,5 +189,5 @@ def _answer(read: Callable[[int], bytes], kind: type) -> Any:
             raise ConnectionError(f"{header.exception}: {header.message}".partition("\n")[0])
         message: Any = proto.parse_length_prefixed(kind, data)
     except (DecodeError, ValueError) as error:
-        raise ConnectionError("it is no NameNode") from error
+        raise ConnectionError("the server is not a NameNode") from error
     return kind() if message is None else message

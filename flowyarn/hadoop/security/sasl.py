@@ -239,7 +239,7 @@ class DigestMd5Mechanism(Mechanism):
         text, signature = signed[:-10], signed[-10:]
         is_signed = hmac.compare_digest(signature, self._signature(1, number + text))
         if data[-4:] != number or not is_signed:
-            raise SaslRefusedError("a message was changed on its way")
+            raise SaslRefusedError("a message failed the integrity check")
         return text
 
     def _signature(self, way: int, data: bytes) -> bytes:

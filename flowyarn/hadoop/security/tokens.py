@@ -83,7 +83,7 @@ class Credentials:
         """
         file = io.BytesIO(data)
         if file.read(len(_MAGIC)) != _MAGIC:
-            raise ValueError("not a file of Hadoop's tokens, or of another version")
+            raise ValueError("not a Hadoop token file, or its version is not supported")
         tokens = []
         for _ in range(_read_number(file)):
             alias, identifier, password, token_kind, service = (_read_sized(file) for _ in range(5))
@@ -181,7 +181,7 @@ def _read_sized(file: io.BytesIO) -> bytes:
     size = _read_number(file)
     data = file.read(size)
     if size < 0 or len(data) < size:
-        raise ValueError("a file of Hadoop's tokens is cut off")
+        raise ValueError("the Hadoop token file is truncated")
     return data
 
 
@@ -196,7 +196,7 @@ def _number(value: int) -> bytes:
 def _read_number(file: io.BytesIO) -> int:
     first = file.read(1)
     if not first:
-        raise ValueError("a file of Hadoop's tokens is cut off")
+        raise ValueError("the Hadoop token file is truncated")
     code = int.from_bytes(first, signed=True)
     # In Hadoop's format, a first byte below -112 encodes the number of bytes that follow.
     return code if code >= -112 else int.from_bytes(file.read(-112 - code))

@@ -108,7 +108,7 @@ def allow_hint(targets: Sequence[str]) -> str:
     """Return the hint for blocked effects on these targets."""
     options = " ".join(f"--allow {shlex.quote(target)}" for target in dict.fromkeys(targets))
     return (
-        f"this command runs the program in read-only mode; pass {options}, or skip the step "
+        f"this command runs the program in read-only mode; pass {options}, or skip this action "
         f"when {READ_ONLY_VARIABLE} is set"
     )
 

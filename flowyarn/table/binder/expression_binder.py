@@ -138,7 +138,7 @@ class ExpressionBinder:
             return adapted(bound, DataTypes.BOOLEAN())
         if bound.data_type.name != "BOOLEAN":
             raise self.text.error(
-                f"{clause} needs a condition, not a value of {bound.data_type}", node.position
+                f"{clause} requires a BOOLEAN condition, got {bound.data_type}", node.position
             )
         return bound
 
@@ -149,7 +149,7 @@ class ExpressionBinder:
         Raises:
             SqlError: If a name is unknown or the types are incompatible.
         """
-        raise self.text.error("this cannot stand in an expression", node.position)
+        raise self.text.error("this syntax is not allowed in an expression", node.position)
 
     @bind.register
     def _(self, node: Literal) -> Expression:
@@ -178,7 +178,10 @@ class ExpressionBinder:
         if isinstance(name, int) and 0 <= name < len(row_type):
             name = row_type.names[name]
         if name not in row_type.names:
-            hint = nearest(str(name), row_type.names) or f"there are {', '.join(row_type.names)}"
+            hint = (
+                nearest(str(name), row_type.names)
+                or f"available fields: {', '.join(row_type.names)}"
+            )
             raise self.text.error(f"the row has no field {name!r}", node.position, hint)
         index = row_type.names.index(name)
         data_type = row_type.field_types()[index]
@@ -219,7 +222,7 @@ class ExpressionBinder:
 
     @bind.register
     def _(self, node: Star) -> Expression:
-        raise self.text.error("a star stands for columns, not for a value", node.position)
+        raise self.text.error("'*' selects columns and cannot be used as a value", node.position)
 
     @bind.register(AllQuery)
     @bind.register(InQuery)
@@ -227,17 +230,18 @@ class ExpressionBinder:
     @bind.register(ScalarQuery)
     def _(self, node: Node) -> Expression:
         names = {InQuery: "IN (SELECT ...)", AllQuery: "ALL (SELECT ...)", Exists: "EXISTS"}
-        description = names.get(type(node), "a query as a value")
+        description = names.get(type(node), "a scalar subquery")
         raise self.text.error(
             f"{description} is not supported here",
             node.position,
-            "such queries may stand in SELECT, WHERE and HAVING; or write a JOIN",
+            "use the subquery in SELECT, WHERE or HAVING, or rewrite it as a JOIN",
         )
 
     @bind.register
     def _(self, node: NamedArgument) -> Expression:
         raise self.text.error(
-            f"arguments by name ({node.name} =>) are for window functions", node.position
+            f"named arguments ({node.name} =>) are supported only for window table functions",
+            node.position,
         )
 
     # ---------------------------------------------------------------------------------- calls
@@ -258,9 +262,7 @@ class ExpressionBinder:
                 branch_part for branch_part in (*built_ins(), *self.functions.function_names())
             ]
             raise self.text.error(
-                f"there is no function {node.name}",
-                node.position,
-                nearest(node.name, function_names),
+                f"unknown function {node.name}", node.position, nearest(node.name, function_names)
             )
         arguments = [self.bind(argument) for argument in node.arguments]
         if node.name == "TYPEOF" and arguments:
@@ -269,7 +271,8 @@ class ExpressionBinder:
             return text_constant(self.functions.current[1])
         if function.name == WATERMARK and not self._is_rowtime(arguments):
             raise self.text.error(
-                f"{WATERMARK} takes an event time: a column with a WATERMARK", node.position
+                f"{WATERMARK} requires an event-time attribute (a column with a WATERMARK)",
+                node.position,
             )
         return self.built_in(function, arguments, node)
 
@@ -303,7 +306,8 @@ class ExpressionBinder:
     def _user_call(self, node: Call, function: Any) -> Expression:
         if not isinstance(function, ScalarFunctionWrapper):
             raise self.text.error(
-                f"{node.name} gives rows or an aggregate, not a value of one row", node.position
+                f"{node.name} is a table or aggregate function, not a scalar function",
+                node.position,
             )
         arguments = [self.bind(argument) for argument in node.arguments]
         input_types = function.input_types
@@ -318,7 +322,7 @@ class ExpressionBinder:
         """Implicitly cast an argument to its declared type."""
         if not fits_implicitly(given.data_type, wanted):
             raise self.text.error(
-                f"an argument is {given.data_type}, where {wanted} is expected", node.position
+                f"argument has type {given.data_type}, expected {wanted}", node.position
             )
         return adapted(given, wanted)
 
@@ -334,7 +338,7 @@ class ExpressionBinder:
             raise self.text.error(
                 f"{function.name} does not take {len(arguments)} arguments",
                 node.position,
-                f"it is {function.signature}",
+                f"the signature is {function.signature}",
             )
         times = {
             argument.data_type.name for argument in arguments if argument.data_type.name in TIMES
@@ -357,9 +361,13 @@ class ExpressionBinder:
         if result is None:
             type_names = " and ".join(map(str, types)) or "nothing"
             is_text = function.name == "+" and any(data_type.name in TEXTS for data_type in types)
-            hint = "texts are joined by ||, and CAST makes a number of one" if is_text else None
+            hint = (
+                "use || to concatenate strings, or CAST to convert a string to a number"
+                if is_text
+                else None
+            )
             raise self.text.error(
-                f"{function.name} does not go with {type_names}", node.position, hint
+                f"{function.name} cannot be applied to {type_names}", node.position, hint
             )
         if function.strict:
             nullable = function.may_be_null or any(data_type.nullable for data_type in types)
@@ -376,7 +384,7 @@ class ExpressionBinder:
             if kind in ("timestamp", "time") and argument_type.name == "TIMESTAMP_LTZ":
                 return adapted(argument, DataTypes.TIMESTAMP(argument_type.parameters[0]))
             if (argument_type.name == "SYMBOL") != (kind == "word"):
-                raise self.text.error(f"{function.name} needs other arguments", node.position)
+                raise self.text.error(f"invalid arguments for {function.name}", node.position)
             return argument
         if argument_type.name == "NULL":
             return adapted(
@@ -395,8 +403,12 @@ class ExpressionBinder:
         ):
             hint = "write CAST(... AS STRING)"
         else:
-            hint = f"it is {function.signature}"
-        raise self.text.error(f"{function.name} does not take {argument_type}", node.position, hint)
+            hint = f"the signature is {function.signature}"
+        raise self.text.error(
+            f"{function.name} does not accept an argument of type {argument_type}",
+            node.position,
+            hint,
+        )
 
     def _alike(
         self, function: BuiltIn, arguments: list[Expression], kinds: Sequence[str], node: Node

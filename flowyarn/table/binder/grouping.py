@@ -92,11 +92,11 @@ class Grouping:
         text, relation = self.inner.text, self.inner.relation
         call = calls[0]
         if len(calls) > 1:
-            raise text.error("a query has one window at most", calls[1].position)
+            raise text.error("GROUP BY can contain at most one window", calls[1].position)
         if call.name == ROW_WINDOWS:
             return self._of_rows(call)
         if len(call.arguments) != 2 + (call.name == "HOP"):
-            raise text.error(f"{call.name} has other arguments", call.position)
+            raise text.error(f"wrong number of arguments for {call.name}", call.position)
         time = time_column(relation, self.inner.bind(call.arguments[0]), call.arguments[0], text)
         lengths = [interval_ms(argument, text) for argument in call.arguments[1:]]
         windows = checked(Windows(call.name, lengths[-1], lengths[0]), call, text)
@@ -106,7 +106,9 @@ class Grouping:
         time, *lengths = call.arguments
         column = self.inner.bind(time)
         if not isinstance(column, Reference):
-            raise self.inner.text.error("windows of rows go by a column", time.position)
+            raise self.inner.text.error(
+                "a row-count window must be defined on a column", time.position
+            )
         step, size = [length.value for length in lengths if isinstance(length, Literal)]
         return _Window(call, RowWindows(size, step), column.index)
 
@@ -134,12 +136,12 @@ class Grouping:
 
     @cached_property
     def _window_types(self) -> list[DataType]:
-        assert self._window is not None, "there is a window"
+        assert self._window is not None, "the grouping must have a window"
         relation = self.inner.relation
         if self._window.call is not None:
             in_local_time = relation.types[self._window.time].name == "TIMESTAMP_LTZ"
         else:
-            assert relation.window is not None, "rows have windows"
+            assert relation.window is not None, "the input must be windowed"
             in_local_time = relation.window.in_local_time
         return [field.data_type for field in window_fields(in_local_time)]
 
@@ -168,11 +170,11 @@ class Grouping:
             if window_kind == window.name and part_name in _WINDOW_PARTS:
                 if not self._window.width:
                     raise self.inner.text.error(
-                        "windows of rows have no start, end or time", node.position
+                        "row-count windows have no start, end or time attribute", node.position
                     )
                 if node.arguments != window.arguments:
                     raise self.inner.text.error(
-                        f"{node.name} has other arguments than {window_kind} in GROUP BY",
+                        f"{node.name} must have the same arguments as {window_kind} in GROUP BY",
                         node.position,
                     )
                 return self._of_window(_WINDOW_PARTS[part_name])
@@ -184,7 +186,7 @@ class Grouping:
         for argument in node.arguments:
             if argument not in self._missing and argument not in self._key_nodes:
                 raise self.inner.text.error(
-                    f"{node.name} takes what the query is grouped by", argument.position
+                    f"the arguments of {node.name} must be GROUP BY keys", argument.position
                 )
             bits = bits * 2 + (argument in self._missing)
         return Constant(DataTypes.BIGINT(False), bits)
@@ -221,7 +223,7 @@ class Grouping:
             if self._window.call is not None:
                 extra = [source.reference(self._window.time)]
             else:
-                assert source.window is not None, "rows have windows"
+                assert source.window is not None, "the input must be windowed"
                 extra = [source.reference(source.window.start), source.reference(source.window.end)]
         columns: list[Expression] = []
         arguments = [
@@ -340,7 +342,7 @@ def bound_aggregate(
     result = result_type([expression.data_type for expression in bound])
     if result is None:
         type_names = " and ".join([str(expression.data_type) for expression in bound])
-        raise binder.text.error(f"{node.name} does not go with {type_names}", node.position)
+        raise binder.text.error(f"{node.name} cannot be applied to {type_names}", node.position)
     return BoundAggregate(node.name, tuple(bound), result, node.distinct, condition)
 
 
@@ -363,6 +365,6 @@ class GroupBinder(ExpressionBinder):
             raise self.text.error(
                 f"the column {'.'.join(node.parts)!r} is neither grouped by nor aggregated",
                 node.position,
-                "add it to GROUP BY, or take MAX(...) of it, say",
+                "add the column to GROUP BY, or use an aggregate such as MAX(...)",
             )
         return super().bind(node)

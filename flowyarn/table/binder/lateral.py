@@ -46,15 +46,16 @@ class LateralBinder(SourceBinder):
         is_limited = query.limit is not None or query.offset > 0
         if node.kind not in ("CROSS", "INNER", "LEFT") or (is_limited and body.distinct):
             raise self._text.error(
-                "a query behind LATERAL is joined by CROSS, INNER or LEFT JOIN, "
-                "and has no DISTINCT with LIMIT",
+                "a LATERAL subquery requires a CROSS, INNER or LEFT JOIN and cannot combine "
+                "DISTINCT with LIMIT",
                 node.position,
             )
         if is_global_aggregate and (is_limited or body.having or not is_true(node.condition)):
             raise self._text.error(
-                "LATERAL (SELECT aggregates ...) has no HAVING or LIMIT, and is joined ON TRUE",
+                "LATERAL (SELECT aggregates ...) cannot have HAVING or LIMIT and must be joined "
+                "ON TRUE",
                 node.position,
-                "filter its rows by WHERE, behind the join",
+                "filter the rows with a WHERE clause after the join",
             )
         items = tuple(items_of(body, self.source(body.relation)[1], self._text))
         names = tuple(names_of(items))
@@ -104,7 +105,7 @@ def _rows_of_all(
     number = SelectItem(Call("ROW_NUMBER", over=over))
     numbered = replace(select, items=(*select.items, number))
     subquery, condition = for_all_rows(numbered, ties, (*names, _PLACE))
-    assert subquery.alias is not None, "its columns have names"
+    assert subquery.alias is not None, "the subquery must have column aliases"
     output_names = tuple([name for name in subquery.alias.columns if name != _PLACE])
     in_range = Call(">", (Name((_PLACE,)), _number(query.offset)))
     if query.limit is not None:

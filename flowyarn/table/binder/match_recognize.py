@@ -80,12 +80,14 @@ class MatchBinder(ExpressionBinder):
         offset = node.arguments[1]
         if isinstance(offset, Literal) and type(offset.value) is int and offset.value >= 0:
             return offset.value
-        raise self.text.error(f"the offset of {node.name} is a number of rows", offset.position)
+        raise self.text.error(
+            f"the offset of {node.name} must be a non-negative integer literal", offset.position
+        )
 
     def _rowtime(self, node: Call) -> Expression:
         times = self.relation.times
         if len(node.arguments) > 1:
-            raise self.text.error("MATCH_ROWTIME takes one column", node.position)
+            raise self.text.error("MATCH_ROWTIME takes at most one argument", node.position)
         if node.arguments:
             column = self._inner.bind(node.arguments[0])
             index_of_time = column.index if isinstance(column, Reference) else -1
@@ -94,7 +96,7 @@ class MatchBinder(ExpressionBinder):
                 (index for index, time_kind in times.items() if time_kind == ROWTIME), -1
             )
         if times.get(index_of_time) != ROWTIME:
-            raise self.text.error("MATCH_ROWTIME needs rows with event time", node.position)
+            raise self.text.error("MATCH_ROWTIME requires an event-time attribute", node.position)
         return self._picked(MatchValue("", (self.relation.reference(index_of_time),)))
 
     def _aggregate(self, node: Call) -> Expression:
@@ -104,7 +106,7 @@ class MatchBinder(ExpressionBinder):
                     f"{clause} is not supported for {node.name} in MATCH_RECOGNIZE", node.position
                 )
         variable, plain = self._of_one_variable(node)
-        assert isinstance(plain, Call), "it stays one"
+        assert isinstance(plain, Call), "rewriting a call must return a call"
         bound = bound_aggregate(self._inner, plain, None)
         aggregate = Aggregate(
             bound.name,
@@ -135,9 +137,9 @@ class MatchBinder(ExpressionBinder):
         plain = rewritten(node, change)
         if len(names) > 1:
             raise self.text.error(
-                "one value is of the rows of one variable",
+                "an argument must refer to a single pattern variable",
                 node.position,
-                "take each by itself: LAST(A.x) + LAST(B.x)",
+                "use a separate call for each variable: LAST(A.x) + LAST(B.x)",
             )
         return next(iter(names), ""), plain
 
@@ -152,12 +154,14 @@ def matched(
     """
     text, relation = inner.text, inner.relation
     if relation.is_updating:
-        raise text.error("rows that may change follow no pattern", node.position)
+        raise text.error("MATCH_RECOGNIZE requires an insert-only input", node.position)
     order = tuple([_order(item, inner) for item in node.order_by])
     first = node.order_by[0]
     time_column(relation, relation.reference(order[0].column), first.expression, text)
     if order[0].descending:
-        raise text.error("patterns are looked for in the order of time, ascending", first.position)
+        raise text.error(
+            "MATCH_RECOGNIZE must be ordered by time in ascending order", first.position
+        )
     names = [item.variable for item in node.pattern]
     _check(node, names, inner)
     defined = dict(node.define)
@@ -195,7 +199,7 @@ def matched(
 def _column(node: Node, inner: ExpressionBinder, clause: str) -> int:
     bound = inner.bind(node)
     if not isinstance(bound, Reference):
-        raise inner.text.error(f"{clause} of MATCH_RECOGNIZE takes columns", node.position)
+        raise inner.text.error(f"{clause} in MATCH_RECOGNIZE accepts only columns", node.position)
     return bound.index
 
 
@@ -209,20 +213,24 @@ def _check(node: MatchRecognize, names: list[str], inner: ExpressionBinder) -> N
     text = inner.text
     for name in names:
         if names.count(name) > 1:
-            raise text.error(f"the variable {name!r} is in the pattern twice", node.position)
+            raise text.error(
+                f"variable {name!r} appears more than once in the pattern", node.position
+            )
     if node.skip_to and node.skip_to not in names:
         raise text.error(f"the pattern has no variable {node.skip_to!r}", node.position)
     for step in node.pattern:
         if step.most is not None and (step.most < step.least or not step.most):
-            raise text.error(f"{step.variable} occurs never", step.position)
+            raise text.error(
+                f"the quantifier of {step.variable} allows no occurrences", step.position
+            )
         if not step.greedy and (step.least, step.most) == (0, 1):
             raise text.error("a reluctant optional variable (??) is not supported", step.position)
     if not any(element.least for element in node.pattern):
-        raise text.error("the pattern would match no rows at all", node.position)
+        raise text.error("the pattern must not allow an empty match", node.position)
     last = node.pattern[-1]
     if last.greedy and last.least != last.most and last.most != 1:
         raise text.error(
-            "the last variable of a pattern would never know that it has all its rows",
+            "the last variable of a pattern cannot have a greedy quantifier",
             last.position,
-            f"let another one follow, or take the first match: {last.variable}+?",
+            f"add another variable after it, or use a reluctant quantifier: {last.variable}+?",
         )

@@ -70,10 +70,10 @@ class OverCalls:
         """Register a call and return a placeholder reference that `complete` resolves."""
         self._text = binder.text
         over = node.over
-        assert over is not None, "the caller looked"
+        assert over is not None, "the caller must check for an OVER clause"
         if over.name is not None:
             if over.name not in self._named:
-                raise binder.text.error(f"there is no window {over.name!r}", node.position)
+                raise binder.text.error(f"unknown window {over.name!r}", node.position)
             over = self._named[over.name]
         window = _Window(
             tuple([binder.bind(item) for item in over.partition_by]),
@@ -160,17 +160,17 @@ class OverCalls:
             return None
         node = self._columns[window, (coming or functions)[0]][1]
         if coming:
-            reason = f"{node.name} with OVER depends on rows that are still to come"
+            reason = f"{node.name} with OVER depends on following rows"
         elif not order:
-            reason = f"{node.name} with OVER needs ORDER BY"
+            reason = f"{node.name} with OVER requires ORDER BY"
         elif not by_time:
-            reason = "aggregates with OVER are in the order of time: ORDER BY one time attribute"
+            reason = "OVER aggregates must be ordered by a single time attribute in ascending order"
         else:
-            reason = "a frame ends at the CURRENT ROW"
+            reason = "the window frame must end at CURRENT ROW"
         return self._text.error(
             reason,
             node.position,
-            "it works where input ends: SET 'execution.runtime-mode' = 'batch'",
+            "for bounded input, use batch mode: SET 'execution.runtime-mode' = 'batch'",
         )
 
 
@@ -182,7 +182,7 @@ def _function(node: Call, binder: ExpressionBinder) -> BoundAggregate:
         raise binder.text.error(
             f"{node.name} with OVER is not supported",
             node.position,
-            f"aggregates are, and {', '.join(PLACES)}",
+            f"OVER supports aggregate functions and {', '.join(PLACES)}",
         )
     # Reject any other clauses of the call, which would otherwise be silently ignored.
     binder.check_plain(
@@ -207,7 +207,9 @@ def _function(node: Call, binder: ExpressionBinder) -> BoundAggregate:
     if node.name == "NTILE" or len(arguments) > 1:
         count = arguments[-1 if node.name == "NTILE" else 1]
         if not isinstance(count, Constant) or type(count.value) is not int or count.value < 0:
-            raise binder.text.error(f"{node.name} needs a whole number", node.position)
+            raise binder.text.error(
+                f"{node.name} requires a non-negative integer constant", node.position
+            )
     if len(arguments) == 3:
         value, default = arguments[0].data_type, arguments[2].data_type
         if value.name == "NULL" or not can_cast(default, value):
@@ -276,7 +278,7 @@ def _frame(over: Over, binder: ExpressionBinder) -> Frame:
     first, last = [_offset(bound, node, over, binder) for bound in (node.start, node.end)]
     begin, end = _edge(first, node.start), _edge(last, node.end)
     if begin > end or begin == math.inf or end == -math.inf:
-        raise binder.text.error("this frame ends before it begins", node.position)
+        raise binder.text.error("the window frame ends before it starts", node.position)
     return Frame(node.unit, first, last)
 
 
@@ -311,8 +313,8 @@ def _offset(bound: FrameBound, node: FrameNode, over: Over, binder: ExpressionBi
         fits = False
     if not fits or value is None:
         raise binder.text.error(
-            "a frame begins and ends so many ROWS, or an INTERVAL or difference (RANGE) of the one "
-            "column in ORDER BY, from the current row",
+            "a frame offset must be a number of ROWS or, for RANGE, an INTERVAL or number that "
+            "matches the type of a single ORDER BY column",
             node.position,
         )
     return -value if bound.preceding else value

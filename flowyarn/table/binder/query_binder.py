@@ -127,11 +127,13 @@ class QueryBinder(LateralBinder):
         name = item.expression
         if isinstance(name, Literal) and type(name.value) is int:
             if not 0 < name.value <= len(binder.relation.fields):
-                raise self._text.error(f"there is no column {name.value}", name.position)
+                raise self._text.error(
+                    f"column position {name.value} is out of range", name.position
+                )
             return name.value - 1
         bound = binder.bind(name)
         if not isinstance(bound, Reference):
-            raise self._text.error("only columns of the result can be sorted by", name.position)
+            raise self._text.error("ORDER BY must refer to a column of the result", name.position)
         return bound.index
 
     # ----------------------------------------------------------------------------------- bodies
@@ -144,7 +146,7 @@ class QueryBinder(LateralBinder):
             return self._values(node)
         if isinstance(node, SetOperation):
             return self._set_operation(node)
-        assert isinstance(node, Select), f"{node} is no query"
+        assert isinstance(node, Select), f"{node} is not a query"
         return self._select(node, hidden)
 
     def _values(self, node: Values) -> Relation:
@@ -168,7 +170,9 @@ class QueryBinder(LateralBinder):
         parts = [self.body(node.left), self.body(node.right)]
         if len(parts[0].fields) != len(parts[1].fields):
             counts = " and ".join([str(len(part.fields)) for part in parts])
-            raise self._text.error(f"{node.kind} of {counts} columns", node.position)
+            raise self._text.error(
+                f"the inputs of {node.kind} have {counts} columns", node.position
+            )
         if node.kind == "UNION":
             return self.union(parts, node, distinct=not node.all_rows)
         return self._compared(parts, node)
@@ -214,7 +218,8 @@ class QueryBinder(LateralBinder):
             if common is None:
                 type_names = " and ".join(map(str, columns))
                 raise self._text.error(
-                    f"column {index + 1} of UNION is {type_names}", node.position
+                    f"column {index + 1} of UNION has incompatible types {type_names}",
+                    node.position,
                 )
             types.append(common)
         names = parts[0].names
@@ -250,7 +255,7 @@ class QueryBinder(LateralBinder):
         items = items_of(select, scope, self._text)
         if hidden and select.distinct:
             raise self._text.error(
-                "with DISTINCT only shown columns can be sorted by", select.position
+                "with SELECT DISTINCT, ORDER BY can only use selected columns", select.position
             )
         items += [
             SelectItem(expression, f"$sort{n}", position=expression.position)
@@ -343,7 +348,7 @@ class QueryBinder(LateralBinder):
         values = value.arguments if is_row else (value,)  # type: ignore[attr-defined]
         if len(columns) != len(values):
             raise self._text.error(
-                f"the query behind IN gives {len(columns)} columns, not {len(values)}",
+                f"the IN subquery returns {len(columns)} columns, expected {len(values)}",
                 node.position,
             )
         parts = []

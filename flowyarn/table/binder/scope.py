@@ -67,9 +67,9 @@ class Scope:
         if matching:
             places = " and ".join([column.table or "a query" for column in matching])
             raise text.error(
-                f"the column {written!r} is in {places}",
+                f"column {written!r} is ambiguous: it exists in {places}",
                 name.position,
-                f"say which one: {matching[0].table or 'table'}.{written}",
+                f"qualify the column: {matching[0].table or 'table'}.{written}",
             )
         tables = sorted({column.table for column in self._columns if column.table})
         candidates = [
@@ -78,14 +78,16 @@ class Scope:
         hint = nearest(parts[-1], candidates)
         if hint is None and len(parts) > 1 and parts[0] not in tables and not candidates:
             raise text.error(
-                f"there is no table {parts[0]!r} in this query",
+                f"unknown table {parts[0]!r} in this query",
                 name.position,
-                nearest(parts[0], tables) or f"there are {', '.join(tables) or 'none'}",
+                nearest(parts[0], tables) or f"available tables: {', '.join(tables) or 'none'}",
             )
         raise text.error(
             f"there is no column {written!r}",
             name.position,
-            hint or f"there are {', '.join(candidates or self.names) or 'none: FROM is missing'}",
+            hint
+            or "available columns: "
+            f"{', '.join(candidates or self.names) or 'none: FROM is missing'}",
         )
 
     def all(self, star: Star, text: SqlText) -> list[Name]:
@@ -93,7 +95,7 @@ class Scope:
         chosen = [column for column in self._columns if star.qualifier in ((), (column.table,))]
         if not chosen:
             table = ".".join(star.qualifier)
-            raise text.error(f"there is no table {table!r} in this query", star.position)
+            raise text.error(f"unknown table {table!r} in this query", star.position)
         return [
             Name((column.table, column.name) if column.table else (column.name,))
             for column in chosen

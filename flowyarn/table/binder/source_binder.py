@@ -172,13 +172,13 @@ class SourceBinder:
     @singledispatchmethod
     def source(self, node: Node) -> tuple[Relation, Scope]:
         """Bind an item of the FROM clause and return its relation and scope."""
-        raise self._text.error("this cannot stand in FROM", node.position)
+        raise self._text.error("this expression is not allowed in FROM", node.position)
 
     @source.register
     def _(self, node: TableName) -> tuple[Relation, Scope]:
         if node.as_of is not None:
             raise self._text.error(
-                "FOR SYSTEM_TIME AS OF is for the right side of a join", node.position
+                "FOR SYSTEM_TIME AS OF is only allowed on the right side of a join", node.position
             )
         name = node.path[-1]
         if len(node.path) == 1 and name in self._common:
@@ -274,9 +274,9 @@ class SourceBinder:
         is_column = isinstance(time, Reference) and left.times.get(time.index) == ROWTIME
         if not isinstance(time, Reference) or not is_column or not rowtime_columns:
             raise self._text.error(
-                "FOR SYSTEM_TIME AS OF needs event times: of the rows, and of the table's versions",
+                "FOR SYSTEM_TIME AS OF requires an event time attribute on both sides of the join",
                 node.right.position,
-                "both tables have a WATERMARK; or the time is PROCTIME()",
+                "define a WATERMARK on both tables, or use a PROCTIME() column",
             )
         keys, rest = [], []
         for part in conjuncts(condition):
@@ -287,13 +287,15 @@ class SourceBinder:
                 rest.append(part)
         if node.kind not in ("INNER", "LEFT") or not (keys or version_keys):
             raise self._text.error(
-                "a join with versions is INNER or LEFT, ON equal keys", node.position
+                "a temporal join must be an INNER or LEFT join with an equality condition",
+                node.position,
             )
         joined = {expression.index for _, expression in keys if isinstance(expression, Reference)}
         if not joined.issuperset(version_keys):
             names = ", ".join([right.names[expression] for expression in sorted(version_keys)])
             raise self._text.error(
-                f"there are versions for each {names}: that is what to join ON", node.position
+                f"the temporal join condition must include the key of the versioned table: {names}",
+                node.position,
             )
         return TemporalJoin(
             node.kind, left, right, tuple(keys), conjunction(rest), time.index, rowtime_columns[0]
@@ -309,7 +311,7 @@ class SourceBinder:
             table, columns = right.input, list(right.columns)
         if not isinstance(table, TableScan):
             raise self._text.error(
-                "FOR SYSTEM_TIME AS OF a processing time is for tables, not for queries",
+                "FOR SYSTEM_TIME AS OF with processing time requires a table, not a query",
                 node.right.position,
             )
         values = [shifted(expression, width) for _, expression in columns]
@@ -322,12 +324,13 @@ class SourceBinder:
         ]
         if node.kind not in ("INNER", "LEFT") or not keys or len(keys) < len(pairs):
             raise self._text.error(
-                "a lookup join is INNER or LEFT, ON columns of the table that equal something",
+                "a lookup join must be an INNER or LEFT join with equality conditions on columns "
+                "of the lookup table",
                 node.position,
             )
         if left.is_updating:
             raise self._text.error(
-                "lookup joins of rows that change are not supported", node.position
+                "lookup joins on updating input are not supported", node.position
             )
         retry = node.right.retry if isinstance(node.right, TableName) else None
         joined = LookupJoin(left, node.kind, table, tuple(keys), conjunction(rest), retry)
@@ -348,7 +351,7 @@ class SourceBinder:
         outer = node.kind == "LEFT" and is_true(node.condition)
         if not outer and node.kind not in ("INNER", "CROSS"):
             raise self._text.error(
-                "a table function is joined by JOIN, CROSS JOIN, or by LEFT JOIN ... ON TRUE",
+                "a table function must be joined with JOIN, CROSS JOIN or LEFT JOIN ... ON TRUE",
                 node.position,
             )
         rows, scope = self._correlated(left, scope, function, outer)
@@ -374,13 +377,13 @@ class SourceBinder:
                     f"UNNEST takes an ARRAY or MAP, not {arguments[0].data_type}", call.position
                 )
         if function is None:
-            raise self._text.error(f"there is no table function {call.name}", call.position)
+            raise self._text.error(f"unknown table function {call.name}", call.position)
         types = function.result_types
         names = node.alias.columns if node.alias else ()
         names = names or tuple(function.names or [f"f{n}" for n in range(len(types))])
         if len(names) != len(types):
             raise self._text.error(
-                f"{call.name} gives {len(types)} columns, not {len(names)}", call.position
+                f"{call.name} returns {len(types)} columns, not {len(names)}", call.position
             )
         fields = [
             RowField(name, with_nullability(data_type, data_type.nullable or outer))
@@ -402,7 +405,7 @@ class SourceBinder:
         if not set(required) <= arguments.keys() <= set(names) or len(call.arguments) > len(names):
             form = f"{call.name}(TABLE t, DESCRIPTOR(time), {', '.join(required[2:])})"
             raise self._text.error(
-                f"{call.name} has other arguments", call.position, f"it is {form}"
+                f"invalid arguments for {call.name}", call.position, f"use {form}"
             )
         relation, scope, time = self._timed(call, arguments["DATA"], arguments["TIMECOL"])
         lengths = {
@@ -419,11 +422,13 @@ class SourceBinder:
             arguments["DATA"].partition_by if isinstance(arguments["DATA"], TableArgument) else ()
         )
         if keys and call.name != "SESSION":
-            raise self._text.error("only sessions have PARTITION BY", keys[0].position)
+            raise self._text.error("only SESSION windows support PARTITION BY", keys[0].position)
         bound = [self._binder(relation, scope).bind(key) for key in keys]
         columns = [expression.index for expression in bound if isinstance(expression, Reference)]
         if len(columns) != len(bound):
-            raise self._text.error("sessions are partitioned by columns", keys[0].position)
+            raise self._text.error(
+                "PARTITION BY of a SESSION window accepts only columns", keys[0].position
+            )
         return AssignWindows(relation, windows, time, tuple(columns))
 
     def _timed(self, call: Call, data: Node, column: Node) -> tuple[Relation, Scope, int]:
@@ -438,7 +443,7 @@ class SourceBinder:
             isinstance(column, Call) and column.name == "DESCRIPTOR" and len(column.arguments) == 1
         )
         if not is_column:
-            raise self._text.error(f"{call.name} needs DESCRIPTOR(column)", column.position)
+            raise self._text.error(f"{call.name} requires DESCRIPTOR(column)", column.position)
         name = column.arguments[0]  # type: ignore[attr-defined]
         relation = self.with_time(relation, scope, name)
         bound = self._binder(relation, scope).bind(name)

@@ -61,7 +61,7 @@ def at_source(relation: Relation, watermarks: Watermarks) -> Relation:
     if isinstance(relation, TableScan | StreamScan):
         return replace(relation, watermarks=watermarks)
     assert isinstance(relation, Calc | ChangelogNormalize), (
-        f"{relation.summary} is no part of a definition"
+        f"unexpected {relation.summary} in a table definition"
     )
     if isinstance(relation, Calc):
         columns = tuple([column for _, column in relation.columns])

@@ -125,7 +125,8 @@ class SubqueryBinder:
             for outer in value.outer:
                 if not self._is_of_group(outer):
                     raise self._text.error(
-                        "a query for one value of a group depends on what is grouped by only",
+                        "a subquery in a grouped query can only refer to outer columns that are "
+                        "grouping keys",
                         outer.position,
                     )
             return Call("MAX", (value.expression,), position=node.position)
@@ -193,7 +194,7 @@ class SubqueryBinder:
         compared: Node | None = None
         for operand, column in zip(values, columns, strict=True):
             compared = _both(compared, Call(sign, (operand, value(column)), position=node.position))
-        assert compared is not None, "a query has columns"
+        assert compared is not None, "a query has at least one column"
         if having is None:
             return compared
         return Case(((value(having), compared),), _TRUE if isinstance(node, AllQuery) else _FALSE)
@@ -230,9 +231,10 @@ class SubqueryBinder:
         if isinstance(node, Exists):
             return _Value(self._joined(Call(">", (count, _ZERO)), select, ties), outer)
         if len(select.items) != 1:
-            usage = "one value" if isinstance(node, ScalarQuery) else "IN, ANY or ALL"
+            usage = "a single value" if isinstance(node, ScalarQuery) else "IN, ANY or ALL"
             raise self._text.error(
-                f"a query for {usage} gives {len(select.items)} columns", node.position
+                f"a subquery used for {usage} must return one column, got {len(select.items)}",
+                node.position,
             )
         item = select.items[0].expression
         if isinstance(node, ScalarQuery):
@@ -312,9 +314,10 @@ class SubqueryBinder:
             if len(inner) != 1:
                 self._check_names(scope, part)
                 raise self._text.error(
-                    "a query depends on the row around it by what is equal only",
+                    "a correlated subquery can only refer to the outer query in equality "
+                    "conditions",
                     part.position,
-                    "WHERE inner.key = outer.key; or write a JOIN",
+                    "use WHERE inner.key = outer.key, or rewrite the subquery as a JOIN",
                 )
             ties.append((inner[0], sides[1 - sides.index(inner[0])]))
         return ties, logical("AND", rest) if rest else None
@@ -381,7 +384,7 @@ def _of_all(node: AllQuery, item: Node) -> Node:
     for extreme in extremes.get(node.operator, [greatest]):
         other = Call("NOT", (Call(node.operator, (node.value, extreme), position=node.position),))
         differs = other if differs is None else Call("OR", (differs, other))
-    assert differs is not None, "there is an extreme"
+    assert differs is not None, "at least one of MIN and MAX is compared"
     count = Call("COUNT")
     unknown = Call(">", (count, Call("COUNT", (item,))))
     unknown = Call("OR", (unknown, Call("IS NULL", (node.value,))))

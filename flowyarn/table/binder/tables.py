@@ -40,7 +40,7 @@ def table_relation(
     watermark = schema.watermark
     if watermark and _is_of_source(watermark) and not connectors.has_watermarks(table):
         raise text.error(
-            f"the connector {table.connector} has no watermarks of its own",
+            f"connector {table.connector} does not generate source watermarks",
             watermark.position,
             f"{watermark.column} - INTERVAL '5' SECOND",
         )
@@ -116,9 +116,9 @@ def with_schema(
     index = names.index(watermark.column)
     if relation.types[index].name not in TIMESTAMPS:
         raise text.error(
-            f"the event time is a TIMESTAMP, not {relation.types[index]}",
+            f"the event time column must be a TIMESTAMP, got {relation.types[index]}",
             watermark.position,
-            "compute one: ts AS TO_TIMESTAMP_LTZ(millis, 3)",
+            "add a computed column, for example: ts AS TO_TIMESTAMP_LTZ(millis, 3)",
         )
     if _is_of_source(watermark):
         return WatermarkAssigner(relation, index, None)
@@ -150,7 +150,7 @@ def _followed(
     column_type = relation.types[relation.names.index(watermark.column)]
     if followed.data_type.name != column_type.name:
         raise text.error(
-            f"the watermark of a {column_type} is one too, not {followed.data_type}",
+            f"the watermark expression must have type {column_type}, got {followed.data_type}",
             watermark.position,
             f"{watermark.column} - INTERVAL '5' SECOND",
         )

@@ -19,7 +19,7 @@ def interval_ms(node: Node, text: SqlText) -> int:
     """
     value = node.value if isinstance(node, Literal) else None
     if not isinstance(value, datetime.timedelta):
-        raise text.error("expected an INTERVAL of days or less", node.position)
+        raise text.error("expected a day-time INTERVAL literal", node.position)
     return round(value.total_seconds() * 1000)
 
 
@@ -32,9 +32,9 @@ def time_column(relation: Relation, found: Expression, node: Node, text: SqlText
     if isinstance(found, Reference) and found.index in relation.times:
         return found.index
     raise text.error(
-        "windows need a time attribute, and this column is none",
+        "windows require a time attribute, but this column is not one",
         node.position,
-        "such a column has a WATERMARK in CREATE TABLE, or is computed by PROCTIME()",
+        "define a WATERMARK for the column in CREATE TABLE, or compute it with PROCTIME()",
     )
 
 
@@ -45,7 +45,7 @@ def checked(windows: Windows, node: Node, text: SqlText) -> Windows:
         SqlError: If a length is not positive, or a CUMULATE size is not a multiple of `step_ms`.
     """
     if windows.size_ms <= 0 or windows.step_ms <= 0:
-        raise text.error("a window's length is positive", node.position)
+        raise text.error("the window size and step must be positive", node.position)
     if windows.kind == "CUMULATE" and windows.size_ms % windows.step_ms:
-        raise text.error("the size of CUMULATE has to be a multiple of its step", node.position)
+        raise text.error("the size of CUMULATE must be a multiple of its step", node.position)
     return windows

@@ -71,15 +71,15 @@ def _factory(name: str) -> Callable[[], Connector]:
         return factory
     names = _CONNECTORS.names()
     hint = nearest(name, names) or (
-        "a package can bring it: install that for this Python, or write one by "
-        "docs/guides/writing-a-connector.md"
+        "install a package that provides the connector in this Python environment, or write your "
+        "own (see docs/guides/writing-a-connector.md)"
     )
     if name in _ELSEWHERE:
         package = _ELSEWHERE[name]
         hint = f"pip install {package}; in a checkout of flowyarn: pip install ./plugins/{package}"
     raise SqlError(
-        f"there is no table connector {name!r}",
-        detail=f"there are {', '.join(names)}",
+        f"unknown table connector {name!r}",
+        detail=f"available connectors: {', '.join(names)}",
         hint=hint,
     )
 

@@ -38,7 +38,7 @@ def number(table: TableDescriptor, key: str, default: int) -> int:
     """Return an integer option."""
     text = table.options.get(key, str(default))
     if not text.lstrip("-").isdecimal():
-        raise SqlError(f"{key} is a whole number, not {text!r}")
+        raise SqlError(f"{key} must be an integer, got {text!r}")
     return int(text)
 
 
@@ -46,7 +46,7 @@ def choice(table: TableDescriptor, key: str, choices: Sequence[str]) -> str:
     """Return an option that must be one of `choices`. The first choice is the default."""
     value = table.options.get(key, choices[0])
     if value not in choices:
-        raise SqlError(f"{key} is one of {', '.join(choices)}, not {value!r}")
+        raise SqlError(f"{key} must be one of {', '.join(choices)}, got {value!r}")
     return value
 
 
@@ -91,11 +91,11 @@ class Connector:
         self.check_keys(table, table.options)
         missing = [key for key in self.required if key not in table.options]
         if missing:
-            raise SqlError(f"the connector {self.name} needs the option {missing[0]!r}")
+            raise SqlError(f"connector {self.name} requires the option {missing[0]!r}")
         milliseconds(table, IDLE_TIMEOUT)
         subtasks = table.options.get(SINK_PARALLELISM, "1")
         if not subtasks.isdecimal() or not int(subtasks):
-            raise SqlError(f"{SINK_PARALLELISM} is a number above 0, not {subtasks!r}")
+            raise SqlError(f"{SINK_PARALLELISM} must be a positive integer, got {subtasks!r}")
         if table.schema.metadata:
             self.check_metadata(table)
 
@@ -111,7 +111,7 @@ class Connector:
             if key not in (*supported, *OF_ALL) and not (prefixes and key.startswith(prefixes)):
                 raise SqlError(
                     f"the connector {self.name} has no option {key!r}",
-                    detail=f"it has {', '.join(sorted(supported)) or 'none'}",
+                    detail=f"supported options: {', '.join(sorted(supported)) or 'none'}",
                     hint=nearest(key, supported),
                 )
 
@@ -189,8 +189,9 @@ class Connector:
     def lookup(self, table: TableDescriptor, keys: Sequence[str]) -> TableLookup:
         """Return a lookup that fetches the table's rows by the `keys` columns."""
         raise SqlError(
-            f"a table of {self.name} cannot be asked for single rows",
-            hint="FOR SYSTEM_TIME AS OF a processing time is for tables of jdbc",
+            f"connector {self.name} does not support lookup joins",
+            hint="FOR SYSTEM_TIME AS OF with processing time requires a connector with lookups, "
+            "such as jdbc",
         )
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
@@ -216,6 +217,7 @@ class Connector:
                 None. This partition is replaced even if there are no rows.
         """
         raise SqlError(
-            f"the table {name!r} cannot be overwritten: {self.name} only adds rows",
-            hint="INSERT OVERWRITE is for tables of filesystem, hive, iceberg and delta",
+            f"the table {name!r} cannot be overwritten: {self.name} only appends rows",
+            hint="INSERT OVERWRITE is supported by the filesystem, hive, iceberg and delta "
+            "connectors",
         )

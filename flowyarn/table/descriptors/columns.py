@@ -30,7 +30,7 @@ class Rowtime(Descriptor):
 
     def timestamps_from_extractor(self, extractor: str) -> Self:
         """Raise `NoJvmError`, because a timestamp extractor is a Java class."""
-        raise no_jvm(f"the extractor {extractor}")
+        raise no_jvm(f"using the timestamp extractor {extractor}")
 
     def watermarks_periodic_ascending(self) -> Self:
         """Generate watermarks for rows that arrive in ascending timestamp order."""
@@ -49,7 +49,7 @@ class Rowtime(Descriptor):
 
     def watermarks_from_strategy(self, strategy: str) -> Self:
         """Raise `NoJvmError`, because a custom watermark strategy is a Java class."""
-        raise no_jvm(f"the strategy {strategy}")
+        raise no_jvm(f"using the watermark strategy {strategy}")
 
 
 @dataclass
@@ -96,7 +96,7 @@ class Schema(Descriptor):
     def field(self, field_name: str, field_type: DataType | str) -> Self:
         """Add a column."""
         if any(column.name == field_name for column in self.columns):
-            raise ProgramError(f"there are two columns {field_name!r}")
+            raise ProgramError(f"duplicate column name {field_name!r}")
         self.columns.append(DescribedColumn(field_name, as_old_type(field_type), {}))
         return self
 
@@ -120,7 +120,7 @@ class Schema(Descriptor):
 
     def _of_last(self, options: Mapping[str, str]) -> Self:
         if not self.columns:
-            raise ProgramError("the schema has no column yet", hint="call field(...) first")
+            raise ProgramError("the schema has no columns yet", hint="call field(...) first")
         self.columns[-1].options.update(options)
         return self
 

@@ -139,7 +139,7 @@ class Kafka(ConnectorDescriptor):
 
     def sink_partitioner_custom(self, partitioner_class_name: str) -> Self:
         """Raise `NoJvmError`, because a custom partitioner is a Java class."""
-        raise no_jvm(f"the partitioner {partitioner_class_name}")
+        raise no_jvm(f"using the partitioner {partitioner_class_name}")
 
 
 class _Custom(Descriptor):

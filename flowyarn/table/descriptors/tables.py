@@ -42,7 +42,7 @@ class ConnectTableDescriptor:
 
     def with_schema(self, schema: Schema) -> Self:
         """Set the schema of the table."""
-        check_argument(schema, Schema, hint="the Schema of the module descriptors")
+        check_argument(schema, Schema, hint="use the Schema class from the descriptors module")
         self._schema = schema
         return self
 
@@ -61,7 +61,7 @@ class ConnectTableDescriptor:
             ProgramError: If the table has no columns, or an option or a column is invalid.
         """
         if not self._schema.columns:
-            raise ProgramError(f"the table {path!r} has no columns", hint="call with_schema(...)")
+            raise ProgramError(f"table {path!r} has no columns", hint="call with_schema(...)")
         columns, schema_names = self._columns()
         format_options = {} if self._format is None else self._format.to_properties()
         options = renewed({**self._connector.to_properties(), **format_options})
@@ -100,9 +100,9 @@ class ConnectTableDescriptor:
             and [field.data_type for field in described] != [*stored.values()]
         ):
             raise ProgramError(
-                "the fields of OldCsv are not of the types of the table's columns",
-                detail=f"they are {', '.join(map(str, described))}",
-                hint="leave them out: they are the columns of the schema",
+                "the OldCsv field types do not match the table's column types",
+                detail=f"the OldCsv fields are {', '.join(map(str, described))}",
+                hint="omit the OldCsv fields to derive them from the schema",
             )
         return stored
 
@@ -150,7 +150,7 @@ def _watermark(column: DescribedColumn, time: Expression) -> Expression:
     options = column.options
     if _TIMESTAMPS not in options or _WATERMARKS not in options:
         raise ProgramError(
-            f"the event time {column.name!r} needs both timestamps and watermarks",
+            f"event-time column {column.name!r} requires both timestamps and watermarks",
             hint='Rowtime().timestamps_from_field("ts").watermarks_periodic_bounded(5000)',
         )
     if options[_WATERMARKS] == "from-source":

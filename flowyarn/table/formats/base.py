@@ -149,10 +149,10 @@ def options_of(
     if not fits(name):
         names = [key for key in _FORMATS.names() if fits(key)]
         raise SqlError(
-            f"the connector {table.connector} has no format {name!r}",
-            detail=f"it has {', '.join(names)}",
+            f"connector {table.connector} does not support format {name!r}",
+            detail=f"supported formats: {', '.join(names)}",
             hint=nearest(name, names)
-            or "packages can bring others: see docs/guides/writing-a-connector.md",
+            or "packages can provide additional formats; see docs/guides/writing-a-connector.md",
         )
     form = _format(name)
     assert form is not None
@@ -162,14 +162,14 @@ def options_of(
 def message_format(form: FormatDescriptor) -> MessageFormat:
     """Return the message format for a descriptor that `options_of` has validated."""
     table_format = _format(form.format)
-    assert isinstance(table_format, MessageFormat), f"{form.format} is no format of messages"
+    assert isinstance(table_format, MessageFormat), f"{form.format} is not a message format"
     return table_format
 
 
 def file_format(form: FormatDescriptor) -> FileFormat:
     """Return the file format for a descriptor that `options_of` has validated."""
     table_format = _format(form.format)
-    assert isinstance(table_format, FileFormat), f"{form.format} is no format of files"
+    assert isinstance(table_format, FileFormat), f"{form.format} is not a file format"
     return table_format
 
 
@@ -181,7 +181,7 @@ def is_true(options: Mapping[str, str], key: str) -> bool:
     """
     text = options.get(key, "false").lower()
     if text not in ("true", "false"):
-        raise SqlError(f"{key} is true or false, not {options[key]!r}")
+        raise SqlError(f"{key} must be true or false, got {options[key]!r}")
     return text == "true"
 
 

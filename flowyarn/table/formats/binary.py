@@ -64,7 +64,7 @@ class AvroConfluent(MessageFormat):
 def _registry(options: Mapping[str, str]) -> SchemaRegistry:
     url = options.get("url")
     if url is None:
-        raise SqlError("the format avro-confluent needs the option 'avro-confluent.url'")
+        raise SqlError("the avro-confluent format requires the option 'avro-confluent.url'")
     auth_options = {
         "basic.auth.credentials.source": options.get("basic-auth.credentials-source"),
         "basic.auth.user.info": options.get("basic-auth.user-info"),

@@ -155,16 +155,16 @@ class _Reading(JsonRowDeserializationSchema):
         elif operation == form.deleted:
             kinds = (RowKind.DELETE,)
         else:
-            raise ValueError(f"{form.kind} is {operation!r}, and says nothing of a row")
+            raise ValueError(f"unknown operation in field {form.kind}: {operation!r}")
         for before, after in self._rows(message):
             for row_kind in kinds:
                 is_old = row_kind in (RowKind.UPDATE_BEFORE, RowKind.DELETE)
                 row = before if is_old else after
                 if row is None:
                     raise ValueError(
-                        f"a change {operation!r} has no row; PostgreSQL needs REPLICA IDENTITY "
-                        "FULL to "
-                        "tell rows before a change"
+                        f"change event {operation!r} is missing its row; PostgreSQL requires "
+                        "REPLICA "
+                        "IDENTITY FULL to include the previous row"
                     )
                 yield {"kind": row_kind.value, "row": row}
 

@@ -43,7 +43,7 @@ class TextFormat(MessageFormat):
     def between_times(self, options: Mapping[str, str]) -> str | None:
         standard = options.get("timestamp-format.standard", "SQL")
         if standard not in _STANDARDS:
-            raise SqlError(f"timestamp-format.standard is SQL or ISO-8601, not {standard!r}")
+            raise SqlError(f"timestamp-format.standard must be SQL or ISO-8601, got {standard!r}")
         return _STANDARDS[standard]
 
 
@@ -202,7 +202,7 @@ def _charset(options: Mapping[str, str]) -> str:
 def _only_field(row: RowTypeInfo) -> TypeInformation:
     types = row.get_field_types()
     if len(types) != 1 or types[0] not in (Types.STRING(), Types.PRIMITIVE_ARRAY(Types.BYTE())):
-        raise SqlError("the format raw has one column, of STRING or BYTES")
+        raise SqlError("the raw format requires exactly one column of type STRING or BYTES")
     return types[0]
 
 

@@ -175,7 +175,7 @@ class Extreme(Kernel):
         return value if state is None else self._choose(state, value)
 
     def retract(self, state: Any, value: Any) -> Any:
-        raise AssertionError("values stay")
+        raise AssertionError("retraction is not supported on insert-only input")
 
     def merge(self, state: Any, other: Any) -> Any:
         return state if other is None else self.add(state, other)
@@ -268,8 +268,8 @@ class SingleValue(_Listed):
         """
         if len(state) > 1:
             raise SqlError(
-                "a query that stands for one value gives several rows",
-                hint="take an aggregate such as MAX(...) of them, or write a JOIN",
+                "scalar subquery returned more than one row",
+                hint="use an aggregate such as MAX(...), or rewrite the subquery as a JOIN",
             )
         return state[0] if state else None
 
@@ -305,8 +305,9 @@ class JsonObjectOf(_Listed):
         keys = [key for key, _ in state]
         if len(set(keys)) < len(keys):
             raise SqlError(
-                f"JSON_OBJECTAGG found the key {max(keys, key=keys.count)!r} twice",
-                hint="a JSON object has each key once: group by it, too, or use JSON_ARRAYAGG",
+                f"duplicate key {max(keys, key=keys.count)!r} in JSON_OBJECTAGG",
+                hint="JSON object keys must be unique; add the key to GROUP BY, or use "
+                "JSON_ARRAYAGG",
             )
         members = [f"{json.dumps(key, ensure_ascii=False)}:{value}" for key, value in state]
         return f"{{{','.join(members)}}}"
@@ -322,7 +323,7 @@ class FirstOrLast(Kernel):
         return value if state is None or not self._first else state
 
     def retract(self, state: Any, value: Any) -> Any:
-        raise AssertionError("values stay")
+        raise AssertionError("retraction is not supported on insert-only input")
 
     def merge(self, state: Any, other: Any) -> Any:
         return state if other is None else self.add(state, other)
@@ -353,7 +354,7 @@ class Lag(Kernel):
         return state
 
     def merge(self, state: tuple[Any, ...], other: tuple[Any, ...]) -> tuple[Any, ...]:
-        raise AssertionError("rows come one by one")
+        raise AssertionError("LAG states cannot be merged")
 
     def result(self, state: tuple[Any, ...]) -> Any:
         """Return the value at the offset, or the default if there is no such row."""

@@ -181,7 +181,7 @@ def _parts(form: re.Pattern[str], text: str, missing: str) -> Sequence[str]:
     """Split a date or time string into its components, using `missing` for omitted ones."""
     match = form.fullmatch(text.strip())
     if match is None:
-        raise ValueError(f"{text!r} is no date or time such as 2026-01-31 12:30:00.123")
+        raise ValueError(f"{text!r} is not a date or time such as 2026-01-31 12:30:00.123")
     return match.groups(missing)
 
 
@@ -194,13 +194,13 @@ def _clock(parts: Sequence[str]) -> tuple[int, int, int, int]:
 def _boolean_of(text: str) -> bool:
     lowered = text.strip().lower()
     if lowered not in _TRUE + _FALSE:
-        raise ValueError(f"{text!r} is no BOOLEAN")
+        raise ValueError(f"{text!r} is not a BOOLEAN")
     return lowered in _TRUE
 
 
 def _number_text(text: str) -> str:
     if "_" in text:
-        raise ValueError(f"{text!r} is no number")
+        raise ValueError(f"{text!r} is not a number")
     return text.strip()
 
 
@@ -208,13 +208,13 @@ def _decimal_of(text: str) -> Decimal:
     try:
         return Decimal(_number_text(text))
     except InvalidOperation:
-        raise ValueError(f"{text!r} is no number") from None
+        raise ValueError(f"{text!r} is not a number") from None
 
 
 def _checked(number: int, wanted: DataType) -> int:
     limit = 2 ** (BITS[wanted.name] - 1)
     if not -limit <= number < limit:
-        raise ValueError(f"{number} is too large for {wanted.name}")
+        raise ValueError(f"{number} is out of range for {wanted.name}")
     return number
 
 
@@ -227,7 +227,7 @@ def _to_integer(wanted: DataType) -> Converter:
     Floats are clamped to the range of the type instead.
     """
     wrap, limit = fitting(wanted), 2 ** (BITS[wanted.name] - 1)
-    assert wrap is not None, "integers have a limit"
+    assert wrap is not None, "integer types always have a range"
 
     def convert(value: Any) -> int:
         if isinstance(value, float):
@@ -241,7 +241,7 @@ def _to_integer(wanted: DataType) -> Converter:
 
 def _to_decimal(wanted: DataType) -> Converter:
     fit = fitting(wanted)
-    assert fit is not None, "a DECIMAL has a scale"
+    assert fit is not None, "DECIMAL types always have a scale"
     return lambda value: fit(repr(value) if isinstance(value, float) else value)
 
 

@@ -242,7 +242,7 @@ def map_entries(values: dict[Any, Any]) -> list[tuple[Any, Any]]:
 def map_from_arrays(keys: list[Any], values: list[Any]) -> dict[Any, Any]:
     """Create a map from an array of keys and an array of values."""
     if len(keys) != len(values):
-        raise ValueError("MAP_FROM_ARRAYS needs as many values as keys")
+        raise ValueError("MAP_FROM_ARRAYS requires the same number of keys and values")
     return dict(zip(keys, values, strict=True))
 
 

@@ -64,8 +64,8 @@ def not_null(value: Any, column: str) -> Any:
     """Return a value for a NOT NULL column, or raise `SqlError` if the value is NULL."""
     if value is None:
         raise SqlError(
-            f"NULL came for the column {column!r}, which is NOT NULL",
-            hint="filter such rows, or write COALESCE(...)",
+            f"cannot write NULL to the NOT NULL column {column!r}",
+            hint="filter out these rows, or use COALESCE(...)",
         )
     return value
 
@@ -73,7 +73,7 @@ def not_null(value: Any, column: str) -> Any:
 @builtin("TYPEOF", "any, boolean?", DataTypes.STRING(False), strict=False)
 def type_of(value: Any, serializable: bool = False) -> str:
     """Declare TYPEOF, which the binder replaces with the type of its argument."""
-    raise AssertionError("the binder knows it")
+    raise AssertionError("TYPEOF must be resolved by the binder")
 
 
 @builtin("IS_ALPHA", "text", DataTypes.BOOLEAN(False), strict=False)

@@ -131,7 +131,7 @@ def changes(function: str, data_type: DataType) -> bool:
 
 def _made(convert_of: Callable[[DataType], Convert | None], types: Sequence[DataType]) -> Convert:
     convert = _within(convert_of, types[0])
-    assert convert is not None, "asked before, by `changes`"
+    assert convert is not None, "the caller must check `changes` first"
     return convert
 
 

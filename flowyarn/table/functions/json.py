@@ -49,7 +49,9 @@ def _steps(path: str) -> tuple[bool, tuple[str | int, ...]]:
         )
         position = step.end()
     if not text.startswith("$") or position < len(text):
-        raise SqlError(f"{path!r} is no JSON path", hint="such as '$.store.books[0].title'")
+        raise SqlError(
+            f"invalid JSON path {path!r}", hint="use a path such as '$.store.books[0].title'"
+        )
     return mode is not None and mode[1] == "lax", tuple(steps)
 
 
@@ -75,18 +77,18 @@ def _at(text: str, path: str) -> Any:
     try:
         matches = list(_found(json.loads(text), steps))
     except ValueError as error:
-        raise _NoJson(f"the text is no JSON: {error}") from error
+        raise _NoJson(f"invalid JSON: {error}") from error
     if "*" in steps:
         return matches
     if not matches:
-        raise (_Missing if may_be_empty else _NoJson)(f"there is nothing at {path}")
+        raise (_Missing if may_be_empty else _NoJson)(f"no value at path {path}")
     return matches[0]
 
 
 def _instead(behavior: str, default: Any, reason: Exception) -> Any:
     """Apply an ON EMPTY or ON ERROR behavior by returning its fallback value or raising."""
     if behavior == "ERROR":
-        raise SqlError(str(reason), hint="NULL ON EMPTY NULL ON ERROR gives NULL in its place")
+        raise SqlError(str(reason), hint="use NULL ON EMPTY NULL ON ERROR to return NULL instead")
     return default if behavior == "DEFAULT" else _EMPTY_VALUES.get(behavior)
 
 
@@ -111,9 +113,9 @@ def json_value(
     try:
         matches = _at(text, path)
         if matches is None:
-            raise _Missing(f"null is at {path}")
+            raise _Missing(f"the value at path {path} is null")
         if isinstance(matches, dict | list):
-            raise _NoJson(f"an object or array is at {path}")
+            raise _NoJson(f"expected a scalar at path {path}, got an object or array")
     except _Missing as reason:
         return _instead(on_empty, for_empty, reason)  # type: ignore[no-any-return]
     except _NoJson as reason:
@@ -133,9 +135,9 @@ def json_query(
         ):
             matches = [matches]
         if matches is None:
-            raise _Missing(f"null is at {path}")
+            raise _Missing(f"the value at path {path} is null")
         if not isinstance(matches, dict | list):
-            raise _NoJson(f"neither an object nor an array is at {path}")
+            raise _NoJson(f"expected an object or array at path {path}")
     except _Missing as reason:
         return _instead(on_empty, None, reason)  # type: ignore[no-any-return]
     except _NoJson as reason:

@@ -128,7 +128,7 @@ def builtin(
 
     def register(function: F) -> F:
         for name in names.split(", "):
-            assert name not in _functions, f"{name} is there twice"
+            assert name not in _functions, f"{name} is already registered"
             _functions[name] = BuiltIn(name, kinds, result_type, function, **details)
         return function
 

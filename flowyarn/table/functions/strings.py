@@ -297,4 +297,4 @@ def parse_url(url: str, part: str, key: str | None = None) -> str | None:
 @builtin("CURRENT_DATABASE", "", DataTypes.STRING(False))
 def current_database() -> str:
     """Declare CURRENT_DATABASE, which the binder replaces with a session constant."""
-    raise AssertionError("only a session has databases")
+    raise AssertionError("CURRENT_DATABASE must be resolved by the binder")

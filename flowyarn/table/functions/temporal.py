@@ -69,7 +69,8 @@ def current_timestamp() -> datetime.datetime:
 def current_watermark(time: datetime.datetime) -> datetime.datetime:
     """Raise `SqlError`. `Translation` replaces the supported calls with a column reference."""
     raise SqlError(
-        f"{WATERMARK} cannot be computed here", hint="write it in SELECT or WHERE, of one table"
+        f"{WATERMARK} cannot be computed here",
+        hint="use it in the SELECT or WHERE clause of a query on a single table",
     )
 
 
@@ -269,7 +270,7 @@ def to_date(text: str, pattern: str = "yyyy-MM-dd") -> datetime.date | None:
 def to_timestamp_ltz(number: Any, precision: int = 3) -> datetime.datetime | None:
     """Convert epoch seconds (precision 0) or milliseconds (precision 3) to a TIMESTAMP_LTZ."""
     if precision not in (0, 3):
-        raise SqlError(f"the precision of TO_TIMESTAMP_LTZ is 0 or 3, not {precision}")
+        raise SqlError(f"the precision of TO_TIMESTAMP_LTZ must be 0 or 3, got {precision}")
     try:
         return EPOCH + datetime.timedelta(milliseconds=float(number) * (1 if precision else 1000))
     except OverflowError:

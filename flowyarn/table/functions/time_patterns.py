@@ -99,7 +99,7 @@ def _parts(pattern: str) -> list[tuple[_Letter | None, str]]:
         else:
             raise SqlError(
                 f"{letter!r} in the time pattern {pattern!r} is not supported",
-                detail=f"there are {' '.join(_LETTERS)}",
+                detail=f"supported letters: {' '.join(_LETTERS)}",
             )
     return parts
 

@@ -96,9 +96,9 @@ def data_type_of(kind: TypeInformation) -> DataType:
     if isinstance(kind, TimeIntervalTypeInfo):
         return DataTypes.INTERVAL(DataTypes.DAY(), DataTypes.SECOND())
     raise ProgramError(
-        f"a table has columns of known types, and the stream has {kind}",
-        hint="declare it where the stream is made: output_type=Types.ROW_NAMED([...], [...]); "
-        "with Types.INT(), say, the table has one column, f0",
+        f"cannot derive table column types from the stream type {kind}",
+        hint="declare the type where the stream is created: output_type=Types.ROW_NAMED([...], "
+        "[...]); a simple type such as Types.INT() produces a single column, f0",
     )
 
 
@@ -133,7 +133,7 @@ def _type_of(value: Any) -> DataType:
             for name, field_value in zip(names, value, strict=True)
         ]
         return DataTypes.ROW(fields)
-    raise ProgramError(f"{value!r} is no value of a table")
+    raise ProgramError(f"unsupported value for a table column: {value!r}")
 
 
 def inside(

@@ -42,10 +42,11 @@ def declared(data_type: DataType, function: str) -> Convert:
             return None if value is None else convert(value)
         except (TypeError, ValueError, ArithmeticError) as error:
             raise TypeMismatchError(
-                f"{function} returned {short(value)} ({type(value).__name__}), "
-                f"which is no {data_type}",
+                f"{function} returned {short(value)} ({type(value).__name__}), which is not a "
+                f"valid {data_type}",
                 detail=str(error) or None,
-                hint="declare the type that the function returns, or return what was declared",
+                hint="declare the type that the function returns, or return a value of the "
+                "declared type",
             ) from None
 
     return result
@@ -74,7 +75,7 @@ def _converter(data_type: DataType) -> Convert:
 def _integer(limit: int, value: Any) -> int:
     number = value if type(value) is int else int(_number(value))
     if not -limit <= number < limit:
-        raise OverflowError("it is too large")
+        raise OverflowError("the value is out of range")
     return number
 
 
@@ -88,7 +89,7 @@ def _float(value: Any) -> float:
     number = float(_number(value))
     narrowed = c_float(number).value
     if math.isinf(narrowed) and not math.isinf(number):
-        raise OverflowError("it is too large")
+        raise OverflowError("the value is out of range")
     return narrowed
 
 
@@ -100,7 +101,7 @@ def _decimal(unit: Decimal, limit: Decimal, value: Any) -> Decimal:
         value = operator.index(value)
     number = Decimal(value).quantize(unit, ROUND_HALF_EVEN, EXACT)
     if not -limit < number < limit:
-        raise OverflowError("it is too large")
+        raise OverflowError("the value is out of range")
     return number
 
 
@@ -150,7 +151,7 @@ def _row(names: list[str], converters: list[Convert], value: Any) -> tuple[Any, 
     """Convert a row to its internal tuple form. The fields of a Row are matched by name."""
     values = value.get_fields_by_names(names) if isinstance(value, Row) else _plain(value)
     if len(values) != len(names):
-        raise ValueError(f"it has {len(values)} fields, and {len(names)} are declared")
+        raise ValueError(f"expected {len(names)} fields, got {len(values)}")
     pairs = zip(converters, values, strict=True)
     return tuple(
         [None if field_value is None else convert(field_value) for convert, field_value in pairs]

@@ -89,7 +89,7 @@ class WindowAggregate(SingleRel):
     def in_event_time(self) -> bool:
         """Whether the windows close in event time rather than processing time."""
         if self.windows is None:
-            assert self.input.window is not None, "rows have a window"
+            assert self.input.window is not None, "the input must already be windowed"
             return self.input.window.in_event_time
         return self.input.times[self.time] == ROWTIME
 
@@ -107,7 +107,7 @@ class WindowAggregate(SingleRel):
     def window(self) -> WindowColumns:
         start = len(self.keys)
         if self.windows is None:
-            assert self.input.window is not None, "rows have a window"
+            assert self.input.window is not None, "the input must already be windowed"
             return replace(self.input.window, start=start, end=start + 1)
         in_local_time = self.input.types[self.time].name == "TIMESTAMP_LTZ"
         return WindowColumns(start, start + 1, self.in_event_time, in_local_time, self.windows)

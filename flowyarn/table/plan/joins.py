@@ -104,7 +104,7 @@ class Join(Relation):
             times |= {column + width: time_kind for column, time_kind in right_times.items()}
         window = left.window if self.windowed and self.kind != "FULL" else None
         if window is not None and self.kind == "RIGHT":
-            assert right.window is not None, "both have windows"
+            assert right.window is not None, "both inputs must be windowed"
             start, end = right.window.start + width, right.window.end + width
             window = replace(right.window, start=start, end=end)
         return Traits(

@@ -390,7 +390,7 @@ class Correlate(SingleRel):
 
 def _in_common(fields: Sequence[RowField]) -> RowField:
     data_type = common_type([field.data_type for field in fields])
-    assert data_type is not None, "the parts of a union have columns of the same types"
+    assert data_type is not None, "the inputs of a union must have compatible column types"
     return RowField(fields[0].name, data_type)
 
 

@@ -25,7 +25,7 @@ def altered(table: TableDescriptor, node: AlterTable, text: SqlText) -> TableDes
             options.pop(key, None)
         connector = options.pop("connector", None)
         if connector is None:
-            raise text.error("a table needs a connector", node.position)
+            raise text.error("a table requires a connector", node.position)
         return replace(table, connector=connector, options=options)
     change = {"RENAME": _renamed, "DROP": _dropped}.get(node.action, _with_parts)
     schema = change(table.schema, node, text)
@@ -38,7 +38,7 @@ def altered(table: TableDescriptor, node: AlterTable, text: SqlText) -> TableDes
     for dependent, keys in used.items():
         for key in keys:
             if key not in names:
-                raise text.error(f"{dependent} needs the column {key!r}", node.position)
+                raise text.error(f"{dependent} requires column {key!r}", node.position)
     return replace(table, schema=schema)
 
 
@@ -46,14 +46,14 @@ def _place(columns: Sequence[Column], name: str, position: int, text: SqlText) -
     """Return the index of a column. `position` is the statement offset to report in errors."""
     names = [column.name for column in columns]
     if name not in names:
-        raise text.error(f"there is no column {name!r}", position, nearest(name, names))
+        raise text.error(f"column {name!r} does not exist", position, nearest(name, names))
     return names.index(name)
 
 
 def _renamed(schema: Schema, node: AlterTable, text: SqlText) -> Schema:
     old, new = node.names
     if new in [column.name for column in schema.columns]:
-        raise text.error(f"there is a column {new!r} already", node.position)
+        raise text.error(f"column {new!r} already exists", node.position)
     columns = list(schema.columns)
     index = _place(columns, old, node.position, text)
     columns[index] = replace(columns[index], name=new)
@@ -76,11 +76,11 @@ def _dropped(schema: Schema, node: AlterTable, text: SqlText) -> Schema:
 def _with_parts(schema: Schema, node: AlterTable, text: SqlText) -> Schema:
     """Apply an ADD clause, whose parts must be new, or a MODIFY clause, whose parts must exist."""
     parts, adds, places = node.parts, node.action == "ADD", dict(node.places)
-    assert parts is not None, "ADD and MODIFY say what"
+    assert parts is not None, "ADD and MODIFY always have schema parts"
     columns = list(schema.columns)
     for new_column in parts.columns:
         if adds and new_column.name in [column.name for column in columns]:
-            raise text.error(f"there is a column {new_column.name!r} already", new_column.position)
+            raise text.error(f"column {new_column.name!r} already exists", new_column.position)
         index = len(columns)
         if not adds:
             index = _place(columns, new_column.name, node.position, text)
@@ -99,7 +99,9 @@ def _with_parts(schema: Schema, node: AlterTable, text: SqlText) -> Schema:
     ):
         if new and bool(old) == adds:
             hint = "ALTER TABLE ... MODIFY" if adds else "ALTER TABLE ... ADD"
-            raise text.error(f"there is {'a' if old else 'no'} {part_name}", node.position, hint)
+            raise text.error(
+                f"the table has {'a' if old else 'no'} {part_name}", node.position, hint
+            )
     return Schema(
         tuple(columns),
         parts.watermark or schema.watermark,

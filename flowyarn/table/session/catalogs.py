@@ -90,7 +90,8 @@ class Catalogs:
             options = self.store.find(catalog)
             if options is None:
                 raise SqlError(
-                    f"there is no catalog {catalog!r}", hint=nearest(catalog, self.catalog_names())
+                    f"catalog {catalog!r} does not exist",
+                    hint=nearest(catalog, self.catalog_names()),
                 )
             self._open(catalog, options)
         elif catalog in self.outside:  # other clients can create databases too
@@ -114,7 +115,7 @@ class Catalogs:
             SqlError: If the catalog already exists or the options are invalid.
         """
         if catalog in self.catalog_names():
-            raise SqlError(f"there is a catalog {catalog!r} already")
+            raise SqlError(f"catalog {catalog!r} already exists")
         self.store.check_name(catalog)
         self._open(catalog, options)
         self.store.keep(catalog, options)
@@ -156,8 +157,8 @@ class Catalogs:
         if backend is None or isinstance(backend, WritableCatalogBackend):
             return backend
         raise SqlError(
-            f"the catalog {catalog!r} shows what a server has, and can only be read",
-            hint="CREATE TEMPORARY TABLE and CREATE TEMPORARY VIEW are for this session",
+            f"catalog {catalog!r} reflects an external server and is read-only",
+            hint="use CREATE TEMPORARY TABLE or CREATE TEMPORARY VIEW for objects in this session",
         )
 
     # -------------------------------------------------------------------------------- functions
@@ -181,7 +182,7 @@ class Catalogs:
             return catalog, names[0], names[1]
         if len(names) == 3:
             return names[0], names[1], names[2]
-        raise SqlError(f"{'.'.join(names)!r} is no name: it is catalog.database.name at most")
+        raise SqlError(f"invalid name {'.'.join(names)!r}: expected at most catalog.database.name")
 
     def find(self, names: Sequence[str], text: SqlText, position: int = -1) -> Any:
         """Return the table or view with a name.
@@ -198,9 +199,10 @@ class Catalogs:
                 else []
             )
             hint = (
-                nearest(names[-1], available) or f"there are {', '.join(available) or 'none yet'}"
+                nearest(names[-1], available)
+                or f"available tables: {', '.join(available) or 'none yet'}"
             )
-            raise text.error(f"there is no table {'.'.join(names)!r}", position, hint)
+            raise text.error(f"table {'.'.join(names)!r} does not exist", position, hint)
         return entry
 
     def entry(self, path: Path) -> TableDescriptor | View | None:
@@ -237,11 +239,11 @@ class Catalogs:
         path = self.path(names)
         catalog, database, name = path
         if not self.has_database(catalog, database):
-            raise SqlError(f"there is no database {catalog}.{database}")
+            raise SqlError(f"database {catalog}.{database} does not exist")
         if path in self.entries and not replaces:
             raise SqlError(
-                f"there is a table or view {name!r} already",
-                hint=f"DROP it first, or write IF NOT EXISTS: {'.'.join(path)}",
+                f"table or view {name!r} already exists",
+                hint=f"DROP it first, or use IF NOT EXISTS: {'.'.join(path)}",
             )
         self.forget(path)
         self.entries[path] = entry
@@ -259,7 +261,7 @@ class Catalogs:
         entry = self.find(node.path, text, node.position)
         if isinstance(entry, View):
             if node.options:
-                raise text.error("a view has no options", node.position)
+                raise text.error("a view does not accept options", node.position)
             return self._meaning(self.path(node.path), entry)
         assert isinstance(entry, TableDescriptor)
         key = (self.path(node.path), node.options)
@@ -289,7 +291,7 @@ class Catalogs:
                     self._views.pop(path, None)
         relation = self._views[path]
         if relation is None:
-            raise SqlError(f"the view {path[-1]!r} is made of itself")
+            raise SqlError(f"view {path[-1]!r} references itself")
         return relation
 
 
@@ -306,6 +308,6 @@ def _behind_delta(options: Mapping[str, str]) -> Mapping[str, str]:
     catalog_type = backend_options.pop("catalog-type", "in-memory")
     if catalog_type not in types:
         raise SqlError(
-            f"the catalog-type of a delta-catalog is in-memory or hive, not {catalog_type!r}"
+            f"catalog-type of a delta-catalog must be in-memory or hive, got {catalog_type!r}"
         )
     return {**backend_options, "type": types[catalog_type]}

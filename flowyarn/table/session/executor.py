@@ -84,7 +84,7 @@ def _python_function(target: str) -> Any:
     try:
         return getattr(importlib.import_module(module), name)
     except (ImportError, AttributeError, ValueError) as error:
-        raise SqlError(f"there is no Python function {target!r}", detail=str(error)) from error
+        raise SqlError(f"cannot load Python function {target!r}", detail=str(error)) from error
 
 
 class StatementExecutor:
@@ -123,7 +123,7 @@ class StatementExecutor:
 
     @singledispatchmethod
     def _run(self, node: Node) -> TableResult:
-        raise AssertionError(f"{node} is no statement")
+        raise AssertionError(f"{node} is not a statement")
 
     # -------------------------------------------------------------------------------- queries
 
@@ -184,7 +184,7 @@ class StatementExecutor:
         if node.like:
             like_table = self._catalogs.find(node.like, self._text, node.position)
             if not isinstance(like_table, TableDescriptor):
-                raise self._text.error("a table is LIKE a table, not a view", node.position)
+                raise self._text.error("LIKE requires a table, not a view", node.position)
             excluded = _LEFT_OUT if "ALL" in node.excluded else node.excluded
             like_columns = like_table.schema.columns
             inherited = [
@@ -212,15 +212,15 @@ class StatementExecutor:
         connector = options.pop("connector", usual)
         if connector is None:
             raise self._text.error(
-                "a table needs a connector", node.position, "WITH ('connector' = '...', ...)"
+                "a table requires a connector", node.position, "WITH ('connector' = '...', ...)"
             )
         names = [column.name for column in columns]
         for name in (*primary_key, *partition_keys):
             if name not in names:
-                raise self._text.error(f"there is no column {name!r}", node.position)
+                raise self._text.error(f"column {name!r} does not exist", node.position)
         for column in columns:
             if names.count(column.name) > 1:
-                raise self._text.error(f"there are two columns {column.name!r}", column.position)
+                raise self._text.error(f"duplicate column {column.name!r}", column.position)
         schema = Schema(columns, watermark, primary_key)
         return TableDescriptor(connector, schema, options, partition_keys, node.comment)
 
@@ -230,7 +230,9 @@ class StatementExecutor:
             return TableResult()
         if not node.temporary and self._owner(node) is not None:
             raise self._text.error(
-                "views are kept for this session only", node.position, "CREATE TEMPORARY VIEW"
+                "this catalog cannot store views; only session views are supported",
+                node.position,
+                "CREATE TEMPORARY VIEW",
             )
         if node.replaces:
             self._entry(node, View, "view")
@@ -242,7 +244,7 @@ class StatementExecutor:
                 return relation
             if len(node.columns) != len(relation.fields):
                 raise text.error(
-                    f"the view names {len(node.columns)} columns, and the query gives "
+                    f"the view declares {len(node.columns)} columns, but the query returns "
                     f"{len(relation.fields)}",
                     node.position,
                 )
@@ -255,7 +257,7 @@ class StatementExecutor:
         """Return the table or view that a statement modifies, after checking its kind."""
         entry = self._catalogs.find(node.path, self._text, node.position)
         if not isinstance(entry, kind):
-            raise self._text.error(f"{'.'.join(node.path)!r} is no {name}", node.position)
+            raise self._text.error(f"{'.'.join(node.path)!r} is not a {name}", node.position)
         return entry
 
     def _owner(self, node: CreateTable | CreateView | AlterTable | Rename) -> Any:
@@ -272,7 +274,7 @@ class StatementExecutor:
     @_run.register
     def _(self, node: StopJob) -> TableResult:
         raise self._text.error(
-            "a program cannot stop jobs by STOP JOB",
+            "STOP JOB is not supported in a program",
             node.position,
             "result.get_job_client().cancel(), or `flow stop`",
         )
@@ -296,7 +298,7 @@ class StatementExecutor:
         if owner is not None:
             (catalog, *old), (other, *new) = map(self._catalogs.path, (node.path, node.new_path))
             if catalog != other:
-                raise self._text.error("a table stays in its catalog", node.position)
+                raise self._text.error("cannot move a table to another catalog", node.position)
             owner.rename(*old, *new)
             return TableResult()
         self._catalogs.put(node.new_path, result, replaces=False)
@@ -307,7 +309,7 @@ class StatementExecutor:
     def _(self, node: CreateFunction) -> TableResult:
         if node.language != "PYTHON":
             raise self._text.error(
-                f"functions of {node.language.capitalize()} are not supported: there is no JVM",
+                f"{node.language.capitalize()} functions are not supported because there is no JVM",
                 node.position,
                 "AS 'module.function' LANGUAGE PYTHON",
             )
@@ -315,7 +317,7 @@ class StatementExecutor:
         if self._catalogs.function(name) is not None:
             if node.if_not_exists:
                 return TableResult()
-            raise self._text.error(f"there is a function {name!r} already", node.position)
+            raise self._text.error(f"function {name!r} already exists", node.position)
         self._environment.create_temporary_function(name, _python_function(node.target))
         return TableResult()
 
@@ -329,7 +331,7 @@ class StatementExecutor:
         catalog = self._catalog_of(node)
         owner, existing = self._owner_of(catalog, node), self._catalogs.databases_of(catalog)
         if name in existing and not node.if_not_exists:
-            raise self._text.error(f"there is a database {name!r} already", node.position)
+            raise self._text.error(f"database {name!r} already exists", node.position)
         if name not in existing:
             if owner is not None:
                 owner.create_database(name, dict(node.options))
@@ -353,7 +355,7 @@ class StatementExecutor:
         else:
             result = self._drop_namespace(node)
         if not result and not node.if_exists:
-            raise self._text.error(f"there is no {node.kind.lower()} {name!r}", node.position)
+            raise self._text.error(f"{node.kind.lower()} {name!r} does not exist", node.position)
         return TableResult()
 
     def _catalog_of(self, node: CreateNamespace | Drop) -> str:
@@ -452,7 +454,7 @@ class StatementExecutor:
 
     def _databases_in(self, node: Show) -> list[str]:
         if len(node.path) > 1:
-            raise self._text.error("databases are in a catalog, which has one name", node.position)
+            raise self._text.error("a catalog name must be a single identifier", node.position)
         catalog = node.path[0] if node.path else self._catalogs.current[0]
         return sorted(self._catalogs.databases_of(catalog))
 
@@ -462,7 +464,7 @@ class StatementExecutor:
             return self._catalogs.names(kind)
         catalog, database, _ = self._catalogs.path((*node.path, ""))
         if not self._catalogs.has_database(catalog, database):
-            raise self._text.error(f"there is no database {catalog}.{database}", node.position)
+            raise self._text.error(f"database {catalog}.{database} does not exist", node.position)
         return self._catalogs.names(kind, (catalog, database))
 
     def _function_names(self) -> list[str]:

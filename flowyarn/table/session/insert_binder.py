@@ -41,7 +41,7 @@ class InsertBinder:
         """
         entry = self._session.catalogs.find(path, self._text, position)
         if not isinstance(entry, TableDescriptor):
-            raise self._text.error(f"nothing can be written to the view {path[-1]!r}", position)
+            raise self._text.error(f"cannot insert into view {path[-1]!r}", position)
         return entry
 
     def named_target(self, target: str | TableDescriptor) -> tuple[TableDescriptor, str]:
@@ -81,7 +81,7 @@ class InsertBinder:
             if name not in types:
                 raise self._no_column(name, node, list(types))
             if not isinstance(value, Literal):
-                raise self._text.error("PARTITION gives constants", value.position)
+                raise self._text.error("PARTITION values must be constants", value.position)
             constants[name] = adapted(Constant(value.data_type, value.value), types[name])
         return constants
 
@@ -98,7 +98,7 @@ class InsertBinder:
         names = node.columns or tuple([name for name in column_names if name not in constants])
         if len(names) != len(rows.fields):
             raise self._text.error(
-                f"{len(names)} columns are named, and the query gives {len(rows.fields)}",
+                f"INSERT expects {len(names)} columns, but the query returns {len(rows.fields)}",
                 node.position,
             )
         for name in names:

@@ -203,7 +203,7 @@ class TableSession:
         if ExplainDetail.PLAN_ADVICE in details:
             text += "\nNo available advice...\n"
         if ExplainDetail.ESTIMATED_COST in details:
-            text += "\nNo costs are estimated: a query has one plan.\n"
+            text += "\nCost estimates are not available because each query has only one plan.\n"
         if ExplainDetail.JSON_EXECUTION_PLAN in details:
             text += f"\n== Physical Execution Plan ==\n{self._json_plan(relations)}\n"
         return text

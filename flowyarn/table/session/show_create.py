@@ -9,7 +9,7 @@ from flowyarn.table.table_descriptor import TableDescriptor
 
 def expression_text(part: Column | Watermark) -> str:
     """Return the SQL text of a computed column's or a watermark's expression."""
-    assert part.expression is not None, "it has one"
+    assert part.expression is not None, "expected a computed column or a watermark"
     return part.text or written(part.expression)
 
 

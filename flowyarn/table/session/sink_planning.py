@@ -69,7 +69,7 @@ def sink_rows(
     sink_fields = table.schema.written_fields
     if len(sink_fields) != len(relation.fields):
         raise SqlError(
-            f"the table {name!r} has {len(sink_fields)} columns, and the query "
+            f"table {name!r} has {len(sink_fields)} columns, but the query returns "
             f"{len(relation.fields)}",
             detail=f"table: {', '.join(map(str, sink_fields))}\n"
             f"query: {', '.join(map(str, relation.fields))}",
@@ -81,7 +81,7 @@ def sink_rows(
         sink_type = field.data_type
         if not fits_implicitly(source_column.data_type, sink_type):
             raise SqlError(
-                f"the column {field.name!r} of {name!r} is {sink_type}, and the query gives "
+                f"column {field.name!r} of {name!r} is {sink_type}, but the query returns "
                 f"{source_column.data_type}",
                 hint=f"write CAST(... AS {with_nullability(sink_type, True)})",
             )
@@ -157,7 +157,7 @@ def written(settings: Settings, insertion: Insertion) -> Written:
     relation, table, name = insertion.relation, insertion.table, insertion.name
     if insertion.overwrites and not settings.batch:
         raise SqlError(
-            f"INSERT OVERWRITE of {name!r} needs batch mode: a stream replaces nothing",
+            f"INSERT OVERWRITE of {name!r} requires batch mode",
             hint="SET 'execution.runtime-mode' = 'batch'",
         )
     rows = sink_rows(relation, table, name, drops_nulls=settings.drops_nulls)
@@ -165,20 +165,20 @@ def written(settings: Settings, insertion: Insertion) -> Written:
     updates = rows.is_updating and not settings.batch
     if updates and accepts is SinkChangelogMode.INSERTS:
         raise SqlError(
-            f"the table {name!r} takes new rows only, and the query changes rows",
+            f"table {name!r} is insert-only, but the query produces updates",
             detail=next(_updating(rows)),
-            hint="group by windows, or write to a table that takes changes "
-            "(upsert-kafka, jdbc with a primary key, print)",
+            hint="group by windows, or write to a table that accepts updates (upsert-kafka, jdbc "
+            "with a primary key, print)",
         )
     keys = table.schema.primary_key
     if updates and accepts is SinkChangelogMode.UPSERTS and not keys:
         raise SqlError(
-            f"the table {name!r} needs a primary key: the query changes rows",
+            f"table {name!r} needs a primary key because the query produces updates",
             hint="PRIMARY KEY (column) NOT ENFORCED",
         )
     if updates and not keys and SINK_PARALLELISM in table.options:
         raise SqlError(
-            f"{SINK_PARALLELISM} of {name!r} would mix up the changes of a row",
+            f"{SINK_PARALLELISM} of {name!r} could reorder the updates of a row",
             hint="declare PRIMARY KEY (column) NOT ENFORCED",
         )
     sink_input = Written(rows)

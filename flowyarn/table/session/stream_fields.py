@@ -77,8 +77,9 @@ def _wanted(expression: Expression) -> _Wanted:
         node = node.arguments[0]  # type: ignore[attr-defined]
     if not isinstance(node, Name) or len(node.parts) != 1:
         raise ProgramError(
-            f"a column of a stream is one of its fields, or a time, not {expression}",
-            hint='col("a"), col("a").alias("b"), col("ts").rowtime; select(...) computes others',
+            f"a column must be a field of the stream or a time attribute, got {expression}",
+            hint='use col("a"), col("a").alias("b") or col("ts").rowtime; compute other columns '
+            "with select(...)",
         )
     return _Wanted(node.parts[0], expression.given_name, time)
 
@@ -100,25 +101,26 @@ def _column(
         if field is not None:
             raise ProgramError(
                 f"the processing time {wanted.name!r} would replace the field {field.name!r}",
-                hint="it is a column of its own, with a new name, behind the fields",
+                hint="add the processing time as a separate column with a new name, after the "
+                "fields",
             )
         return Column(name, expression=Call("PROCTIME"))
     if field is None and by_name and (not wanted.time or wanted.alias is not None):
         raise ProgramError(
             f"the stream has no field {wanted.name!r}",
-            hint=nearest(wanted.name, names.split(", ")) or f"there are {names}",
+            hint=nearest(wanted.name, names.split(", ")) or f"available fields: {names}",
         )
     if wanted.time == ROWTIME:
         if field is not None and field.data_type.name not in ("BIGINT", *TIMES):
             raise ProgramError(
-                f"the event time {name!r} would replace the field {field.name!r}, "
-                f"which is {field.data_type} and no time",
+                f"the event time {name!r} would replace the field {field.name!r}, which is "
+                f"{field.data_type} and not a time type",
             )
         return Column(name, expression=Name((TIMESTAMP,)))
     if field is None:
         raise ProgramError(
             f"the stream has no field for {name!r}",
-            hint=f"its records have {len(fields)}: {names}",
+            hint=f"the records have {len(fields)} field(s): {names}",
         )
     return Column(name, expression=Name((field.name,)))
 
@@ -128,7 +130,7 @@ def _check_once(columns: Sequence[Column], wanted: Sequence[_Wanted]) -> None:
     names = [column.name for column in columns]
     for name in names:
         if names.count(name) > 1:
-            raise ProgramError(f"several columns are called {name!r}", hint="use alias(...)")
+            raise ProgramError(f"duplicate column name {name!r}", hint="use alias(...)")
     for time_kind, label in ((ROWTIME, "event time"), (PROCTIME, "processing time")):
         if [request.time for request in wanted].count(time_kind) > 1:
-            raise ProgramError(f"a table has one {label} at most")
+            raise ProgramError(f"a table can have at most one {label} attribute")

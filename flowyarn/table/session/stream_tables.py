@@ -82,7 +82,7 @@ def relation_with_schema(
         missing = next(name for name in declared if name in unknown)
         raise ProgramError(
             f"the stream has no field {missing!r}",
-            hint=f"it has {', '.join([field.name for field in fields])}",
+            hint=f"available fields: {', '.join([field.name for field in fields])}",
         )
     columns = schema.columns
     if not schema.physical_fields:  # without physical columns, use the stream's fields
@@ -159,8 +159,9 @@ def _without_timestamp(relation: Relation, schema: Schema) -> Relation:
         ):
             raise SqlError(
                 f"the column {name!r} cannot be metadata of a stream",
-                detail="a record has its timestamp, the metadata 'rowtime': the query's event time",
-                hint=f'Schema.new_builder().column("{name}", ...) makes it a field',
+                detail="the only metadata of a record is its timestamp, 'rowtime', which must be "
+                "the query's event time",
+                hint=f'use Schema.new_builder().column("{name}", ...) to declare it as a field',
             )
     fields = zip(relation.names, relation.references(), strict=True)
     return project(relation, [(name, field) for name, field in fields if name not in metadata])
@@ -173,7 +174,7 @@ def _key_of(relation: Relation, schema: Schema | None) -> Sequence[int]:
     candidate_keys = [key for key in relation.traits.keys if holds_for(relation.traits.order, key)]
     if not candidate_keys:
         raise SqlError(
-            "updates without the rows that they replace need a primary key",
+            "an upsert changelog requires a primary key",
             hint='Schema.new_builder().primary_key("id").build(), or ChangelogMode.all()',
         )
     return sorted(min(candidate_keys, key=lambda key: len(key)))

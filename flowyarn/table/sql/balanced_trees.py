@@ -42,6 +42,7 @@ def too_deep() -> SqlError:
     """Return the error for a query whose nesting exceeds Python's recursion limit."""
     return SqlError(
         "the query is nested too deeply",
-        detail="each operator but AND and OR, each WHEN and each UNION is a level",
-        hint="compute it in parts, as views or tables; for many cases, join a table of them",
+        detail="each WHEN, each UNION and each operator other than AND and OR adds a nesting level",
+        hint="split the query into views or tables; replace a long CASE with a join to a lookup "
+        "table",
     )

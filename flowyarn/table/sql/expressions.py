@@ -212,11 +212,12 @@ class ExpressionParser(TokenReader):
                 self.need("]")
             elif self.take("."):
                 if self.take("*"):
-                    self.refuse("the star of a row", position)
+                    self.refuse("expanding a row with .*", position)
                 value = FieldOf(value, self.name(any_word=True), position=position)
             elif self.at("AT", "TIME", "ZONE"):
                 self.refuse(
-                    "AT TIME ZONE", hint="CONVERT_TZ(text, from, to) converts between zones"
+                    "AT TIME ZONE",
+                    hint="use CONVERT_TZ(text, from, to) to convert between time zones",
                 )
             else:
                 return value
@@ -322,7 +323,9 @@ class ExpressionParser(TokenReader):
                 type_name, "2026-01-31 23:59:59.999"
             )
             raise self.source.error(
-                f"{text!r} is no {type_name.lower()}", position, f"the form is {type_name} '{form}'"
+                f"{text!r} is not a valid {type_name.lower()}",
+                position,
+                f"the expected format is {type_name} '{form}'",
             ) from None
 
     def _bytes(self) -> Literal:
@@ -345,7 +348,9 @@ class ExpressionParser(TokenReader):
             sign, text = -sign, text[1:]
         value = _interval_of(text, first, last)
         if value is None:
-            raise self.source.error(f"{text!r} is no interval in {first} to {last}", text_position)
+            raise self.source.error(
+                f"{text!r} is not a valid {first} TO {last} interval", text_position
+            )
         if isinstance(value, int):
             return Literal(
                 sign * value, DataType("INTERVAL_YEAR_MONTH", (), False), position=position

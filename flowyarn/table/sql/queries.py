@@ -125,13 +125,15 @@ class QueryParser(ExpressionParser):
         for hint, names in (("STATE_TTL", hints.ttls), ("LOOKUP", hints.retries)):
             if names:
                 name = min(names)
-                raise self.source.error(f"{hint} names {name!r}, which FROM has not", position)
+                raise self.source.error(
+                    f"the {hint} hint refers to {name!r}, which is not in the FROM clause", position
+                )
         where = self.expression() if self.take("WHERE") else None
         group_by = self._group_by() if self.take("GROUP", "BY") else None
         having = self.expression() if self.take("HAVING") else None
         windows = self.several(self._named_window) if self.take("WINDOW") else []
         if self.at("QUALIFY"):
-            self.refuse("QUALIFY", hint="filter ROW_NUMBER() in a query around this one")
+            self.refuse("QUALIFY", hint="filter on ROW_NUMBER() in an outer query")
         return Select(
             tuple(items),
             relation,
@@ -169,15 +171,15 @@ class QueryParser(ExpressionParser):
         times = {"fixed-delay", "max-attempts"}
         if retry_keys != times | _RETRY.keys() or "table" not in options:
             raise self.source.error(
-                "the hint LOOKUP needs 'table', and to ask again "
+                "to retry lookups, the LOOKUP hint requires 'table' and the options "
                 f"{', '.join(map(repr, sorted(times | _RETRY.keys())))}",
                 position,
             )
         for key, value in _RETRY.items():
             if options[key].lower() != value:
-                raise self.source.error(f"{key} is {value}, not {options[key]!r}", position)
+                raise self.source.error(f"{key} must be {value}, got {options[key]!r}", position)
         if not options["max-attempts"].isdecimal():
-            raise self.source.error("max-attempts is a number", position)
+            raise self.source.error("max-attempts must be a non-negative integer", position)
         delay_ms = self._duration_ms(options["fixed-delay"], position)
         found.retries[options["table"]] = int(options["max-attempts"]), delay_ms
 
@@ -302,7 +304,7 @@ class QueryParser(ExpressionParser):
         self.need("MEASURES")
         measures = self.several(self._measure)
         if self.at("ALL", "ROWS"):
-            self.refuse("ALL ROWS PER MATCH", hint="ONE ROW PER MATCH is")
+            self.refuse("ALL ROWS PER MATCH", hint="use ONE ROW PER MATCH")
         self.take("ONE", "ROW", "PER", "MATCH")
         skip, skip_to = self._skip() if self.take("AFTER", "MATCH", "SKIP") else ("TO NEXT ROW", "")
         self.need("PATTERN")
@@ -326,7 +328,9 @@ class QueryParser(ExpressionParser):
 
     def _measure(self) -> SelectItem:
         if self.at("RUNNING"):
-            self.refuse("RUNNING in MEASURES", hint="with one row a match all are FINAL")
+            self.refuse(
+                "RUNNING in MEASURES", hint="with ONE ROW PER MATCH, all measures are FINAL"
+            )
         self.take("FINAL")
         item = self._item()
         if item.alias is None:
@@ -355,7 +359,8 @@ class QueryParser(ExpressionParser):
         if self.token.keyword in ("(", "|", "{", "PERMUTE"):
             self.refuse(
                 f"{self.token.text!r} in a pattern",
-                hint="a pattern is variables one after the other, each with *, +, ? or {n,m}",
+                hint="a pattern must be a sequence of variables, each optionally followed by *, "
+                "+, ? or {n,m}",
             )
         name = self.name()
         least = 1

@@ -136,8 +136,8 @@ class TokenReader:
         actual = token.text if token.kind is TokenKind.END else f"{token.text!r}"
         hint = None
         if token.keyword in RESERVED and expected.endswith("name"):
-            hint = f"{token.keyword} is a word of SQL: as a name it is written `{token.text}`"
-        raise self.source.error(f"expected {expected}, not {actual}", token.position, hint)
+            hint = f"{token.keyword} is a reserved word; to use it as a name, write `{token.text}`"
+        raise self.source.error(f"expected {expected}, got {actual}", token.position, hint)
 
     def refuse(self, what: str, position: int | None = None, hint: str | None = None) -> NoReturn:
         """Raise a `SqlError` for valid SQL that is not supported."""
@@ -184,7 +184,7 @@ class TokenReader:
     def integer(self) -> int:
         """Parse an unsigned integer literal."""
         if self.token.kind is not TokenKind.NUMBER or not self.token.text.isdecimal():
-            self.fail("a whole number")
+            self.fail("an integer")
         if len(self.token.text) > _INTEGER_DIGITS_MAX:
             raise self.source.error("the number is too large", self.token.position)
         return int(self.advance().text)
@@ -269,7 +269,8 @@ class TokenReader:
                 raise self.source.error(
                     f"DECIMAL({precision}, {scale}) is not a valid type",
                     start.position,
-                    f"the precision is 1 to {DECIMAL_DIGITS_MAX}, and the scale is at most that",
+                    f"the precision must be between 1 and {DECIMAL_DIGITS_MAX}, and the scale "
+                    "must not exceed it",
                 )
             return DataTypes.DECIMAL(precision, scale)
         if name == "ARRAY":
@@ -283,7 +284,7 @@ class TokenReader:
             return self._row_type()
         if name in ("RAW", "INTERVAL", "STRUCTURED", "VARIANT"):
             self.refuse(f"the type {name}", start.position)
-        raise self.source.error(f"there is no type {name}", start.position)
+        raise self.source.error(f"unknown type {name}", start.position)
 
     def _with_zone(self, name: str, size: int) -> DataType | None:
         """Parse a time zone suffix. Return TIMESTAMP_LTZ for WITH LOCAL TIME ZONE, or None."""
@@ -292,7 +293,7 @@ class TokenReader:
         if self.take("WITH", "LOCAL", "TIME", "ZONE"):
             return DataTypes.TIMESTAMP_LTZ(size)
         if self.at("WITH", "TIME", "ZONE"):
-            self.refuse("a time with a zone of its own", hint="TIMESTAMP_LTZ is a point in time")
+            self.refuse("WITH TIME ZONE", hint="use TIMESTAMP_LTZ to represent a point in time")
         self.take("WITHOUT", "TIME", "ZONE")
         return None
 

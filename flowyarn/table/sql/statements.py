@@ -173,7 +173,7 @@ class StatementParser(QueryParser):
             target = self.string()
             language = self.name(any_word=True).upper() if self.take("LANGUAGE") else "JAVA"
             if self.at("USING"):
-                self.refuse("USING of a function")
+                self.refuse("CREATE FUNCTION ... USING")
             return CreateFunction(path, target, language, if_not_exists, position=position)
         if self.take("COMMENT"):
             self.string()
@@ -233,7 +233,7 @@ class StatementParser(QueryParser):
         position = self.token.position
         if self.take("WATERMARK", "FOR"):
             if table.watermark is not None:
-                raise self.source.error("a table has one watermark at most", position)
+                raise self.source.error("a table can have at most one watermark", position)
             name = ".".join(self.path())
             self.need("AS")
             start = self.token.position
@@ -257,10 +257,10 @@ class StatementParser(QueryParser):
 
     def _with_key(self, table: CreateTable, key: tuple[str, ...], position: int) -> CreateTable:
         if table.primary_key:
-            raise self.source.error("a table has one primary key at most", position)
+            raise self.source.error("a table can have at most one primary key", position)
         if not self.take("NOT", "ENFORCED"):
             raise self.source.error(
-                "a primary key cannot be enforced: the data are not the table's own",
+                "a primary key cannot be enforced because the data is stored in an external system",
                 position,
                 "write PRIMARY KEY (...) NOT ENFORCED",
             )
@@ -297,7 +297,8 @@ class StatementParser(QueryParser):
         action = self.need_one(("ADD", "DROP", "MODIFY", "RENAME", "RESET", "SET"))
         if self.at("PARTITION"):
             self.refuse(
-                f"{action} PARTITION", hint="partitions are directories: they come with files"
+                f"{action} PARTITION",
+                hint="partitions are directories that are created when files are written",
             )
         statement = AlterTable(path, action, if_exists=if_exists, position=position)
         if action == "SET":
@@ -417,7 +418,7 @@ def parse_statements(text: str) -> list[Node]:
             if not parser.take(";") and not parser.ended:
                 parser.fail("; or the end of the statement")
     except RecursionError:
-        raise SqlError("the statement has too many parentheses in one another") from None
+        raise SqlError("the statement is nested too deeply") from None
     return statements
 
 
@@ -426,7 +427,7 @@ def parse_statement(text: str) -> Node:
     statements = parse_statements(text)
     if len(statements) != 1:
         raise SqlText(text).error(
-            f"one statement was expected, not {len(statements)}",
+            f"expected one statement, got {len(statements)}",
             statements[1].position if statements else -1,
         )
     return statements[0]
@@ -436,7 +437,7 @@ def parse_query(text: str) -> Query:
     """Parse a query; see `parse_statements`."""
     statement = parse_statement(text)
     if not isinstance(statement, Query):
-        raise SqlText(text).error("a query was expected", statement.position)
+        raise SqlText(text).error("expected a query", statement.position)
     return statement
 
 

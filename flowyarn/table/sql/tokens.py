@@ -111,8 +111,8 @@ class SqlText:
             token_kind = "string" if character == "'" else "name"
             return self.error(f"a {token_kind} has no closing {character}", position)
         if character == "/":
-            return self.error("a comment has no end", position)
-        hint = "names are quoted as `name`, strings as 'text'" if character == '"' else None
+            return self.error("unterminated comment", position)
+        hint = "quote identifiers as `name` and strings as 'text'" if character == '"' else None
         return self.error(f"unexpected {character!r}", position, hint)
 
 

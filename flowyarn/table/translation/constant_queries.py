@@ -37,5 +37,5 @@ def constant_rows(relation: Relation, settings: Settings) -> list[Row] | None:
                 rows = list(compress(rows, calculation.passes(rows)))
             rows = calculation.project(rows)
         except (ArithmeticError, ValueError) as error:
-            raise SqlError(f"this cannot be computed: {error}") from error
+            raise SqlError(f"cannot evaluate the query: {error}") from error
     return [Row(*row) for row in rows]

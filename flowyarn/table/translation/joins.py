@@ -118,7 +118,9 @@ def _join_function(relation: Join, translation: Translation, matching: JoinCondi
         return BatchJoin(joiner, changes)
     if relation.windowed:
         left, right = relation.left.window, relation.right.window
-        assert left is not None and right is not None, "both have windows"
+        assert left is not None and right is not None, (
+            "both inputs of a window join must have a window"
+        )
         return WindowJoin(joiner, (left.end, right.end), translation.window_zone(left))
     kinds = translation.updates(relation.left), translation.updates(relation.right)
     ttls_ms = translation.ttl_ms(relation.left), translation.ttl_ms(relation.right)

@@ -71,12 +71,12 @@ def _(relation: WindowAggregate, translation: Translation, needs: RequiredTraits
 @translate.register
 def _(relation: RowWindowAggregate, translation: Translation, needs: RequiredTraits) -> DataStream:
     if translation.updates(relation.input):
-        raise SqlError("windows of rows are not supported where rows may change")
+        raise SqlError("row-count windows are not supported on an updating table")
     time = None if relation.as_they_come else relation.time
     if time is not None and not translation.settings.batch:
         raise SqlError(
-            "in a stream, rows are counted as they come",
-            hint='a window of rows goes on(...) a column that is PROCTIME(), or col("p").proctime',
+            "row-count windows require processing time in streaming mode",
+            hint='pass a PROCTIME() column or col("p").proctime to the window\'s on(...)',
         )
     function = RowWindowAggregation(
         relation.windows,
@@ -152,7 +152,7 @@ def _(relation: Rank, translation: Translation, needs: RequiredTraits) -> DataSt
     window_end = zone = None
     if relation.windowed and not batch:
         window = relation.input.window
-        assert window is not None, "it is in the keys"
+        assert window is not None, "the input of a window Top-N must have a window"
         window_end, zone = window.end, translation.window_zone(window)
     function = TopNFunction(
         relation.order,
@@ -211,8 +211,8 @@ def _(relation: Sort, translation: Translation, needs: RequiredTraits) -> DataSt
         return translation.keyed(relation, stream, (), TimeSort(relation.order, changes))
     if not is_bounded([stream._transformation]):
         raise SqlError(
-            "a stream without an end can only be sorted by its event time, ascending",
-            hint="add LIMIT to have the first rows",
+            "an unbounded stream can only be sorted by event time in ascending order",
+            hint="add LIMIT to get the top N rows",
         )
     if changes.input_has_row_kind:
         changes = replace(changes, at_end=True, output_has_row_kind=False)
@@ -244,7 +244,7 @@ def _(relation: OverAggregate, translation: Translation, needs: RequiredTraits) 
     if relation.obstacle is not None:
         raise relation.obstacle
     if relation.input.is_updating:
-        raise SqlError("aggregates with OVER are not supported where rows may change")
+        raise SqlError("OVER aggregations are not supported on an updating table")
     time, frame = relation.order[0].column, relation.frame
     limit = None if frame.first is None else -frame.first
     if isinstance(limit, datetime.timedelta):

@@ -99,7 +99,7 @@ def _with_sessions(relation: AssignWindows, translation: Translation) -> DataStr
     """Assign session windows, buffering rows until the end of their session is known."""
     if relation.is_updating:
         raise SqlError(
-            "sessions of rows that may change are only counted, each as a whole",
+            "session windows on an updating table only support aggregating each whole session",
             hint="GROUP BY the columns of PARTITION BY, window_start and window_end",
         )
     window = relation.window

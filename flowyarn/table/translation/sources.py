@@ -77,7 +77,7 @@ def _with_kinds(relation: Relation, translation: Translation, stream: DataStream
         return stream
     if translation.settings.batch:
         raise SqlError(
-            "tables whose rows change can only be read in streaming mode",
+            "updating tables can only be read in streaming mode",
             detail=relation.summary,
             hint="SET 'execution.runtime-mode' = 'streaming'",
         )
@@ -127,8 +127,8 @@ class _WithTimestamp(ProcessFunction):
         time_ms = ctx.timestamp()
         if time_ms in (None, NO_TIMESTAMP):
             raise ProgramError(
-                "a record of the stream has no timestamp, and a column of the table is to have it",
-                hint="stream.assign_timestamps_and_watermarks(...) comes before from_data_stream",
+                "the table has a timestamp column, but a record of the stream has no timestamp",
+                hint="call stream.assign_timestamps_and_watermarks(...) before from_data_stream",
             )
         kind = (value.get_row_kind().value,) if self._kinds else ()
         return [(*value, to_time(time_ms), *kind)]

@@ -89,13 +89,13 @@ def read_manifest(path: Path) -> Manifest:
         node = yaml.compose(text, Loader=yaml.SafeLoader)
     except OSError as error:
         raise ConfigurationError(
-            f"{file} cannot be read: {error.strerror}",
-            hint=f"`flow apply` wants a directory with a {MANIFEST}, which names its jobs",
+            f"cannot read {file}: {error.strerror}",
+            hint=f"`flow apply` expects a directory with a {MANIFEST} that lists the jobs",
         ) from error
     except (yaml.YAMLError, UnicodeDecodeError, RecursionError) as error:
         mark = getattr(error, "problem_mark", None)
         location = f"{file}, line {mark.line + 1}" if mark else str(file)
-        raise ConfigurationError(f"{location}: this is not YAML", detail=str(error)) from error
+        raise ConfigurationError(f"{location}: invalid YAML", detail=str(error)) from error
     reader = _Reader(file)
     fields = reader.fields(node, _MANIFEST)
     common = fields.get("configuration", {})
@@ -119,10 +119,14 @@ class _Reader:
         values: dict[str, Any] = {}
         for name, key, value in self.entries(node):
             if name not in known:
-                self.refuse(key, f"there is no {name!r} here", f"known are {', '.join(known)}")
+                self.refuse(key, f"unknown key {name!r}", f"valid keys are {', '.join(known)}")
             values[name] = known[name](self, value)
         if known is _MANIFEST and "jobs" not in values:
-            self.refuse(node, "`jobs` is missing", "it names the jobs, and the program of each")
+            self.refuse(
+                node,
+                "`jobs` is missing",
+                "add a `jobs` mapping with the name and program of each job",
+            )
         return values
 
     def job(self, name: str, key: Any, node: Any, common: Mapping[str, str]) -> JobSpec:
@@ -131,7 +135,7 @@ class _Reader:
             return JobSpec(name=name, program=self.text(node), configuration=common)
         values = self.fields(node, _JOB)
         if bool(values.get("program")) == bool(values.get("pyModule")):
-            self.refuse(key, f"{name}: one of `program` and `pyModule` says what to run")
+            self.refuse(key, f"{name}: exactly one of `program` and `pyModule` must be set")
         configuration = {**common, **values.pop("configuration", {})}
         fields = {_snake(word): value for word, value in values.items()}
         return JobSpec(name=name, configuration=configuration, **fields)
@@ -141,19 +145,19 @@ class _Reader:
         import yaml
 
         if not isinstance(node, yaml.MappingNode):
-            self.refuse(node, "`key: value` was expected")
+            self.refuse(node, "expected `key: value`")
         entries: list[tuple[str, Any, Any]] = []
         for key, value in node.value:
             name = self.text(key)
             if any(name == other for other, _, _ in entries):
-                self.refuse(key, f"{name!r} stands here twice")
+                self.refuse(key, f"duplicate key {name!r}")
             entries.append((name, key, value))
         return entries
 
     def text(self, node: Any) -> str:
         """Return a non-empty scalar verbatim."""
         if not _is_text(node) or not node.value:
-            self.refuse(node, "a value was expected")
+            self.refuse(node, "expected a non-empty scalar value")
         return str(node.value)
 
     def texts(self, node: Any) -> tuple[str, ...]:
@@ -186,7 +190,7 @@ class _Reader:
         """Parse a positive integer."""
         text = self.text(node)
         if not (text.isascii() and text.isdecimal()) or len(text) > 9 or not int(text):
-            self.refuse(node, f"{text!r} is no whole number above 0")
+            self.refuse(node, f"expected a positive integer, got {text!r}")
         return int(text)
 
     def truth(self, node: Any) -> bool:
@@ -200,7 +204,7 @@ class _Reader:
         def read(reader: _Reader, node: Any) -> str:
             text = reader.text(node)
             if text.lower() not in words:
-                reader.refuse(node, f"{text!r} is none of {', '.join(words)}")
+                reader.refuse(node, f"{text!r} is not one of {', '.join(words)}")
             return text.lower()
 
         return read

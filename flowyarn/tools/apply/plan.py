@@ -102,9 +102,9 @@ def _running(jobs: Sequence[ObservedJob]) -> ObservedJob | None:
     running = [job for job in jobs if not job.status.is_terminal_state()]
     if len(running) > 1:
         raise ClusterError(
-            f"{len(running)} jobs run for {running[0].name}",
+            f"{len(running)} jobs are running for {running[0].name}",
             detail=", ".join(job.job_id for job in running),
-            hint="stop those that are too many: flow stop ID",
+            hint="stop the extra jobs with `flow stop ID`",
         )
     return running[0] if running else None
 
@@ -136,7 +136,7 @@ def _change(wanted: DesiredJob, running: ObservedJob | None, last: ObservedJob |
     restore_path = None if spec.upgrade_mode == STATELESS else last.kept
     last_status = "stopped" if last.status is JobStatus.FINISHED else last.status.value.lower()
     last_status = "lost with its application" if last.is_lost else last_status
-    next_action = "it goes on" if restore_path else "it begins anew"
+    next_action = "resuming" if restore_path else "starting without state"
     return Change(
         spec.name, Action.START, f"was {last_status}; {next_action}", begins_from=restore_path
     )

@@ -71,7 +71,7 @@ class Upgrades:
         """
         job_id = self._submit(new, begins_from)
         suffix = f" from {begins_from}" if begins_from else ""
-        self._say(f"{name}: job {job_id} is started{suffix}")
+        self._say(f"{name}: started job {job_id}{suffix}")
         try:
             self._wait_up(RestJobClient(self._rest, job_id, sleep=self._sleep))
         except BaseException:
@@ -94,7 +94,7 @@ class Upgrades:
         """
         old = self._submission(old_id)
         on_interrupt = partial(
-            self._say, f"{name}: the job is being stopped; it is started again then"
+            self._say, f"{name}: waiting for the job to stop; it will then be restarted"
         )
         with ending_in_order():  # CI systems and schedulers stop commands with SIGTERM
             # A stop cannot be undone, and the old version needs the resulting savepoint to resume.
@@ -105,9 +105,11 @@ class Upgrades:
                     raise KeyboardInterrupt
                 self.start(name, new, savepoint)
             except BaseException as error:
-                self._say(f"{name}: did not come up; the old version goes on")
+                self._say(f"{name}: the new version did not become ready; rolling back")
                 job_id = self._submit(old, savepoint)
-                hint = f"the old version runs on as job {job_id}; mend the new one and try again"
+                hint = (
+                    f"the old version is running as job {job_id}; fix the new version and try again"
+                )
                 if isinstance(error, FlowyarnError):
                     error.hint = f"{error.hint}; {hint}" if error.hint else hint
                 raise
@@ -120,11 +122,11 @@ class Upgrades:
         """
         if stateless:
             self._cancel(job_id)
-            self._say(f"{name}: job {job_id} is cancelled")
+            self._say(f"{name}: canceled job {job_id}")
             return None
         path = f"/jobs/{job_id}"
         done = carry_out(self._rest, f"{path}/stop", {"drain": False}, f"{path}/savepoints")
-        self._say(f"{name}: job {job_id} is stopped, its savepoint is {done['location']}")
+        self._say(f"{name}: stopped job {job_id} with savepoint {done['location']}")
         return str(done["location"])
 
     # -------------------------------------------------------------------------- Single-job helpers
@@ -183,9 +185,9 @@ class Upgrades:
                 ran_s += wait_s
             if waited_s >= self._timeout_s:
                 raise ClusterError(
-                    f"the job did not come up within {self._timeout_s:g} s",
-                    detail=progress.waiting or f"it is {progress.status.value}",
-                    hint="--timeout gives it more time",
+                    f"the job did not become ready within {self._timeout_s:g} s",
+                    detail=progress.waiting or f"its status is {progress.status.value}",
+                    hint="increase --timeout",
                 )
             self._sleep(wait_s)
             waited_s += wait_s

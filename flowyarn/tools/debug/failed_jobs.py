@@ -57,7 +57,7 @@ def _fetch(job: str | None, cluster: ClusterOptions, yarn: YarnOptions, temporar
     if job is None:
         raise UsageError(
             "no function has failed on this machine",
-            hint="name the job: flow debug JOB; `flow list -a` shows those of a cluster",
+            hint="specify the job with `flow debug JOB`; `flow list -a` lists a cluster's jobs",
         )
     return _bring(job, cluster, yarn, temporary / "job")
 
@@ -79,9 +79,9 @@ def _bring(job: str, cluster: ClusterOptions, yarn: YarnOptions, directory: Path
         is_local = not names_cluster(cluster, yarn) and find_target(cluster, yarn).name == LOCAL
         if isinstance(error, ClusterError) and is_local:
             raise ClusterError(
-                f"no job {job} has failed on this machine, and no cluster is named",
-                hint="name its cluster with -m host:port, or the directory of its checkpoints or "
-                "of its dead-letter records",
+                f"no job {job} has failed on this machine, and no cluster is specified",
+                hint="specify its cluster with -m host:port, or pass its checkpoint or "
+                "dead-letter directory",
             ) from error
         raise
 

@@ -53,7 +53,7 @@ def call_and_debug(
     try:
         with call:
             result = call.prepare()()
-            print(f"gives     {printable(short(result))}")
+            print(f"result    {printable(short(result))}")
             for name, value in call.state().items():
                 print(f"  state     {name} = {printable(short(value))}")
             return True, plain(result)
@@ -94,7 +94,7 @@ def _wait_for_editor(port: int, error: Exception) -> None:
     try:
         _, port = debugpy.listen(("127.0.0.1", port))
     except RuntimeError as cause:
-        raise FlowyarnError(f"--listen: port {port} cannot be had", detail=str(cause)) from cause
+        raise FlowyarnError(f"--listen: cannot listen on port {port}", detail=str(cause)) from cause
     print(f"Waiting for an editor on localhost:{port} ...", flush=True)
     debugpy.wait_for_client()
     debugpy.trigger_exception_handler(error, as_uncaught=False)

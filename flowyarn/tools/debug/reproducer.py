@@ -42,9 +42,9 @@ def test_of(
     function = fields["function"][0]
     name = fields["operator"] if "<" in function else function
     run = f"CALL.run({', '.join(['program', *map(repr, arguments)])})"
-    check = f"{run}  # add what it gives: assert ... == ..."
+    check = f"{run}  # add the expected result: assert ... == ..."
     if result is not None:
-        check = f"assert {run} == {result}  # see that this is what it should give"
+        check = f"assert {run} == {result}  # check that this is the expected result"
     text = call.text.replace("\n", "\n    ")
     return _TEST.format(
         call=f"    {text}",

@@ -127,16 +127,16 @@ class SingleRecordRun:
         text, index = self._given.key, self._given.input_index
         if not self._keyed:
             if text is not None:
-                raise InputError(f"the input of {self._name} has no key", hint="leave --key out")
+                raise InputError(f"the input of {self._name} is not keyed", hint="omit --key")
             return None
         try:
             (key,) = key_reader(self._blob.keys[index])(RecordBatch.from_rows([self._record]))
         except Exception as error:  # the key selector is user code and may raise any exception
             if text is None:
                 raise InputError(
-                    f"the program finds no key in {short(self._record)}",
+                    f"cannot extract a key from {short(self._record)}",
                     detail=f"{type(error).__name__}: {error}",
-                    hint="give the record the field that its key is made of, or name one by --key",
+                    hint="add the key field to the record, or specify the key with --key",
                 ) from error
         else:
             # The shell strips the quotes from `--key '7'`, so use the record's key to detect a
@@ -153,7 +153,7 @@ class SingleRecordRun:
         """Return the key group, the number of key groups, the group's state and the watermark."""
         narrow = partial(self._narrow, operator.id)
         path, description = steady(self._given.savepoint, Path(self._given.copy), narrow)
-        print(printable(f"With the state of {description}:"))
+        print(printable(f"Using state from {description}:"))
         directory, content = find_savepoint(path)
         group, groups = self._group(operator.id, content)
         # Use one subtask per key group, so that no state of other groups is restored.
@@ -164,7 +164,9 @@ class SingleRecordRun:
         local_vertex.operators.add().CopyFrom(operator)
         restore = Restore(content, directory, local_graph).of(local_vertex, group)
         if restore is None:
-            print(f"  (it has nothing of {printable(self._name)}: is the step's uid another one?)")
+            print(
+                f"  (no state found for {printable(self._name)}; has the operator's uid changed?)"
+            )
             return group, groups, None, None
         is_timed = restore.HasField("watermark") and restore.watermark != MAX_WATERMARK
         pieces = list(read_state(restore, nullcontext())[operator.id])
@@ -230,7 +232,7 @@ class SingleRecordRun:
             if users_call(error)[0] is not None or isinstance(error, FlowyarnError):
                 raise
             raise InputError(
-                f"{self._name} does not take the record {short(self._record)}",
+                f"{self._name} does not accept the record {short(self._record)}",
                 detail=f"{type(error).__name__}: {error}",
             ) from error
         for tag in self._blob.side_output_types:
@@ -257,7 +259,7 @@ class SingleRecordRun:
         for result in other.records:
             with suppress(ValueError):
                 results.remove(result)
-        print("When its windows end, if no other record comes, it")
+        print("When the record's windows fire, assuming no further records:")
         return results
 
     def state(self) -> dict[str, Any]:
@@ -276,7 +278,7 @@ class SingleRecordRun:
                 yield f"  timers    {name.rpartition('/')[2]}: {short(timers)}"
 
     def _describe_new_key(self) -> str:
-        text = "  state     nothing: the job has none of this key"
+        text = "  state     none: the job has no state for this key"
         if self._given.key is not None and isinstance(self._key, int | float):
             return f"""{text} (a number; the text is --key '"{self._key}"')"""
         return text
@@ -306,16 +308,16 @@ def _find(graph: JobGraph, name: str) -> tuple[JobVertex, OperatorDescriptor]:
         return matches[0]
     if matches:
         raise ProgramError(
-            f"{len(matches)} operators are called {name!r}",
-            detail="their ids, in the program's order: "
+            f"{len(matches)} operators are named {name!r}",
+            detail="their IDs, in program order: "
             f"{', '.join(operator.id for _, operator in matches)}",
-            hint="name one by its id, or give it a uid(...)",
+            hint="select an operator by its ID, or assign it a uid(...)",
         )
     names = ", ".join(repr(operator.uid or operator.name) for _, operator in operators)
     raise ProgramError(
         f"the program has no operator {name!r}",
-        detail=f"it has {names}",
-        hint="--operator takes one of these",
+        detail=f"available operators: {names}",
+        hint="pass one of these to --operator",
     )
 
 
@@ -325,19 +327,19 @@ def _check_takes_records(operator: OperatorDescriptor, blob: OperatorBlob, index
     Raises:
         InputError: If the operator or the input index is not supported.
     """
-    name, hint = operator.uid or operator.name, "name a step that calls a function of the program's"
+    name, hint = operator.uid or operator.name, "select an operator that calls a user function"
     if "Source" in operator.kind:
-        raise InputError(f"{name} is a source: no record comes to it", hint=hint)
+        raise InputError(f"{name} is a source and has no input", hint=hint)
     if "Sink" in operator.kind or operator.kind in ("PrintSpec", "CollectSpec", "DiscardSpec"):
-        raise InputError(f"{name} is a sink: it would write the record in earnest", hint=hint)
+        raise InputError(f"{name} is a sink and would actually write the record", hint=hint)
     parts = [getattr(blob.spec, field) for field in blob.spec.__struct_fields__]
     if any(type(part).__module__.startswith("flowyarn.table.") for part in parts):
         raise InputError(
-            f"{name} is a step of a query: its records have a form of the planner's own",
+            f"{name} is a query operator, whose records use the planner's internal format",
             hint="`flow debug --replay` runs the query; `flow savepoint inspect` shows its state",
         )
     if index >= max(1, len(blob.keys)):
-        raise InputError(f"{name} has one input only", hint="leave --input out")
+        raise InputError(f"{name} has only one input", hint="omit --input")
 
 
 def _value(option: str, text: str, declared: TypeInformation | None) -> Any:
@@ -357,18 +359,18 @@ def _value(option: str, text: str, declared: TypeInformation | None) -> Any:
             if text[:1] not in tuple("{[(\"'"):
                 return text
             raise InputError(
-                f"{option} is neither JSON nor a literal of Python's", detail=f"{text}\n{error}"
+                f"{option} is neither JSON nor a Python literal", detail=f"{text}\n{error}"
             ) from error
     try:
         value = restored(value, find_class_of_data)
     except (ValueError, TypeError, LookupError, ArithmeticError) as error:
-        raise InputError(f"{option} cannot be read", detail=f"{text}\n{error}") from error
+        raise InputError(f"cannot parse {option}", detail=f"{text}\n{error}") from error
     if isinstance(declared, TupleTypeInfo) and type(value) is list:
         return tuple(value)
     if isinstance(declared, RowTypeInfo) and type(value) in (dict, list, tuple):
         names = declared.get_field_names()
         if len(value) != len(names) or (type(value) is dict and set(value) != set(names)):
-            raise InputError(f"{option} has to have the fields {', '.join(names)}", detail=text)
+            raise InputError(f"{option} must have the fields {', '.join(names)}", detail=text)
         values = [value[name] for name in names] if type(value) is dict else value
         return Row(**dict(zip(names, values, strict=True)))
     return value

@@ -88,9 +88,9 @@ class DebuggedJob:
         path = since or self._newest(of_now=True)
         if not path:
             raise StateError(
-                "the job has no checkpoint, so its state is not known",
-                hint="--fromSavepoint names a savepoint; a job that runs with "
-                "execution.checkpointing.interval leaves its last checkpoint when it fails",
+                "cannot read the job's state because it has no checkpoint",
+                hint="specify a savepoint with --fromSavepoint; a job that runs with "
+                "execution.checkpointing.interval retains its last checkpoint when it fails",
             )
         return repr({**given, "savepoint": absolute(path), "copy": str(self._temporary / "state")})
 
@@ -108,10 +108,10 @@ class DebuggedJob:
             ProgramError: If the replay failed for a reason other than a failed call.
         """
         path = since or self._newest(of_now=False)
-        savepoint, origin = "", "the beginning, for the job has no checkpoint"
+        savepoint, origin = "", "the beginning (the job has no checkpoint)"
         if path:
             savepoint, origin = steady(path, self._temporary / "state")
-        click.echo(printable(f"Everything since {origin}, muted ..."))
+        click.echo(printable(f"Replaying from {origin} with sinks disabled ..."))
         runs = self._temporary / "run"
         runner = RehearsalRunner(
             cluster=self._cluster,
@@ -127,7 +127,7 @@ class DebuggedJob:
         for calls in runs.glob("**/calls"):
             if calls_of(calls.parent):
                 return calls.parent
-        raise ProgramError("the replay fails", detail=failure)
+        raise ProgramError("the replay failed", detail=failure)
 
     def _newest(self, *, of_now: bool) -> str | None:
         """Return the path of the job's latest state, falling back to its initial savepoint.

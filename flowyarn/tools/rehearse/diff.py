@@ -93,12 +93,12 @@ class Differences:
                 min(len(old), len(self.came.get(key, ()))) for key, old in self.gone.items()
             )
         yield (
-            f"{sink}: {self.same:,} rows as before, {changed:,} changed, "
-            f"{removed - changed:,} gone, {added - changed:,} new"
+            f"{sink}: {self.same:,} rows unchanged, {changed:,} changed, {removed - changed:,} "
+            f"removed, {added - changed:,} new"
         )
         if self.noise:
             yield f"  {self.noise:,} rows differ between two runs of the old version" + (
-                "" if self._by else ": --key FIELDS would tell them from changes"
+                "" if self._by else ": use --key FIELDS to distinguish them from changes"
             )
         keys = [*self.gone, *(key for key in self.came if key not in self.gone)]
         for key in keys[:SHOWN_MAX]:

@@ -96,7 +96,7 @@ class RehearsedJob:
         graph, spec = self._graph, self._trial
         graph.job_id = random_id()
         # Commands look up jobs by name and must not confuse this job with the real job.
-        graph.name = f"{graph.name} (tried out: {spec.name})"
+        graph.name = f"{graph.name} (rehearsal: {spec.name})"
         for key in _NOT_HERE:
             graph.configuration.pop(key, None)
         config = RehearsalConfig(directory=spec.directory, allowed=spec.allowed)
@@ -140,7 +140,7 @@ class RehearsedJob:
             blob: OperatorBlob = loads(self._blobs[operator.blob])
             if is_source:
                 if not isinstance(blob.spec, SourceSpec):
-                    raise ProgramError(f"what {operator.name} has read cannot be read again")
+                    raise ProgramError(f"the input of {operator.name} cannot be read again")
                 spec = replace(blob.spec, source=blob.spec.source.bounded_replay(self._ends))
                 changed = replace(blob, spec=spec)
             else:

@@ -44,8 +44,8 @@ def _rehearse(trial: RehearsalSpec, graph: JobGraph, load_blob: Callable[[str], 
 
     if graph.environment.archives and not trial.job_file:
         raise ProgramError(
-            "a job with archives (-pyarch) cannot be tried out on this machine",
-            hint="`flow rehearse --on-cluster` can",
+            "a job with archives (-pyarch) cannot be rehearsed locally",
+            hint="use `flow rehearse --on-cluster`",
         )
     ends_file = Path(trial.ends_file)
     ends = json.loads(ends_file.read_text()) if ends_file.exists() else {}

@@ -56,7 +56,7 @@ def show_rows(directory: Path, by: Sequence[str]) -> bool:
         diffs_by_sink[name.removesuffix(ROWS_SUFFIX)] = Differences(lines, by)
     seen_fields = set().union(*(diff.met for diff in diffs_by_sink.values()))
     if any(diffs_by_sink.values()) and (missing := set(by) - seen_fields):
-        raise UsageError(f"--key: no row has a field {', '.join(sorted(missing))}")
+        raise UsageError(f"--key: no row has a field named {', '.join(sorted(missing))}")
     for sink, differences in diffs_by_sink.items():
         click.echo()
         for line in differences.describe(sink):
@@ -67,6 +67,8 @@ def show_rows(directory: Path, by: Sequence[str]) -> bool:
 def show_open_windows(savepoint: str) -> None:
     """Print the savepoint's open windows, whose results may understate the differences."""
     if lines := list(open_windows(savepoint)):
-        click.echo("\nWindows that were open already have records as the old version took them:")
+        click.echo(
+            "\nThese windows were already open and contain records processed by the old version:"
+        )
         for line in lines:
             click.echo(printable(f"  {line}"))

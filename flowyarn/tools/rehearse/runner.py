@@ -125,7 +125,7 @@ class RehearsalRunner:
         reports = _take_notes(directory)
         _report_refusals(reports)
         if failure is None and not reports:
-            failure = "the program has started no job"
+            failure = "the program did not start a job"
         return RehearsalResult(failure, reports)
 
     def _in_child(self, version: Version, trial: RehearsalSpec, directory: Path) -> str | None:
@@ -177,7 +177,7 @@ class RehearsalRunner:
         job = RestJobClient(rest, graph.job_id)
         interval = Configuration(dict(graph.configuration)).get(CLIENT_HEARTBEAT_INTERVAL)
         job.stay_in_touch(interval.to_seconds())
-        click.echo(f"{name}: job {graph.job_id} is on the cluster ...")
+        click.echo(f"{name}: submitted job {graph.job_id} to the cluster ...")
         end = job.get_job_execution_result()
         try:
             _wait(job, end)

@@ -90,7 +90,10 @@ class Shell:
                 self._run_one(node, source)
             except FlowyarnError as error:
                 if inserting and isinstance(node, Query):
-                    hint = "an INSERT still ran: SET 'table.dml-sync' = 'true' waits for them"
+                    hint = (
+                        "an INSERT was still running; use SET 'table.dml-sync' = 'true' to "
+                        "wait for each INSERT"
+                    )
                     error.hint = "; ".join(filter(None, [error.hint, hint]))
                 raise
 
@@ -116,7 +119,7 @@ class Shell:
             return stop_job(self._cluster(), node, directory)
         matches = [job for job in self._jobs if str(job.get_job_id()) == node.job_id]
         if not matches:
-            raise SqlError(f"no job {node.job_id!r} was started here", hint="SHOW JOBS")
+            raise SqlError(f"job {node.job_id!r} was not started by this shell", hint="SHOW JOBS")
         if not node.with_savepoint:
             matches[0].cancel().result()
             return TableResult()
@@ -126,7 +129,7 @@ class Shell:
     def _show(self, node: Node, result: TableResult) -> None:
         client = result.get_job_client()
         if isinstance(node, Insert | StatementSet) or (client and not result.fields):
-            assert client is not None, "an INSERT is a job"
+            assert client is not None, "an INSERT always starts a job"
             self._jobs.append(client)
             say(f"Job ID: {client.get_job_id()}")
         elif self._as_json and not result.is_text:
@@ -150,7 +153,7 @@ class Shell:
         is_terminal = sys.stdin.isatty()
         if is_terminal:
             self._edit_lines()
-            click.echo("flowyarn SQL. `help;` tells what there is, Ctrl-D ends it.")
+            click.echo("flowyarn SQL. Type `help;` for help, or press Ctrl-D to exit.")
         for text in _statements_of(_lines(is_terminal)):
             if text.strip(" \t\n;").lower() in ("quit", "exit"):
                 break
@@ -172,7 +175,10 @@ class Shell:
         running = [client for client in self._jobs if not _state(client).is_terminal_state()]
         if self._is_embedded and running:
             count = len(running)
-            say(f"jobs that end with this shell: {count} (on a cluster, -m host:port, they go on)")
+            say(
+                f"canceling this shell's jobs: {count} (use a cluster, -m host:port, to keep "
+                "jobs running)"
+            )
             for job in running:
                 job.cancel().result()
         return 0

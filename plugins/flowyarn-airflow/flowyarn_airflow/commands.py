@@ -69,7 +69,7 @@ def submitted(flow: str, output: str, env: Mapping[str, str]) -> Job:
     """
     match = _SUBMITTED.search(output)
     if match is None:
-        raise AirflowException(f"the program started no job:\n{output}")
+        raise AirflowException(f"the program did not submit a job:\n{output}")
     cluster, page = _CLUSTER.search(output), _PAGE.search(output)
     options = tuple(cluster[1].split()) if cluster else ()
     return Job(flow, match[1], options, page[1] if page else "", env)
@@ -94,7 +94,7 @@ def call(command: Sequence[str], env: Mapping[str, str]) -> str:
         )
     except OSError as error:
         raise AirflowException(
-            f"{command[0]} cannot be run: {error.strerror}; `flow` says where it is"
+            f"cannot run {command[0]}: {error.strerror}; set `flow` to the executable's path"
         ) from error
     return _said(command, process.returncode, process.stdout, process.stderr)
 
@@ -115,5 +115,5 @@ async def call_without_waiting(command: Sequence[str], env: Mapping[str, str]) -
 
 def _said(command: Sequence[str], code: int, out: str, err: str) -> str:
     if code:
-        raise AirflowException(f"{' '.join(command)} ended with {code}:\n{err or out}")
+        raise AirflowException(f"{' '.join(command)} exited with code {code}:\n{err or out}")
     return out

@@ -57,7 +57,7 @@ class ClickHouse:
     def __post_init__(self) -> None:
         if urlsplit(self.url).scheme not in ("http", "https") or not urlsplit(self.url).hostname:
             raise ConfigurationError(
-                f"{self.url!r} is no address of ClickHouse's HTTP interface",
+                f"invalid URL for the ClickHouse HTTP interface: {self.url!r}",
                 hint="http://localhost:8123",
             )
 
@@ -127,7 +127,9 @@ class ClickHouse:
             except RefusedError as error:
                 pause_s = next(pauses, None) if error.code in _PASSING else None
                 if pause_s is None:
-                    raise kind(f"ClickHouse at {self.url} refuses", detail=str(error)) from error
+                    raise kind(
+                        f"ClickHouse at {self.url} rejected the request", detail=str(error)
+                    ) from error
                 reason: Exception = error
             except (OSError, HTTPException) as error:
                 pause_s = next(pauses, None)
@@ -135,10 +137,12 @@ class ClickHouse:
                     raise kind(
                         f"ClickHouse at {self.url} cannot be reached",
                         detail=str(error) or type(error).__name__,
-                        hint="check the url, and that the server runs",
+                        hint="check the URL and that the server is running",
                     ) from error
                 reason = error
-            _outages.warn("ClickHouse at %s is asked again reason=%s", self.url, reason)
+            _outages.warn(
+                "Request to ClickHouse at %s failed; retrying reason=%s", self.url, reason
+            )
             sleep(pause_s)
 
 

@@ -125,7 +125,9 @@ def clickhouse_type(kind: DataType) -> str:
     elif kind.name in _TYPES:
         name = _TYPES[kind.name]
     else:
-        raise ConfigurationError(f"ClickHouse has no columns of type {kind}")
+        raise ConfigurationError(
+            f"the ClickHouse connector does not support columns of type {kind}"
+        )
     return f"Nullable({name})" if kind.nullable else name
 
 
@@ -178,7 +180,7 @@ class _PartitionReader(SplitReader[Partition]):
             return next(self._batches, None)
         except (OSError, HTTPException, pa.ArrowInvalid) as error:
             self.close()
-            raise ConnectionError(f"the answer broke off: {error}") from error
+            raise ConnectionError(f"the response was interrupted: {error}") from error
 
     def _query(self) -> str:
         source, split = self._source, self._split

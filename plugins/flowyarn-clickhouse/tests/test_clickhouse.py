@@ -104,7 +104,7 @@ def test_server_error_and_invalid_url_are_reported(
     server: Server, tables: TableEnvironment
 ) -> None:
     tables.execute_sql(declared(server, "nothing", "a INT"))
-    with pytest.raises(JobFailedError, match=r"refuses(.|\n)*nothing"):
+    with pytest.raises(JobFailedError, match=r"rejected the request(.|\n)*nothing"):
         tables.execute_sql("INSERT INTO nothing VALUES (1)").wait()
-    with pytest.raises(ConfigurationError, match="no address"):
+    with pytest.raises(ConfigurationError, match="invalid URL for the ClickHouse"):
         ClickHouse("localhost:8123")

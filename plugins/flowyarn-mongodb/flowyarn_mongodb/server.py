@@ -49,7 +49,7 @@ class MongoCollection:
                 uri_parser.parse_uri(self.uri)
         except (PyMongoError, ValueError) as error:
             raise ConfigurationError(
-                "the uri of MongoDB is not valid",
+                "invalid MongoDB URI",
                 detail=str(error),
                 hint="mongodb://localhost:27017",
             ) from error
@@ -89,9 +89,11 @@ class MongoCollection:
                     raise kind(
                         f"MongoDB {problem}: collection {self.database}.{self.name}",
                         detail=_told(error),
-                        hint="check the uri, and that the server runs" if _passes(error) else None,
+                        hint="check the URI and make sure that the server is running"
+                        if _passes(error)
+                        else None,
                     ) from error
-                _outages.warn("MongoDB is asked again reason=%s", _told(error))
+                _outages.warn("Retrying MongoDB request reason=%s", _told(error))
             sleep(delay_s)
 
 
@@ -109,5 +111,5 @@ def _passes(error: PyMongoError) -> bool:
 def _told(error: PyMongoError) -> str:
     """Return a short error summary; a full bulk write error quotes all its documents."""
     if isinstance(error, BulkWriteError) and (failed := (error.details or {}).get("writeErrors")):
-        return f"{len(failed)} writes failed, the first with: {failed[0].get('errmsg')}"
+        return f"{len(failed)} writes failed; first error: {failed[0].get('errmsg')}"
     return str(error).partition(", Topology Description")[0]

@@ -43,9 +43,10 @@ def document_reader(row_type: RowType) -> Callable[[Sequence[Mapping[str, Any]]]
                     values.append(None if value is None else convert(value))
                 except (TypeError, ValueError, ArithmeticError) as error:
                     raise InputError(
-                        f"the field {name!r} of a document is {type(value).__name__}",
+                        f"cannot convert the field {name!r} of a document from "
+                        f"{type(value).__name__}",
                         detail=f"_id: {document.get('_id')!r}; {error}",
-                        hint="declare the column as it is, or as STRING",
+                        hint="declare the column with the field's actual type, or as STRING",
                     ) from error
             rows.append(tuple(values))
         return make_rows(rows)
@@ -57,7 +58,7 @@ def _converter(data_type: DataType) -> Callable[[Any], Any]:
     """Return a function that converts a non-null document value to `data_type`."""
     name = data_type.name
     if name in _UNKNOWN:
-        raise ConfigurationError(f"documents of MongoDB have no values of type {data_type}")
+        raise ConfigurationError(f"the MongoDB connector does not support type {data_type}")
     if isinstance(data_type, RowType):
         read = document_reader(data_type)
         return lambda value: read([_of(Mapping, value)])[0]
@@ -79,7 +80,7 @@ def _converter(data_type: DataType) -> Callable[[Any], Any]:
 
 def _of(kind: Any, value: Any) -> Any:
     if not isinstance(value, kind):
-        raise TypeError(f"it should be a {kind.__name__.lower()}")
+        raise TypeError(f"expected a value of type {kind.__name__.lower()}")
     return value
 
 
@@ -88,10 +89,10 @@ def _to_int(value: Any) -> int:
     if isinstance(value, Decimal128):
         value = value.to_decimal()
     if isinstance(value, bool) or not isinstance(value, int | float | Decimal):
-        raise TypeError("it should be a number")
+        raise TypeError("expected a number")
     integer = int(value)
     if integer != value:
-        raise ValueError(f"{value} is no whole number")
+        raise ValueError(f"{value} is not an integer")
     return integer
 
 
@@ -99,7 +100,7 @@ def _to_float(value: Any) -> float:
     if isinstance(value, Decimal128):
         value = value.to_decimal()
     if isinstance(value, bool) or not isinstance(value, int | float | Decimal):
-        raise TypeError("it should be a number")
+        raise TypeError("expected a number")
     return float(value)
 
 
@@ -107,7 +108,7 @@ def _to_decimal(value: Any) -> Decimal:
     if isinstance(value, Decimal128):
         return value.to_decimal()
     if isinstance(value, bool) or not isinstance(value, int | float):
-        raise TypeError("it should be a number")
+        raise TypeError("expected a number")
     return Decimal(str(value))
 
 
@@ -166,6 +167,6 @@ def to_document(value: Any) -> Any:
     if isinstance(value, Instant):
         return datetime.datetime.fromtimestamp(value.to_epoch_milli() / 1000, datetime.UTC)
     raise OutputError(
-        f"documents of MongoDB have no values of type {type(value).__name__}",
-        hint="write it as text: CAST(... AS STRING)",
+        f"the MongoDB connector does not support type {type(value).__name__}",
+        hint="convert the value to a string with CAST(... AS STRING)",
     )

@@ -131,11 +131,11 @@ def test_sql_updates_document_by_object_id(server: Server, tables: TableEnvironm
 
 def test_type_and_uri_errors_are_reported(server: Server, tables: TableEnvironment) -> None:
     collection = server.filled([{"_id": 1, "id": "seven"}])
-    with pytest.raises(InputError, match="the field 'id' of a document is str"):
+    with pytest.raises(InputError, match="the field 'id' of a document from str"):
         check_source(MongoSource(collection, PAIR), [])
-    with pytest.raises(ConfigurationError, match="no values of type TIME"):
+    with pytest.raises(ConfigurationError, match="does not support type TIME"):
         MongoSource(collection, DataTypes.ROW([DataTypes.FIELD("at", DataTypes.TIME())]))
-    with pytest.raises(ConfigurationError, match="uri of MongoDB is not valid"):
+    with pytest.raises(ConfigurationError, match="invalid MongoDB URI"):
         MongoCollection("localhost", "tests", "t")
     tables.execute_sql(declared(collection, "id INT"))
     with pytest.raises(JobFailedError, match=r"the field 'id'(.|\n)*_id: 1"):

@@ -146,14 +146,16 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Commands]:
 
 
 def test_missing_program_is_reported(run: Commands) -> None:
-    assert run.flow("run", "nope.py").told("Hint: ") == "error: there is no program nope.py"
+    assert run.flow("run", "nope.py").told("Hint: ") == "error: program not found: nope.py"
 
 
 def test_missing_or_invalid_entry_point_is_reported(run: Commands) -> None:
     run.write("app/jobs.py", "def main(): pass\nclass Job: pass\n")
-    run.flow("run", "app").told("does not say where it begins", "contains: jobs", "Hint: ")
+    run.flow("run", "app").told("has no entry point", "contains: jobs", "Hint: ")
     run.flow("run", "-c", "nope:main", "app").told("no module nope", "modules: jobs", "Hint: ")
-    run.flow("run", "-c", "jobs:nope", "app").told("has no nope", "it has: Job, main", "Hint: ")
+    run.flow("run", "-c", "jobs:nope", "app").told(
+        "has no attribute nope", "it defines: Job, main", "Hint: "
+    )
     run.flow("run", "-c", "jobs:Job", "app").told("Job has no method main", "Hint: ")
 
 
@@ -162,10 +164,10 @@ def test_missing_or_invalid_entry_point_is_reported(run: Commands) -> None:
     [
         ("run --paralelism 2 job.py", ["no option --paralelism", "did you mean --parallelism"]),
         ("run -paralelism 2 job.py", ["no option -paralelism", "did you mean --parallelism"]),
-        ("rnu job.py", ["no command 'rnu'", "did you mean `flow run`"]),
+        ("rnu job.py", ["unknown command 'rnu'", "did you mean `flow run`"]),
         ("run -p 0 job.py", ["'-p'", "Hint: "]),
-        ("run -D key job.py", ["-D key", "Hint: write -D key=value"]),
-        ("run", ["no program was given"]),
+        ("run -D key job.py", ["-D key", "Hint: use -D key=value"]),
+        ("run", ["no program specified"]),
         ("cancel xyz", ["xyz", "Hint: `flow list`"]),
     ],
 )
@@ -183,7 +185,7 @@ def test_unknown_unsupported_and_invalid_config_options_are_reported(run: Comman
     )
     known = "state.backend.rocksdb.memory.managed"
     done = run.job(text, "-t", "local", "-D", f"{known}=true")
-    done.told(f"{known} is an option of Flink", "Hint: ")
+    done.told(f"{known} is a Flink option", "Hint: ")
     run.job(text, "-t", "local", "-D", "parallelism.default=many").told("'many'", "Hint: ")
 
 
@@ -192,7 +194,7 @@ def test_unreachable_job_manager_is_reported(run: Commands) -> None:
     done = run.job("env.from_collection([1]).print()\nenv.execute()", "-m", where)
     done.told(f"the JobManager at {where} cannot be reached", "connection refused", "Hint: ")
     run.flow("list", "-m", where).told("cannot be reached")
-    run.flow("list").told("no cluster is named, and none runs", "Hint: ")
+    run.flow("list").told("no cluster is specified, and none is running", "Hint: ")
 
 
 def test_ports_in_use_are_reported(cluster: Commands, run: Commands) -> None:
@@ -280,7 +282,7 @@ def test_unpicklable_function_error_names_captured_object(run: Commands, case: s
     text, parts = CAPTURED[case]
     text = textwrap.dedent(text) + "env.execute()\n"
     done = run.job(text, "-t", "local")
-    assert "cannot be pickled" in done.told(*parts, "Hint: create such objects")
+    assert "cannot be pickled" in done.told(*parts, "Hint: create objects such as")
     by_itself = run(sys.executable, "job.py")
     by_itself.told(*parts)
     assert by_itself.out == ""

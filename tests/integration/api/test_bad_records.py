@@ -73,7 +73,11 @@ def test_event_time_operators_reject_records_without_timestamps() -> None:
 @pytest.mark.parametrize("wrong", [None, "now", 2**63, -(2**63) - 1, float("inf")])
 def test_invalid_timestamp_is_rejected(wrong: Any) -> None:
     windows = timed(lambda record: wrong if record[0] == "b" else 5).window(TEN_MS)
-    parts = (f"returned {wrong!r}, which is no time in ms", "the record: ('b', 2)", "in operator ")
+    parts = (
+        f"returned {wrong!r}, which is not a timestamp in milliseconds",
+        "the record: ('b', 2)",
+        "in operator ",
+    )
     check_told(windows.reduce(lambda one, other: one), *parts)
 
 
@@ -93,7 +97,7 @@ def test_unsupported_key_types_are_rejected(parallelism: int) -> None:
     for key, what in (
         (lambda record: {record[0]: 1}, "{'a': 1} of type builtins.dict cannot be a key"),
         (lambda record: (1, object()), "of type builtins.object cannot be a key"),
-        (lambda record: Row([1]), "holds something that can change"),
+        (lambda record: Row([1]), "contains a mutable value"),
     ):
         parts = (what, "the record: ('a', 1)", "in operator ", "Hint: ")
         check_told(keyed(key, parallelism), *parts)
@@ -169,7 +173,7 @@ OTHERS = {
 
 
 def test_state_and_timers_without_key_are_rejected() -> None:
-    for in_open, what in ((True, "keyed state was asked for"), (False, "a timer was set")):
+    for in_open, what in ((True, "cannot access keyed state"), (False, "cannot use timers")):
         told = (what, "operator 'Nobody'", "whose input is not keyed", "Hint: ")
         check_told(records().process(WithoutKey(in_open)).name("Nobody"), *told)
     used = InOpen(lambda context: context.get_state(COUNT).value())

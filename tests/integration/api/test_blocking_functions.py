@@ -176,4 +176,4 @@ def test_failure_ends_job_while_another_function_blocks(tmp_path: Path) -> None:
     (left,) = [one for one in threading.enumerate() if one.name.startswith("flowyarn-pipeline")]
     pipe.write_text("")
     left.join(DEADLINE_S)
-    assert not left.is_alive(), "it ends when its function returns"
+    assert not left.is_alive(), "the thread should exit when its function returns"

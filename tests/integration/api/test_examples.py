@@ -110,7 +110,7 @@ def test_stream_word_count_reads_a_socket() -> None:
         ("c", "1"),
     ]
     subtasks = {(r[2], r[1]) for r in results if r}
-    assert len(subtasks) == 3, "a key came out of two subtasks"
+    assert len(subtasks) == 3, "a key was emitted by two subtasks"
 
 
 @covers("environments.py")

@@ -42,7 +42,7 @@ def run(request: pytest.FixtureRequest) -> Iterator[Run]:
         command += [str(PROGRAMS / program), *map(str, arguments)]
         environ = {**os.environ, **variables}
         done = subprocess.run(command, env=environ, capture_output=True, text=True, timeout=200)
-        told = "The program imports pyflink: flowyarn takes its place.\n"
+        told = "The program imports pyflink; using flowyarn instead.\n"
         assert (done.returncode, done.stderr) == (0, told)
         return done.stdout.splitlines()
 

@@ -61,7 +61,7 @@ def flow(tmp_path: Path) -> Iterator[Flow]:
 
 
 def test_cluster_starts_reports_status_and_stops(flow: Flow) -> None:
-    assert "no cluster runs here" in flow("cluster", "status", code=1)
+    assert "no cluster is running on this machine" in flow("cluster", "status", code=1)
     assert "Starting taskexecutor" in flow("cluster", "start")
     running = flow("cluster", "status")
     assert re.search(rf"^JobManager: process \d+, http://.*:{flow.rest_port}$", running, re.M)
@@ -75,7 +75,7 @@ def test_cluster_starts_reports_status_and_stops(flow: Flow) -> None:
     assert "standalonesession did not start" in second and "cannot listen" in second
     stopped = flow("cluster", "stop")
     assert stopped.index("standalonesession") < stopped.index("taskexecutor")
-    assert "no cluster runs here" in flow("cluster", "status", code=1)
+    assert "no cluster is running on this machine" in flow("cluster", "status", code=1)
 
 
 def test_cluster_start_uses_ssh_for_remote_hosts(flow: Flow) -> None:

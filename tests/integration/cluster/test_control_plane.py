@@ -204,6 +204,6 @@ def test_job_manager_uses_little_memory_and_shuts_down_cleanly(cluster: Cluster)
     slots = cluster.slots(manager)
     job_manager.terminate()
     assert job_manager.wait(DEADLINE_S) == 0
-    assert manager.wait(DEADLINE_S) == 0, "its JobManager tells it to go"
+    assert manager.wait(DEADLINE_S) == 0, "the JobManager should shut down the TaskManager"
     assert not any(slot.is_running() for slot in slots)
     assert not list(cluster.directory.glob("flowyarn-*-standalone.json"))

@@ -137,7 +137,7 @@ def test_archive_can_provide_interpreter(flow: Flow) -> None:
     assert found(flow.run(body, *named)) == "(42, 'venv')"
     code, _, err = flow.run(body, "-pyarch", "made.tar.gz#venv", "-pyexec", "venv/bin/pypy")
     assert code == 1
-    assert "the job's archives have no interpreter venv/bin/pypy" in err
+    assert "the job's archives do not contain the interpreter venv/bin/pypy" in err
 
 
 def test_zip_archives_are_unpacked_and_corrupt_ones_rejected(flow: Flow) -> None:

@@ -104,7 +104,7 @@ def test_slot_exceeding_memory_limit_is_killed(start_cluster: Callable[..., Any]
     env.from_collection([300]).map(hoard).print()
     with pytest.raises(JobFailedError, match=r"used \d{3} MiB of memory") as failed:
         env.execute("hoard")
-    assert "taskmanager.memory.process.size is 400 MiB, of which the TaskManager itself takes" in (
+    assert "taskmanager.memory.process.size is 400 MiB, of which the TaskManager itself uses" in (
         str(failed.value)
     )
 

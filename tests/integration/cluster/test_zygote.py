@@ -141,7 +141,10 @@ def test_python_version_mismatch_error_names_both_versions(
         finally:
             await zygote.close()
         own = f"{sys.version_info[0]}.{sys.version_info[1]}"
-        assert caught.value.detail == f"it is Python {own}, the cluster runs Python 3.99"
+        assert (
+            caught.value.detail
+            == f"the interpreter is Python {own}, but the cluster runs Python 3.99"
+        )
 
     asyncio.run(main())
 

@@ -149,7 +149,7 @@ def test_mapping_error_fails_job_or_calls_failure_handler(elasticsearch: SearchS
     made = sink(elasticsearch, ElasticsearchEmitter.static_index(readings, "id"))
     with pytest.raises(JobFailedError) as raised:
         write(made)
-    assert f"refuses to update document b in {readings}" in str(raised.value)
+    assert f"rejected the request to update document b in {readings}" in str(raised.value)
     assert "failed to parse field [t] of type [float]" in str(raised.value)
 
     def keep(failed: FailedRequest) -> list[Request]:
@@ -192,7 +192,7 @@ def test_wrong_credentials_fail_job_with_user_name(elasticsearch: SearchServer) 
     made.set_connection_username("me").set_connection_password("wrong")
     env = StreamExecutionEnvironment.get_execution_environment()
     env.from_collection([{"n": 1}]).sink_to(made.build())
-    with pytest.raises(JobFailedError, match=f"{elasticsearch.address} refuses the user me"):
+    with pytest.raises(JobFailedError, match=f"{elasticsearch.address} rejected the user me"):
         env.execute()
 
 

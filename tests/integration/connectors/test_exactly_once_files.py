@@ -128,8 +128,8 @@ def test_monitored_directory_to_compacted_files_is_exactly_once(
     reader.stop()
     assert sorted(reader.lines()) == sorted(expected)
     assert reader.twice == []
-    assert not list(out.glob(".*")), "nothing hidden is left"
-    assert len(list(out.iterdir())) < next(numbers), "files were put together"
+    assert not list(out.glob(".*")), "no hidden files should remain"
+    assert len(list(out.iterdir())) < next(numbers), "files should have been compacted"
 
 
 class Window(ProcessWindowFunction):  # type: ignore[type-arg]

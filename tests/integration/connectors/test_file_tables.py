@@ -68,11 +68,11 @@ def test_missing_or_invalid_partition_directory_fails_job(tmp_path: Path) -> Non
     tables = environment()
     tables.execute_sql(f"""CREATE TABLE t (id INT, k INT) PARTITIONED BY (k)
         WITH ('connector' = 'filesystem', 'path' = '{tmp_path}', 'format' = 'csv')""")
-    with pytest.raises(JobFailedError, match="part-0 does not say its k"):
+    with pytest.raises(JobFailedError, match="part-0 has no value for partition column k"):
         rows(tables, "SELECT * FROM t")
     (tmp_path / "k=x").mkdir()
     (tmp_path / "part-0").rename(tmp_path / "k=x" / "part-0")
-    with pytest.raises(JobFailedError, match="'x' is no k of type"):
+    with pytest.raises(JobFailedError, match="'x' is not a valid value for column k of type"):
         rows(tables, "SELECT * FROM t")
 
 
@@ -108,7 +108,7 @@ def test_csv_format_options_are_applied(tmp_path: Path) -> None:
     assert rows(tables, "SELECT * FROM t") == expected
 
     (tmp_path / "other").write_text("# a comment\nx;y;1\n7;'two\nlines';8\nno record\n9;c;\n")
-    with pytest.raises(JobFailedError, match="is not a record of the declared columns"):
+    with pytest.raises(JobFailedError, match="does not match the declared columns"):
         rows(tables, "SELECT * FROM t")
     hints = "OPTIONS('csv.ignore-parse-errors' = 'true', 'csv.allow-comments' = 'true')"
     found = rows(tables, f"SELECT * FROM t /*+ {hints} */")
@@ -244,8 +244,8 @@ def test_insert_overwrite_replaces_table_only_on_success(tmp_path: Path) -> None
 
 def test_insert_overwrite_is_rejected_for_blackhole_and_streaming_mode(tmp_path: Path) -> None:
     for batch, connector, message in (
-        (True, "'blackhole'", "'t' cannot be overwritten: blackhole only adds rows"),
-        (False, f"'filesystem', 'path' = '{tmp_path}', 'format' = 'csv'", "needs batch mode"),
+        (True, "'blackhole'", "'t' cannot be overwritten: blackhole only appends rows"),
+        (False, f"'filesystem', 'path' = '{tmp_path}', 'format' = 'csv'", "requires batch mode"),
     ):
         tables = environment(batch)
         tables.execute_sql(f"CREATE TABLE t (n INT) WITH ('connector' = {connector})")
@@ -288,7 +288,9 @@ def test_success_file_marks_partition_as_complete(compaction: str, tmp_path: Pat
     for directory in directories:
         complete_ns = (directory / "_SUCCESS").stat().st_mtime_ns
         assert max(one.stat().st_mtime_ns for one in directory.glob("*part-*")) <= complete_ns
-    assert len({(one / "_SUCCESS").stat().st_mtime_ns for one in directories}) > 2, "not at the end"
+    assert len({(one / "_SUCCESS").stat().st_mtime_ns for one in directories}) > 2, (
+        "commits were not incremental"
+    )
 
 
 def test_files_roll_by_size_or_age(tmp_path: Path) -> None:
@@ -314,20 +316,20 @@ def test_files_roll_by_size_or_age(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("columns", "options", "message"),
     [
-        ("(x DOUBLE, k INT) PARTITIONED BY (x)", "", "files cannot be partitioned by 'x'"),
-        ("(k INT) PARTITIONED BY (k)", "", "needs a column that is in its files"),
+        ("(x DOUBLE, k INT) PARTITIONED BY (x)", "", "cannot partition files by column 'x'"),
+        ("(k INT) PARTITIONED BY (k)", "", "needs at least one physical column"),
         (
             "(k INT)",
             ", 'json.ignore-parse-errors' = 'true'",
             "has no option 'json.ignore-parse-errors'",
         ),
         ("(k INT)", ", 'csv.ignore-errors' = 'true'", "has no option 'csv.ignore-errors'"),
-        ("(k INT)", ", 'sink.parallelism' = '0'", "is a number above 0"),
+        ("(k INT)", ", 'sink.parallelism' = '0'", "must be a positive integer"),
         ("(k INT)", ", 'sink.partition-commit.delay' = '1 h'", "has no effect without"),
         (
             "(x INT, k STRING) PARTITIONED BY (k)",
             ", 'sink.partition-commit.policy.kind' = 'metastore'",
-            "is success-file for files",
+            "must be success-file for files",
         ),
     ],
 )

@@ -114,10 +114,10 @@ def test_errors_name_database_and_cause(
         assert f"{database.kind} database 127.0.0.1:" in found
         return found
 
-    assert "did not take a statement" in said("nowhere")
+    assert "rejected a statement" in said("nowhere")
     table = database.new_table("number BIGINT, text VARCHAR(2)")
     wrong_column = said(table, "(number, wrong)")
-    assert "did not take a statement" in wrong_column and "wrong" in wrong_column
+    assert "rejected a statement" in wrong_column and "wrong" in wrong_column
     too_long = said(table)
     assert f"statement: INSERT INTO {table} VALUES (?, ?)\nrecord: (100, '100')" in too_long
     assert database.query(f"SELECT count(*) FROM {table}") == [(0,)]
@@ -129,7 +129,7 @@ def test_errors_name_database_and_cause(
 
     assert "refuses the connection" in said(table, "", options(database.url, "nobody"))
     nowhere = f"jdbc:{database.kind}://127.0.0.1:1/flow"
-    assert "does not answer" in said(table, "", options(nowhere, "flow"))
+    assert "is not responding" in said(table, "", options(nowhere, "flow"))
 
 
 # ------------------------------------------------------------------------------------ transactions

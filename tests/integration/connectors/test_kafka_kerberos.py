@@ -54,7 +54,7 @@ def test_keytab_login_obtains_ticket(realm: Path, tickets: Path) -> None:
     log_in({**settings, PRINCIPAL: "flow@FLOW.TEST"})
     told = subprocess.run(["klist"], capture_output=True, text=True, check=True).stdout
     assert "Default principal: flow@FLOW.TEST" in told
-    with pytest.raises(InputError, match="no Kerberos ticket .* with the keytab") as raised:
+    with pytest.raises(InputError, match="cannot obtain a Kerberos ticket .* keytab") as raised:
         log_in({**settings, PRINCIPAL: "nobody@FLOW.TEST"})
     assert "nobody" in str(raised.value.detail)
 

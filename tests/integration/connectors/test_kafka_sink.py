@@ -135,14 +135,14 @@ def test_sink_reports_configuration_and_broker_errors(
         return str(raised.value)
 
     servers, topic = {"bootstrap.servers": kafka.address}, kafka.new_topic()
-    assert "there is no topic nowhere" in message(builder(servers, "nowhere"))
+    assert "topic nowhere does not exist" in message(builder(servers, "nowhere"))
     small = builder(servers, topic).set_property("max.request.size", "1000")
     env = StreamExecutionEnvironment.get_execution_environment()
     env.from_collection(["x" * 2000]).sink_to(small.set_delivery_guarantee(guarantee).build())
-    with pytest.raises(JobFailedError, match="did not take a record for topic"):
+    with pytest.raises(JobFailedError, match="rejected a record for topic"):
         env.execute()
     wrong = {**kafka.secure, "sasl.password": "wrong"}
-    assert "refuses the user flow" in message(builder(wrong, topic))
+    assert "rejected the user flow" in message(builder(wrong, topic))
     if guarantee is DeliveryGuarantee.EXACTLY_ONCE:
         long = builder(servers, topic).set_property("transaction.timeout.ms", "900200")
         assert "transaction.max.timeout.ms" in message(long)

@@ -208,9 +208,9 @@ def test_source_reports_configuration_and_connection_errors(kafka: KafkaServer) 
             records_of(builder.build())
         return str(raised.value)
 
-    assert f"there is no topic {topic}x in Kafka at 127" in message(source_of(kafka, f"{topic}x"))
+    assert f"cannot find topic {topic}x in Kafka at 127" in message(source_of(kafka, f"{topic}x"))
     missing = {KafkaTopicPartition(topic, 7)}
-    assert f"no partition {topic}-7" in message(source_of(kafka).set_partitions(missing))
+    assert f"cannot find partition {topic}-7" in message(source_of(kafka).set_partitions(missing))
 
     nobody = source_of(kafka, topic).set_bootstrap_servers("127.0.0.1:1")
     said = message(nobody.set_property("default.api.timeout.ms", "500"))
@@ -218,10 +218,10 @@ def test_source_reports_configuration_and_connection_errors(kafka: KafkaServer) 
 
     wrong = {**kafka.secure, "sasl.password": "wrong"}
     said = message(source_of(kafka, topic).set_properties(wrong))
-    assert "refuses the user flow" in said and "sasl.password" in said
+    assert "rejected the user flow" in said and "sasl.password" in said
 
     said = message(source_of(kafka, topic).set_properties({**kafka.secure, "ssl.ca.location": ""}))
-    assert "there is no TLS connection" in said and "ssl.ca.location" in said
+    assert "cannot establish a TLS connection" in said and "ssl.ca.location" in said
     assert "no.such.property" in message(
         source_of(kafka, topic).set_property("no.such.property", "1")
     )
@@ -235,7 +235,9 @@ def test_deleted_starting_offset_fails_job(kafka: KafkaServer) -> None:
     [done] = kafka.admin.delete_records([TopicPartition(topic, 0, 12)]).values()
     done.result(DEADLINE_S)
     begin = Offsets.offsets({KafkaTopicPartition(topic, 0): 5})
-    with pytest.raises(JobFailedError, match="offset 5 of .* is not there any more: 7 records are"):
+    with pytest.raises(
+        JobFailedError, match="offset 5 of .* is no longer available: 7 records are"
+    ):
         records_of(source_of(kafka, topic).set_starting_offsets(begin).build())
 
 

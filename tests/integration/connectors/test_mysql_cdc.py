@@ -88,7 +88,7 @@ def test_added_column_is_tolerated_and_dropped_column_fails(server: DatabaseServ
     assert both(changes) == [(None, (2, 1)), ((2, 1), (3, 1))]
     server.query(f"ALTER TABLE {table} DROP COLUMN v")
     server.query(f"DELETE FROM {table}")
-    with pytest.raises(InputLostError, match="has no column 'v' any more"):
+    with pytest.raises(InputLostError, match="no longer has column 'v'"):
         logged(reader, start, 3)
 
 
@@ -140,7 +140,7 @@ def test_startup_mode_determines_first_change(server: DatabaseServer) -> None:
 
 def test_unreadable_tables_and_wrong_password_are_reported(server: DatabaseServer) -> None:
     table = server.new_table("id INT, place POINT")
-    with pytest.raises(ConfigurationError, match="'place' .* cannot be read: point"):
+    with pytest.raises(ConfigurationError, match="cannot read column 'place' .*: point"):
         database(server, server.new_table("id INT PRIMARY KEY, place POINT")).prepare(Startup())
     with pytest.raises(ConfigurationError, match="has no primary key"):
         database(server, table, columns=("id",)).prepare(Startup())
@@ -148,5 +148,5 @@ def test_unreadable_tables_and_wrong_password_are_reported(server: DatabaseServe
         database(server, "nothing").prepare(Startup())
     wrong = database(server, table)
     object.__setattr__(wrong.server, "password", "wrong")
-    with pytest.raises(ConfigurationError, match="refuses the connection: Access denied"):
+    with pytest.raises(ConfigurationError, match="rejected the connection: Access denied"):
         wrong.prepare(Startup())

@@ -153,7 +153,7 @@ def test_added_column_is_tolerated_and_toasted_values_are_preserved(reader: Read
     assert both(changes) == [(None, (2, large, 1)), ((2, large, 1), (3, large, 1))]
     query(f"ALTER TABLE {table} DROP COLUMN v")
     query(f"DELETE FROM {table}")
-    with pytest.raises(InputLostError, match="has no column 'v' any more"):
+    with pytest.raises(InputLostError, match="no longer has column 'v'"):
         logged(database, start, 3)
 
 
@@ -169,10 +169,10 @@ def test_lost_changes_raise_input_lost_error(reader: Reader) -> None:
         f"AND confirmed_flush_lsn >= '{as_text(position.lsn)}'"
     )
     await_condition(lambda: reader.server.query(confirmed))
-    with pytest.raises(InputLostError, match=r"changes since .* are lost: .* has gone on to"):
+    with pytest.raises(InputLostError, match=r"changes since .* are lost: .* has advanced to"):
         logged(database, start, 1)
     elsewhere = start._replace(position=position._replace(system="1"))
-    with pytest.raises(InputLostError, match="is not the server that the job has read so far"):
+    with pytest.raises(InputLostError, match="is not the server that the job was reading"):
         logged(database, elsewhere, 1)
     database.release(start)
     with pytest.raises(InputLostError, match=r"changes since .* are lost: .* was dropped"):
@@ -196,7 +196,7 @@ def test_committed_offset_mode_resumes_from_existing_slot(reader: Reader) -> Non
     table = reader.table("id int PRIMARY KEY")
     database = reader.of(table)
     committed = Startup(StartupMode.COMMITTED_OFFSET)
-    with pytest.raises(ConfigurationError, match="there is no replication slot"):
+    with pytest.raises(ConfigurationError, match="replication slot .* does not exist"):
         database.prepare(committed)
     database.prepare(Startup(StartupMode.LATEST_OFFSET))
     reader.server.query(f"INSERT INTO {table} VALUES (1)")
@@ -206,25 +206,25 @@ def test_committed_offset_mode_resumes_from_existing_slot(reader: Reader) -> Non
 def test_unreadable_tables_and_connection_errors_are_reported(reader: Reader) -> None:
     query = reader.server.query
     for table, message in (
-        (reader.table("id int PRIMARY KEY", "DEFAULT"), "does not have the old rows of the table"),
+        (reader.table("id int PRIMARY KEY", "DEFAULT"), "does not contain the old rows of table"),
         (reader.table("id int"), "has no primary key"),
         ("nothing", r"has no table public\.nothing"),
     ):
         with pytest.raises(ConfigurationError, match=message):
             reader.of(table).prepare(Startup())
     table = reader.table("id int PRIMARY KEY")
-    with pytest.raises(ConfigurationError, match="has no column 'other'"):
+    with pytest.raises(ConfigurationError, match="has no replicated column 'other'"):
         reader.of(table, columns=("other",)).prepare(Startup())
     database = reader.of(table)
     for name, value, message in (
-        ("password", "wrong", "refuses the connection: .*password authentication failed"),
-        ("database", "nothing", 'refuses the connection: .*"nothing" does not exist'),
+        ("password", "wrong", "rejected the connection: .*password authentication failed"),
+        ("database", "nothing", 'rejected the connection: .*"nothing" does not exist'),
     ):
         with pytest.raises(ConfigurationError, match=message):
             wrong = replace(database.server, **{name: value})
             replace(database, server=wrong).prepare(Startup())
     closed = replace(database.server, port=1, retry_timeout_s=0.1)
-    with pytest.raises(InputError, match="does not answer"):
+    with pytest.raises(InputError, match="cannot connect to the PostgreSQL database"):
         replace(database, server=closed).prepare(Startup())
     assert not query(f"SELECT 1 FROM pg_replication_slots WHERE slot_name = 's_{table}'")
 
@@ -235,9 +235,9 @@ def test_missing_privileges_are_reported(reader: Reader) -> None:
     database = replace(owned, server=replace(owned.server, user=user, password="p"))
     query(f"CREATE ROLE {user} LOGIN PASSWORD 'p'")
     for message, remedy in (
-        (f"may not read the table public.{table}", f"GRANT SELECT ON {table} TO {user}"),
+        (f"permission to read table public.{table}", f"GRANT SELECT ON {table} TO {user}"),
         (
-            "may not do what reading changes needs",
+            "lacks the privileges to set up change data capture",
             f"CREATE PUBLICATION {owned.slot.publication} FOR TABLE {table}",
         ),
         ("the user needs REPLICATION", ""),

@@ -155,7 +155,7 @@ def test_sink_connects_with_tls_and_password(redis: Service, client: Redis) -> N
     assert client.get("a") is None
     with Redis(port=redis.port, password=redis.password, db=1, decode_responses=True) as other:
         assert other.get("a") == "1"
-    with pytest.raises(JobFailedError, match=f"{redis.port + 1} refuses the user flow"):
+    with pytest.raises(JobFailedError, match=f"{redis.port + 1} failed for user flow"):
         write(Pairs(RedisCommand.SET), made.set_password("wrong"), ("a", 1))
 
 
@@ -163,12 +163,12 @@ def test_sink_reports_command_value_and_connection_errors(
     redis: Service, client: Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client.rpush("list", 1)
-    with pytest.raises(JobFailedError, match="refuses SADD list 5") as raised:
+    with pytest.raises(JobFailedError, match="rejected the command SADD list 5") as raised:
         write(Pairs(RedisCommand.SADD), config(redis), ("list", 5))
     assert "wrong kind of value" in str(raised.value)
-    with pytest.raises(JobFailedError, match="a value for Redis is .* not {'b': 1}"):
+    with pytest.raises(JobFailedError, match="Redis value must be .* got {'b': 1}"):
         write(Pairs(RedisCommand.SET), config(redis), ("a", {"b": 1}))
     monkeypatch.setattr(redis_writer, "START_RETRY_TIMEOUT_S", 0.2)
     port = free_port()
-    with pytest.raises(JobFailedError, match=f"Redis at 127.0.0.1:{port} cannot be reached"):
+    with pytest.raises(JobFailedError, match=f"cannot reach Redis at 127.0.0.1:{port}"):
         write(Pairs(RedisCommand.SET), config(redis).set_port(port), ("a", 1))

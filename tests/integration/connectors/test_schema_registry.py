@@ -122,8 +122,8 @@ def test_messages_without_known_schema_are_emitted_to_side_output(
     with good.union(bad).execute_and_collect() as results:
         records = dict(results)
     assert records.pop("good") == "b"
-    assert "does not say which schema" in records[1]
-    assert f"schema {2**30} cannot be had" in records[2]
+    assert "has no schema registry header" in records[1]
+    assert f"cannot fetch schema {2**30}" in records[2]
 
 
 def test_incompatible_schema_and_unknown_schema_id_raise(registry: str) -> None:
@@ -131,9 +131,9 @@ def test_incompatible_schema_and_unknown_schema_id_raise(registry: str) -> None:
     AvroWriter.for_generic(subject, schema_of(id="string"), registry).serialize({"id": "a"})
     with SchemaRegistryClient({"url": registry}) as client:
         client.set_compatibility(subject, "BACKWARD")
-    with pytest.raises(OutputError, match=f"cannot be registered as {subject}"):
+    with pytest.raises(OutputError, match=f"cannot register the schema under subject {subject}"):
         AvroWriter.for_generic(subject, schema_of(id="int"), registry).serialize({"id": 1})
-    with pytest.raises(InputError, match="schema 123456789 cannot be had"):
+    with pytest.raises(InputError, match="cannot fetch schema 123456789"):
         AvroReader.for_generic(schema_of(), registry).deserialize(b"\0" + (123456789).to_bytes(4))
 
 

@@ -295,7 +295,7 @@ def test_removed_starting_version_raises(tmp_path: Path) -> None:
     DeltaTable(path).create_checkpoint()
     (tmp_path / "_delta_log" / f"{1:020}.json").unlink()
     source = DeltaSource.for_continuous_row_data(path).starting_version(1).build()
-    with pytest.raises(FlowyarnError, match="version 1 .* is not known any more"):
+    with pytest.raises(FlowyarnError, match="version 1 .* is no longer available"):
         check_source(source, [])
 
 
@@ -304,10 +304,10 @@ def test_removed_starting_version_raises(tmp_path: Path) -> None:
     [
         ("id INT", "", "'mode' = 'both'", "1", "mode is one of batch, streaming"),
         ("id INT", "", "'startingVersion' = '1'", "1", "no effect without 'mode' = 'streaming'"),
-        ("id INT", "", "'timestampAsOf' = 'now'", "1", "'now' is no time"),
-        ("id INT, x BYTES", "x", "", "1, x'00'", "cannot be divided by 'x'"),
-        ("id INT", "id", "", "1", "a column by which it is not divided"),
-        ("id TIME", "", "", "TIME '10:00:00'", "'id' is a TIME, which Delta"),
+        ("id INT", "", "'timestampAsOf' = 'now'", "1", "'now' is not a valid timestamp"),
+        ("id INT, x BYTES", "x", "", "1, x'00'", "cannot partition a Delta table by 'x'"),
+        ("id INT", "id", "", "1", "at least one non-partition column"),
+        ("id TIME", "", "", "TIME '10:00:00'", "'id' has type TIME, which Delta"),
     ],
 )
 def test_invalid_table_definitions_are_rejected(

@@ -108,7 +108,7 @@ def test_catalog_supports_use_show_describe_and_select(
     (created,) = rows(tables, "SHOW CREATE TABLE t")[0]
     assert "'connector' = 'hive'" in created
     assert rows(tables, "SELECT * FROM t") == [(1, ["a", "b"]), (2, None)]
-    with pytest.raises(FlowyarnError, match="there is no table 'u'"):
+    with pytest.raises(FlowyarnError, match="table 'u' does not exist"):
         tables.execute_sql("SELECT * FROM u")
 
 
@@ -135,10 +135,10 @@ def test_unsupported_hive_tables_are_listed_but_not_readable(
         ("v",),
     ]
     for name, reason in {
-        "changes": "only Hive knows which of its rows count",
-        "v": "is a view of Hive's",
-        "s": "has files that only Hive reads",
-        "u": "is of a type of Hive's own",
+        "changes": "is a transactional Hive table",
+        "v": "is a Hive view",
+        "s": "has an unsupported storage format",
+        "u": "has an unsupported Hive type",
     }.items():
         with pytest.raises(FlowyarnError, match=reason):
             rows(tables, f"SELECT * FROM hive.{database}.{name}")

@@ -148,7 +148,9 @@ def test_tables_are_created_altered_and_dropped(server: MetastoreServer, directo
     assert tables.list_tables() == ["lent2", "own2"]
     run("DROP TABLE own2")
     run("DROP TABLE lent2")
-    assert [one.name for one in directory.iterdir()] == ["x"], "files go unless 'path' named them"
+    assert [one.name for one in directory.iterdir()] == ["x"], (
+        "only files under an explicit 'path' should remain"
+    )
     run("CREATE TABLE last (id INT) WITH ('connector' = 'hive')")
     run("USE `default`")
     run("DROP DATABASE made CASCADE")
@@ -219,7 +221,7 @@ def test_only_stale_locks_are_broken(
             second.__enter__()
         first._released.set()  # stop the heartbeat to simulate a killed process
         monkeypatch.setattr(locks, "_WAIT_MAX_S", 20.0)
-        with third, pytest.raises(TableLockedError, match="was taken away"):
+        with third, pytest.raises(TableLockedError, match="lock on .* was lost"):
             first.check()
 
 
@@ -230,7 +232,7 @@ def test_client_skips_unavailable_servers(server: MetastoreServer) -> None:
         ports = free_port(), proxy.getsockname()[1], server.port
         uris = [f"thrift://127.0.0.1:{port}" for port in ports]
         threads.submit(lambda: [proxy.accept()[0].close() for _ in range(2)])
-        with pytest.raises(ClusterUnreachableError, match="no Hive Metastore answers"):
+        with pytest.raises(ClusterUnreachableError, match="cannot connect to the Hive Metastore"):
             Metastore(MetastoreSettings.of(server.conf_dir, ",".join(uris[:2]))).databases()
         client = Metastore(MetastoreSettings.of(server.conf_dir, ",".join(uris)))
         assert "default" in client.databases()

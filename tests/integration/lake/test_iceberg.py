@@ -263,8 +263,8 @@ assert not errors, errors
 @pytest.mark.parametrize(
     ("properties", "message"),
     [
-        ({"write.format.default": "orc"}, "wants files of orc"),
-        ({"write.parquet.compression-codec": "lzo"}, "compressed by 'lzo'"),
+        ({"write.format.default": "orc"}, "unsupported file format orc"),
+        ({"write.parquet.compression-codec": "lzo"}, "unsupported compression codec 'lzo'"),
     ],
 )
 def test_unsupported_write_properties_are_rejected(
@@ -281,7 +281,7 @@ def test_format_version_3_table_is_read_only(catalog: CatalogLoader) -> None:
     path = Path(loader.load().metadata_location.removeprefix("file://"))
     metadata = {**json.loads(path.read_text()), "format-version": 3, "next-row-id": 0}
     path.write_text(json.dumps(metadata))
-    with pytest.raises(FlowyarnError, match="has format 3, which pyiceberg cannot write"):
+    with pytest.raises(FlowyarnError, match="uses format version 3, which pyiceberg cannot write"):
         IcebergLayout(loader, {})
     source = IcebergSource.for_row_data().table_loader(loader).project("id")
     check_source(source.build(), [Row(id=1)])
@@ -367,7 +367,7 @@ def test_deleted_rows_fail_streaming_read(catalog: CatalogLoader) -> None:
     committer.commit([data_file(loader, "sink", 1)])
     loader.load().delete("id = 1")
     source = IcebergSource.for_row_data().table_loader(loader).streaming(True)
-    with pytest.raises(FlowyarnError, match="changes or deletes rows"):
+    with pytest.raises(FlowyarnError, match="updates or deletes rows"):
         check_source(source.build(), [])
 
 
@@ -417,7 +417,7 @@ def test_updating_query_requires_upsert_mode_and_replaces_rows(catalog: CatalogL
         "CREATE TABLE lake.sales.t (k STRING, n BIGINT, PRIMARY KEY (k) NOT ENFORCED)"
     )
     query = "SELECT k, COUNT(*) FROM (VALUES ('a'), ('b'), ('a')) AS v (k) GROUP BY k"
-    with pytest.raises(FlowyarnError, match="takes new rows only"):
+    with pytest.raises(FlowyarnError, match="is insert-only"):
         tables.execute_sql(f"INSERT INTO lake.sales.t {query}")
     tables.execute_sql("ALTER TABLE lake.sales.t SET ('write.upsert.enabled' = 'true')")
     tables.execute_sql("INSERT INTO lake.sales.t VALUES ('b', 7), ('c', 8)").wait()
@@ -431,11 +431,11 @@ def test_updating_query_requires_upsert_mode_and_replaces_rows(catalog: CatalogL
     [
         ("'streaming' = 'true', 'snapshot-id' = '1'", "snapshot-id has no effect with"),
         ("'monitor-interval' = '1 s'", "monitor-interval has no effect without"),
-        ("'branch' = 'a', 'tag' = 'b'", "both say which snapshot"),
+        ("'branch' = 'a', 'tag' = 'b'", "both select a snapshot"),
         ("'starting-strategy' = 'x', 'streaming' = 'true'", "starting-strategy is one of"),
         ("'upsert-enabled' = 'true'", "upsert-enabled needs a primary key"),
         ("'snapshotid' = '1'", "has no option 'snapshotid'"),
-        ("'catalog-type' = 'nessie'", "catalog-type is one of"),
+        ("'catalog-type' = 'nessie'", "catalog-type must be one of"),
     ],
 )
 def test_invalid_options_are_rejected(options: str, message: str) -> None:

@@ -159,7 +159,9 @@ def test_branches_and_tags_have_their_own_retention(catalog: CatalogLoader) -> N
     made += grow(loader, 7)
     second_ms = table.snapshots()[1].timestamp_ms
     assert expire_at(table.refresh(), later(6)) == [made[at] for at in (0, 2, 3, 5, 6)]
-    assert table.snapshot_as_of_timestamp(second_ms) is None, "and not the tag's"
+    assert table.snapshot_as_of_timestamp(second_ms) is None, (
+        "must not resolve to the tag's snapshot"
+    )
     assert {one.snapshot_id for one in table.history()} == set(made[5:])
     assert expire_at(table, later(11)) == [made[at] for at in (2, 3, 5, 6)]
     assert expire_at(table, later(21)) == made[5:]
@@ -189,7 +191,7 @@ def test_lagging_reader_fails_instead_of_skipping_expired_snapshots(catalog: Cat
     assert len(by_time.since(None).commits) == 3
     expire_at(loader.load(), later(6))
     for seen in (empty, made[0]):
-        with pytest.raises(InputError, match="have expired before this job has read them"):
+        with pytest.raises(InputError, match="expired before this job read them"):
             reader.since(seen)
     with pytest.raises(InputError, match="since 1 ms may have expired"):
         by_time.since(None)
@@ -200,5 +202,5 @@ def test_lagging_reader_fails_instead_of_skipping_expired_snapshots(catalog: Cat
 @pytest.mark.parametrize("key", ["gc.enabled", "history.expire.max-snapshot-age-ms"])
 def test_invalid_retention_properties_are_rejected(key: str, catalog: CatalogLoader) -> None:
     loader = new_table(catalog, **{key: "1 d"})
-    with pytest.raises(ConfigurationError, match=f"{key} of .*orders has to be .*, not '1 d'"):
+    with pytest.raises(ConfigurationError, match=f"{key} of .*orders must be .*, got '1 d'"):
         IcebergSink(loader).check_job({})

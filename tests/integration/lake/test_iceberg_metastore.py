@@ -173,7 +173,7 @@ def test_stale_locks_are_broken(
         monkeypatch.setattr(locks, "_WAIT_MAX_S", 20.0)
         with TableLock(Metastore(settings), database, "t") as lock:
             lock.check()
-            with pytest.raises(TableLockedError, match="was taken away"):
+            with pytest.raises(TableLockedError, match="lock on .* was lost"):
                 living.check()
 
 
@@ -200,7 +200,7 @@ def test_iceberg_tables_are_shared_by_hive_and_iceberg_catalogs(
     assert known.storage.serde.library == "org.apache.iceberg.mr.hive.HiveIcebergSerDe"
     with pytest.raises(FlowyarnError, match="no Iceberg table"):
         IcebergSink(TableLoader(catalog, database, "plain")).check_job({})
-    with pytest.raises(FlowyarnError, match="has no views"):
+    with pytest.raises(FlowyarnError, match="does not support views"):
         catalog.load().load_view((database, "t"))
     run(f"DROP TABLE lake.{database}.t")
     assert metastore.client.tables(database) == ["plain"]

@@ -176,9 +176,9 @@ def test_query_derives_watermarks_from_file_timestamps(table: Table) -> None:
     expected = [(ms + later, (ms - 1) / 1000) for ms in begins for later in (0, 15_000)]
     assert read("ts") == read("TO_TIMESTAMP_LTZ(ms, 3)", ", 'watermark-column' = 'ms'") == expected
     by_zone = "TO_TIMESTAMP(FROM_UNIXTIME(ms / 1000))"
-    with pytest.raises(FlowyarnError, match="has no watermarks of its own"):
+    with pytest.raises(FlowyarnError, match="does not generate source watermarks"):
         read(by_zone)
-    with pytest.raises(FlowyarnError, match="the event time 'at' is not the watermark-column 'ms'"):
+    with pytest.raises(FlowyarnError, match="column 'at' does not match watermark-column 'ms'"):
         read(by_zone, ", 'watermark-column' = 'ms'")
 
 
@@ -239,7 +239,9 @@ def test_stream_derives_watermarks_from_file_timestamps(table: Table) -> None:
     stream = env.from_source(source.build(), WatermarkStrategy.no_watermarks(), "orders")
     with stream.process(WithWatermark()).execute_and_collect() as rows:
         assert list(rows) == [(-10, -11), (20, 19), (30, 29)]
-    with pytest.raises(FlowyarnError, match="watermark-column 'part' .* is a string"):
+    with pytest.raises(
+        FlowyarnError, match="watermark-column 'part' .* has unsupported type string"
+    ):
         source.watermark_column("part").build().history().since(None)
 
 

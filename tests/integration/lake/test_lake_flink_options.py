@@ -85,10 +85,10 @@ def test_catalog_accepts_options_from_iceberg_documentation(
     assert found(tables, "orders") == [1]
     (tmp_path / "core-site.xml").write_bytes(site_files.content({"fs.defaultFS": "hdfs://ours"}))
     for options, message in (
-        ({"hadoop_conf_dir": str(tmp_path)}, "names the HDFS hdfs://ours, and HADOOP_CONF_DIR"),
+        ({"hadoop_conf_dir": str(tmp_path)}, "HDFS at hdfs://ours, but HADOOP_CONF_DIR"),
         ({"catalog_impl": "org.example.Catalog"}, "one of hadoop, hive, jdbc, rest"),
-        ({"property_version": "2"}, "only the property-version 1"),
-        ({"s3.endpoint": "http://127.0.0.1:9000"}, "cannot be said of a catalog"),
+        ({"property_version": "2"}, "only property-version 1 is supported"),
+        ({"s3.endpoint": "http://127.0.0.1:9000"}, "cannot be set per catalog"),
     ):
         with pytest.raises(FlowyarnError, match=message):
             session(orders, **options)
@@ -118,7 +118,7 @@ def test_unknown_options_are_rejected_but_table_properties_are_accepted(
 
 def test_branch_supports_writes_and_streaming_reads(orders: TableLoader) -> None:
     tables, audit = session(orders), "'branch' = 'audit'"
-    with pytest.raises(FlowyarnError, match="no snapshot from which the branch 'audit' could"):
+    with pytest.raises(FlowyarnError, match="no snapshot to create the branch 'audit' from"):
         tables.execute_sql(f"INSERT INTO orders /*+ OPTIONS({audit}) */ (id) VALUES (1)")
     first = append(orders, 1)
     orders.load().manage_snapshots().create_tag(first, "first").commit()
@@ -133,7 +133,7 @@ def test_branch_supports_writes_and_streaming_reads(orders: TableLoader) -> None
         2,
         3,
     ]
-    with pytest.raises(FlowyarnError, match="is a tag, and no branch"):
+    with pytest.raises(FlowyarnError, match="is a tag, not a branch"):
         tables.execute_sql("INSERT INTO orders /*+ OPTIONS('branch' = 'first') */ (id) VALUES (4)")
 
 
@@ -248,16 +248,16 @@ def test_commit_is_retried_after_concurrent_commit_to_another_branch(
 def test_common_mistakes_raise_helpful_errors(orders: TableLoader) -> None:
     tables = session(orders)
     tables.execute_sql("CREATE TABLE by_number (id INT, x DOUBLE) PARTITIONED BY (x)")
-    with pytest.raises(FlowyarnError, match="is divided by a floating-point number"):
+    with pytest.raises(FlowyarnError, match="is partitioned by a floating-point column"):
         tables.execute_sql("INSERT INTO by_number VALUES (1, 0.1)")
-    with pytest.raises(FlowyarnError, match="write.target-file-size-bytes of .* is wrong"):
+    with pytest.raises(FlowyarnError, match="invalid write.target-file-size-bytes for .*:"):
         hint = "/*+ OPTIONS('target-file-size-bytes' = 'x') */"
         tables.execute_sql(f"INSERT INTO orders {hint} (id) VALUES (1)")
     tables.execute_sql("USE CATALOG default_catalog")
-    with pytest.raises(FlowyarnError, match="there is no table") as caught:
+    with pytest.raises(FlowyarnError, match="table .* does not exist") as caught:
         tables.execute_sql("SELECT * FROM lake.sales.order_s")
     assert "orders" in str(caught.value.hint)
     env = StreamExecutionEnvironment.create_local_environment(1)
     untyped = env.from_collection([1]).map(lambda one: Row(id=one))
-    with pytest.raises(FlowyarnError, match="takes Rows with named fields"):
+    with pytest.raises(FlowyarnError, match="requires Rows with named fields"):
         IcebergSink.for_row_data(untyped).table_loader(orders).append()

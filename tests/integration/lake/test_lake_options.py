@@ -128,7 +128,7 @@ def test_delta_upsert_keeps_latest_row_per_key(seed: int, tmp_path: Path) -> Non
         key=lambda row: row["the Key"],
         input_type=FIELDS.to_type_info(),
     )
-    assert not list(tmp_path.glob("*/*/*.parquet")), "files of changes are removed"
+    assert not list(tmp_path.glob("*/*/*.parquet")), "change files should have been removed"
 
 
 def test_no_op_merge_can_be_committed_again(tmp_path: Path) -> None:
@@ -235,15 +235,15 @@ def test_unsupported_overwrites_are_rejected(tables: TableEnvironment, tmp_path:
     columns = "id INT, k STRING, `day` DATE, PRIMARY KEY (id, k) NOT ENFORCED"
     create, values = f"CREATE TABLE t ({columns}) WITH ({place})", "VALUES (1, 'a', CURRENT_DATE)"
     tables.execute_sql(create)
-    with pytest.raises(FlowyarnError, match="overwriting .* needs batch mode"):
+    with pytest.raises(FlowyarnError, match="overwriting .* requires batch mode"):
         tables.execute_sql(f"INSERT INTO t /*+ OPTIONS('overwrite-enabled' = 'true') */ {values}")
     batch = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     batch.execute_sql(create)
-    with pytest.raises(FlowyarnError, match="cannot be overwritten by upserts"):
+    with pytest.raises(FlowyarnError, match="cannot overwrite .* in upsert mode"):
         batch.execute_sql(f"INSERT OVERWRITE t /*+ OPTIONS('upsert-enabled' = 'true') */ {values}")
     batch.execute_sql(f"INSERT INTO t /*+ OPTIONS('overwrite-enabled' = 'true') */ {values}").wait()
     with catalog_in(tmp_path).load().load_table("sales.orders").update_spec() as spec:
         spec.add_identity("k")
-    with pytest.raises(FlowyarnError, match="files that were divided in another way"):
+    with pytest.raises(FlowyarnError, match="files written with a different partition spec"):
         batch.execute_sql(f"INSERT OVERWRITE t {values}").wait()
     assert len(found_by_the_library("iceberg", tmp_path)) == 1

@@ -131,7 +131,7 @@ class Iceberg:
     def forget(self, before: datetime.datetime) -> None:
         """Expire the snapshots older than `before` and delete the files that only they use."""
         removed = self._call("expire_snapshots", f", older_than => TIMESTAMP '{before}'")
-        assert removed[0][0], "files that were compacted are gone"
+        assert removed[0][0], "the files replaced by compaction must be deleted"
 
     def clean(self) -> None:
         """Expire old snapshots and remove old orphan files."""
@@ -241,7 +241,7 @@ def test_spark_compacts_and_cleans_table_during_streaming_write_and_read(
         await_new_rows_in_the_copy()
         first.forget(compacted)
         first.clean()
-    assert len(first.ids()) < COUNT, "all that was while the job wrote"
+    assert len(first.ids()) < COUNT, "the job must still be writing during the maintenance"
     hurry.touch()
     writing.get_job_execution_result().result(DEADLINE_S)
     await_condition(lambda: len(copy.ids()) == COUNT, 90, 0.5)
@@ -323,7 +323,9 @@ def test_spark_iceberg_table_is_read_with_position_deletes(
     )
     spark.sql(f"DELETE FROM {name} WHERE id % 7 = 0")
     spark.sql(f"UPDATE {name} SET tags = ARRAY('new') WHERE id = 1")
-    assert spark.sql(f"SELECT DISTINCT content FROM {name}.delete_files") == [(1,)], "by position"
+    assert spark.sql(f"SELECT DISTINCT content FROM {name}.delete_files") == [(1,)], (
+        "expected position deletes"
+    )
     expected = [sparks_row(number) for number in range(100) if number % 7]
     expected[0] = (*expected[0][:-1], ["new"])
     assert rows(tables, all_columns(name)) == expected

@@ -215,7 +215,7 @@ def test_diagnosis_reports_windows_waiting_for_idle_source(start: Any, count: in
     south = env.add_source(Readings("south", count), "south")
     both = [one.assign_timestamps_and_watermarks(IN_TIME) for one in (north, south)]
     discard(latest(both[0].union(both[1])))
-    sentence = ".*it waits for Source: south.*, which gives no records$"
+    sentence = ".*waiting for Source: south.*, which emits no records$"
     assert finding_everywhere(start(env), sentence)["rule"] == "event-time"
 
 
@@ -229,7 +229,7 @@ def test_diagnosis_reports_hot_key(start: Any) -> None:
     env = environment(3)
     clicks = env.add_source(Clicks(), "clicks").key_by(lambda click: click[0])
     discard(clicks.map(score).name("score"))
-    skew = "score .*: subtask ./3 is .* of the records: most have one key, or few$"
+    skew = "score .*: subtask ./3 is .* of the records: a few keys dominate$"
     assert finding_everywhere(start(env), skew)["rule"] == "bottleneck"
 
 
@@ -241,7 +241,7 @@ def test_diagnosis_reports_slow_sink(start: Any) -> None:
     env = environment()
     invoices = env.add_source(Clicks(), "invoices").map(lambda invoice: invoice)
     invoices.rebalance().add_sink(Database()).name("to database")
-    sentence = "Sink: to database holds up .*: subtask 1/1 is .*% busy, mostly with waiting"
+    sentence = "Sink: to database has been causing .*: subtask 1/1 is .*% busy, mostly waiting"
     assert finding_everywhere(start(env), sentence)["rule"] == "bottleneck"
 
 
@@ -264,7 +264,7 @@ def test_diagnosis_reports_query_dropping_late_rows(
     discard(tables.to_data_stream(counts))
     found = finding_everywhere(start(env))
     assert found["rule"] == "late-records"
-    assert " drops records that come late: " in found["sentence"]
+    assert " is dropping late records: " in found["sentence"]
 
 
 def test_slot_with_memory_limit_reports_memory_usage(start_cluster: Any) -> None:
@@ -330,7 +330,9 @@ def test_diagnosis_reports_lagging_kafka_source(
     await_condition(is_told_of)
     found = finding_everywhere(job)
     assert found["rule"] == "falls-behind"
-    assert re.match(r"Source: clicks.* falls behind for .* records wait", found["sentence"])
+    assert re.match(
+        r"Source: clicks.* falling behind for .* records are pending", found["sentence"]
+    )
 
 
 def test_diagnosis_reports_restart_loop_on_same_record(start: Any) -> None:

@@ -106,7 +106,7 @@ def test_flow_list_finds_archived_jobs_without_cluster(
     assert flow(["list", "-a", *where]) == 0
     told = capsys.readouterr().out
     assert f"{done} : done (FINISHED)" in told and f"{failed} : prices (FAILED)" in told
-    assert flow(["list", *where]) == 1, "only -a looks there"
+    assert flow(["list", *where]) == 1, "only -a searches the archive directory"
 
 
 class Pods:

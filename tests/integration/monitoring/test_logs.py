@@ -161,7 +161,7 @@ def test_flow_logs_follows_until_cluster_stops(cluster: Cluster) -> None:
                 process.terminate()
                 process.wait(DEADLINE_S)
             assert follower.wait(DEADLINE_S) == 0
-            assert "its cluster is over" in follower.stderr.read()
+            assert "the cluster has shut down" in follower.stderr.read()
         finally:
             follower.kill()
             reader.join()

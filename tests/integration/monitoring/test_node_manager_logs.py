@@ -138,8 +138,8 @@ def test_request_includes_user_name(node: Node) -> None:
             "does not have",
         ),
         (503, '{"RemoteException": {"message": "Unknown container."}}', None, "does not have"),
-        (403, "User [anna] is not authorized", AuthenticationError, "does not let anna read"),
-        (401, "Authentication required", AuthenticationError, "does not let anna read"),
+        (403, "User [anna] is not authorized", AuthenticationError, "does not allow anna to read"),
+        (401, "Authentication required", AuthenticationError, "does not allow anna to read"),
     ],
 )
 def test_http_errors_map_to_exceptions(
@@ -154,13 +154,13 @@ def test_truncated_response_yields_partial_data_then_raises(node: Node) -> None:
     node.data = b"line\n" * 100_000
     node.break_off = True
     got = []
-    with pytest.raises(ClusterUnreachableError, match="does not answer"):
+    with pytest.raises(ClusterUnreachableError, match="is not responding"):
         for data in node.manager.read(CONTAINER, "a.log", 0, len(node.data)):
             got.append(data)
     assert node.data.startswith(b"".join(got))
 
 
 def test_connection_refused_raises_cluster_unreachable() -> None:
-    with pytest.raises(ClusterUnreachableError, match="does not answer") as caught:
+    with pytest.raises(ClusterUnreachableError, match="is not responding") as caught:
         NodeManager(f"http://127.0.0.1:{free_port()}", "anna").files(CONTAINER)
     assert "refused" in (caught.value.detail or "")

@@ -447,4 +447,4 @@ def test_log_endpoints_serve_process_logs(cluster: Any, get: Get) -> None:
     with pytest.raises(urllib.error.HTTPError) as raised:
         get(f"/taskmanagers/{manager}/stdout")
     with raised.value as error:
-        assert error.code == 404, "this process's output is not taken into a file"
+        assert error.code == 404, "this process's stdout is not redirected to a file"

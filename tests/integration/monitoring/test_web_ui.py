@@ -129,7 +129,7 @@ def test_job_page_draws_job_graph(browser: Browser, site: Site, endless: str) ->
     places = browser.run(
         "return [...document.querySelectorAll('.node .box')].map(b => b.getBBox().x)"
     )
-    assert places == sorted(set(places)), "from left to right, none upon another"  # type: ignore[arg-type,call-overload]
+    assert places == sorted(set(places)), "vertices must run left to right without overlap"  # type: ignore[arg-type,call-overload]
 
     def records() -> int:
         return int(browser.all("tbody td.num")[1].get_attribute("title").replace(",", ""))  # type: ignore[union-attr]
@@ -204,7 +204,7 @@ def test_buttons_trigger_savepoint_rescale_and_stop(
     browser.find(".notice", "The job runs with parallelism 2.")
     browser.click("button:enabled", "Stop")
     browser.click("dialog button", "Stop the job")
-    browser.find(".notice", "nobody says where savepoints go")
+    browser.find(".notice", "no savepoint directory is configured")
     browser.click("button:enabled", "Stop")
     browser.type("dialog input", str(tmp_path))
     browser.click("dialog button", "Stop the job")
@@ -222,7 +222,7 @@ def test_job_with_unusual_name_is_listed_and_displayed(
     client.get_job_execution_result().result(DEADLINE_S)
     browser.open(site.url)
     link = f"td.name a[href$='{client.get_job_id()}']"
-    assert browser.find(link).size["height"] < 200, "a name takes no more than a few lines"
+    assert browser.find(link).size["height"] < 200, "a name must fit in a few lines"
     browser.click(link)
     shown = name.strip() or str(client.get_job_id())
     browser.find("h1", " ".join(shown[:190].split()))
@@ -234,7 +234,7 @@ def test_malformed_url_shows_fallback_page(browser: Browser, site: Site, address
     browser.open(f"{site.url}/#/{address}")
     browser.find("h1", "Not here") if "jobs" in address else browser.find(".tile", "TaskManagers")
     browser.open("about:blank")  # abort requests whose 400 would arrive after the test
-    assert all("400" in one for one in browser.complaints()), "chromium tells of each 400"
+    assert all("400" in one for one in browser.complaints()), "expected only HTTP 400 errors"
 
 
 def test_task_managers_are_shown(browser: Browser, site: Site, endless: str) -> None:
@@ -270,7 +270,7 @@ def test_log_view_supports_follow_and_search(browser: Browser, site: Site) -> No
         "nothing else",
     )
     browser.click("a", "taskmanager")
-    browser.see("registered with the JobManager")
+    browser.see("Registered with the JobManager")
 
 
 def test_secrets_are_hidden(browser: Browser, site: Site) -> None:
@@ -286,7 +286,7 @@ def test_unknown_job_shows_not_found(browser: Browser, site: Site) -> None:
     browser.see(f"Job {'0' * 32} not found")
     browser.open("about:blank")  # abort requests whose 404 would arrive after the test
     complaints = browser.complaints()
-    assert complaints and all("404" in one for one in complaints), "chromium tells of each 404"
+    assert complaints and all("404" in one for one in complaints), "expected only HTTP 404 errors"
 
 
 @pytest.mark.parametrize("width", [900, 360])
@@ -388,7 +388,9 @@ def test_diagnosis_is_shown_on_overview_and_job_page(browser: Browser) -> None:
         browser.open(f"http://localhost:{port}/")
         browser.find("td.name .wrong", told)
         browser.open(f"http://localhost:{port}/#/jobs/{'1' * 32}/checkpoints")
-        browser.find(".notice", f"{told}. What helps: its Exceptions and `flow logs` say more.")
+        browser.find(
+            ".notice", f"{told}. What helps: see Exceptions in the web UI, or run `flow logs`."
+        )
 
 
 def with_a_past(manager: JobManager) -> Any:
@@ -433,7 +435,7 @@ def test_web_ui_prompts_for_required_token(browser: Browser) -> None:
         browser.open(f"http://localhost:{port}/")
         browser.type("#token", "wrong\n")
         browser.see("not the right one")
-        assert all("401" in one for one in browser.complaints()), "chromium tells of each 401"
+        assert all("401" in one for one in browser.complaints()), "expected only HTTP 401 errors"
         browser.type("#token", "right\n")
         browser.find(".tile", "TaskManagers")
         browser.run("sessionStorage.clear()")

@@ -56,7 +56,7 @@ def test_kafka_copy_check_detects_single_wrong_record() -> None:
         counts[one.key] += 1
         rows.append((one.key, one.number, counts[one.key]))
     assert not [*copied(all_records, rows)]
-    assert not [*copied(all_records, sorted(rows))], "keys may come in any order"
+    assert not [*copied(all_records, sorted(rows))], "the order across keys must not matter"
     [key, *_] = (key for key, count in counts.items() if count > 1)
     first, second, *_ = (n for n, row in enumerate(rows) if row[0] == key)
     swapped = [*rows]

@@ -152,7 +152,9 @@ def test_default_directory_is_shared_by_all_machines(
 ) -> None:
     graph = JobGraph(configuration=ENABLED)
     if expected is None:
-        with pytest.raises(ConfigurationError, match="a directory that all machines reach"):
+        with pytest.raises(
+            ConfigurationError, match="a directory that is accessible from all machines"
+        ):
             set_dead_letter_options(Configuration(cluster), graph, storage)
     else:
         set_dead_letter_options(Configuration(cluster), graph, storage)

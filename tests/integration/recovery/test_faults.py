@@ -382,7 +382,7 @@ def test_killed_job_manager_is_reported_and_nothing_leaks(place: Place) -> None:
         os.kill(cluster.pid("standalonesession"), signal.SIGKILL)
         code, _, err = ended(process)
         assert code == 1
-        assert f"the JobManager was lost while job {job_id} was waited for" in err
+        assert f"lost the connection to the JobManager while waiting for job {job_id}" in err
         assert "Hint: " in err and "Traceback" not in err
         await_condition(lambda: not cluster.slots())
         assert cluster.results() == []

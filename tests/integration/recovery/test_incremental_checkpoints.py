@@ -174,7 +174,7 @@ def test_canceled_job_retains_only_files_of_last_checkpoint(
     again = job.start(cluster.environment(3), **{"execution.state-recovery.path": path})
     job.await_incremental(again)
     taken = job.newest(again)
-    assert taken is not None and not taken[1] & left[1], "the new job refers to nothing of the old"
+    assert taken is not None and not taken[1] & left[1], "the new job must not share old files"
     savepoint = again.stop_with_savepoint(False, str(tmp_path / "savepoints")).result(DEADLINE_S)
     assert job.newest(client) == left
     job.go.touch()

@@ -89,7 +89,7 @@ def test_job_resumes_after_job_manager_is_killed_or_stopped(
     assert progress.restarts == 3
     assert all(one.cause.startswith("JobManagerLost") for one in progress.last_restarts)
     assert progress.last_restarts[-1].checkpoint_id
-    assert not list((kept / "default" / "checkpoints").iterdir()), "nothing is left of them"
+    assert not list((kept / "default" / "checkpoints").iterdir()), "checkpoints must be deleted"
 
     kill(cluster)
     cluster.start_job_manager()
@@ -195,7 +195,7 @@ def test_flow_run_stays_attached_and_reports_failover(
     assert (tmp_path / "out").read_text().split() == [str(n + 1) for n in range(NUMBERS)]
     [line] = [one for one in said.splitlines() if one.startswith("restarted")]
     assert line.startswith("restarted from checkpoint ")
-    assert line.endswith("(1st time): JobManagerLost: another JobManager has taken the job over")
+    assert line.endswith("(1st time): JobManagerLost: another JobManager has taken over the job")
 
 
 def test_collect_fails_when_in_flight_results_are_lost_in_failover(
@@ -222,13 +222,13 @@ def test_job_manager_reports_locked_or_corrupt_storage_directory(
     cluster = start_cluster(task_managers=0, slots=1, options=option)
     client = counted(cluster.environment(), tmp_path / "out")
     job_id = str(client.get_job_id())
-    with pytest.raises(AssertionError, match="another JobManager has the jobs in .*/ha/default"):
+    with pytest.raises(AssertionError, match="another JobManager owns the jobs in .*/ha/default"):
         start_cluster(task_managers=0, slots=1, options=option)
     kill(cluster)
     graph = tmp_path / "ha" / "default" / "jobs" / job_id / "graph-0"
     whole = graph.read_bytes()
     graph.write_bytes(whole[:-1])
-    with pytest.raises(AssertionError, match=f"the job kept in .*{job_id} cannot be read"):
+    with pytest.raises(AssertionError, match=f"the job stored in .*{job_id} cannot be read"):
         cluster.start_job_manager()
     graph.write_bytes(whole)
     cluster.start_job_manager()
@@ -262,7 +262,7 @@ def test_two_clusters_cannot_share_storage_directory(
     with pytest.raises(ClusterError):
         counted(env, tmp_path / "out")  # the JobManager checks its leadership before storing a job
     assert first.job_manager.wait(DEADLINE_S) != 0
-    assert "each need a high-availability.cluster-id" in first.output("job_manager")
+    assert "set a different high-availability.cluster-id" in first.output("job_manager")
     assert second.job_manager.poll() is None
 
 
@@ -309,5 +309,5 @@ def test_standby_job_manager_takes_over(
     (tmp_path / "release").touch()
     result.result(DEADLINE_S)
     assert (tmp_path / "out").read_text().split() == [str(n) for n in range(NUMBERS)]
-    await_condition(lambda: cluster.output("job_manager").count("this one stands by") == 3)
+    await_condition(lambda: cluster.output("job_manager").count("waiting as standby") == 3)
     assert second.poll() is None

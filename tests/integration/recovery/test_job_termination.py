@@ -113,5 +113,5 @@ def test_resumed_task_manager_does_not_overwrite_newer_rows(
         assert rows() == expected
         for process in asleep[::-1]:
             process.send_signal(signal.SIGCONT)
-        assert not psutil.wait_procs(slots, DEADLINE_S)[1], "they are not needed any more"
+        assert not psutil.wait_procs(slots, DEADLINE_S)[1], "the stale slot processes must exit"
         assert rows() == expected

@@ -93,7 +93,9 @@ def test_job_restores_from_old_savepoint(path: Path, backend: str) -> None:
     of_keys, of_windows = right()
     assert {line for line in lines if "window" not in line} == of_keys
     windows = [line for line in lines if "window" in line]
-    assert windows and set(windows) <= of_windows, "those that were begun are whole"
+    assert windows and set(windows) <= of_windows, (
+        "windows that were open at the savepoint must be complete"
+    )
 
 
 @pytest.mark.parametrize("path", sorted(SAVEPOINTS.iterdir()), ids=lambda path: path.name)
@@ -113,7 +115,9 @@ def test_old_savepoint_state_is_readable_as_tables(path: Path) -> None:
     assert set(timers["timestamp"].to_pylist()) == {NUMBERS}
     splits = savepoint.state("numbers").to_table().to_pylist()
     read = sum(split["value"]["skip"] for split in splits)
-    assert read == sum(counts.values()), "the source says how far it was"
+    assert read == sum(counts.values()), (
+        "the source position must match the number of records counted"
+    )
 
 
 def make(name: str) -> None:

@@ -111,7 +111,7 @@ def test_sql_queries_restore_from_old_savepoint(path: Path, parallelism: int) ->
         rows = set(+counts[name])
         assert rows and rows <= wanted, name
         if name in ("totals", "total of totals", "latest", "joined"):
-            assert rows == wanted, "the last row of each key comes behind the savepoint"
+            assert rows == wanted, "the last row of each key must be emitted after the savepoint"
 
 
 def make(name: str) -> None:

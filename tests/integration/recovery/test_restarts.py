@@ -198,7 +198,7 @@ def test_restart_does_not_overwrite_existing_output_file(tmp_path: Path) -> None
     env = StreamExecutionEnvironment.get_execution_environment()
     env.enable_checkpointing(1000)
     env.from_collection(["new"]).write_as_text(str(tmp_path / "out"))
-    with pytest.raises(JobFailedError, match="out exists already and is not overwritten"):
+    with pytest.raises(JobFailedError, match="out already exists and is not overwritten"):
         env.execute()
     assert (tmp_path / "out").read_text() == "old"
 
@@ -280,4 +280,6 @@ def test_snapshot_state_error_is_reported_on_each_failure(tmp_path: Path) -> Non
     shown = done.stderr.partition("restarted from the beginning (1st time): ")[2]
     assert shown.startswith("ValueError: no state today in"), done.stderr
     assert "(job.py, line 15)" in shown.splitlines()[0]
-    assert shown.count('raise ValueError("no state today")') == 2, "the restart, and the end"
+    assert shown.count('raise ValueError("no state today")') == 2, (
+        "expected one traceback for the restart and one for the final failure"
+    )

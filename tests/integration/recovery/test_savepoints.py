@@ -194,13 +194,13 @@ def test_running_job_is_rescaled(
     assert flow(["rescale", "-m", address, job_id, "-p", "3"]) == 0
     assert parallelism() == {3}
     assert flow(["rescale", "-m", address, job_id, "-p", "9"]) == 1
-    assert "more slots are needed: 6" in capsys.readouterr().err
+    assert "not enough slots: 6 more needed" in capsys.readouterr().err
     job.await_more()
     assert flow(["rescale", "-m", address, job_id, "-p", "2"]) == 0
     assert parallelism() == {2}
     assert [one.cause for one in client.progress().last_restarts] == [
-        "Rescaling: parallelism 3 was asked for",
-        "Rescaling: parallelism 2 was asked for",
+        "Rescaling: parallelism 3 was requested",
+        "Rescaling: parallelism 2 was requested",
     ]
     job.go.touch()
     client.get_job_execution_result().result(DEADLINE_S)
@@ -226,7 +226,9 @@ def test_job_without_checkpoint_interval_is_restored_and_rescaled(
     await_work()
     savepoint = client.stop_with_savepoint(False, job.savepoints).result(DEADLINE_S)
     assert client.get_job_status().result(DEADLINE_S) is JobStatus.FINISHED
-    assert job.lines() and not job.lines() - EXPECTED, "it shows all until the savepoint"
+    assert job.lines() and not job.lines() - EXPECTED, (
+        "all output up to the savepoint must be committed"
+    )
     client = job.start(cluster.environment(3), savepoint)
     where = ["-m", address, str(client.get_job_id())]
     await_work()
@@ -256,7 +258,7 @@ def test_cli_triggers_inspects_and_disposes_savepoints(
     assert (Path(path) / "_metadata").exists()
     told = said("savepoint", "inspect", path)
     assert f"of counts ({job_id})" in told
-    assert f"uid counts, parallelism 1 of 128 at most\n    count (value by key): {KEYS}" in told
+    assert f"uid counts, parallelism 1 (max 128)\n    count (value by key): {KEYS}" in told
     rows = said("savepoint", "inspect", path, "--operator", "counts", "--state", "count")
     assert {json.loads(row)["key"] for row in rows.splitlines()} == set(range(KEYS))
     file = str(tmp_path / "count.parquet")
@@ -266,7 +268,7 @@ def test_cli_triggers_inspects_and_disposes_savepoints(
     assert f"'{path}' disposed" in said("savepoint", "--dispose", path)
     assert not Path(path).exists()
     assert flow(["savepoint", *where, job_id]) == 1
-    assert "nobody says where savepoints go" in capsys.readouterr().err
+    assert "no savepoint directory is configured" in capsys.readouterr().err
     path = said("cancel", "-s", job.savepoints, job_id).strip().split("stored in ")[1].rstrip(".")
     with pytest.raises(JobCancelledError):
         client.get_job_execution_result().result(DEADLINE_S)
@@ -284,7 +286,7 @@ def test_embedded_job_stops_with_drain(tmp_path: Path) -> None:
     savepoint = client.stop_with_savepoint(True, job.savepoints).result(DEADLINE_S)
     lines = [line for path in job.parts() for line in path.read_text().splitlines()]
     counted = sum(line.startswith("key") for line in lines)
-    assert counted < NUMBERS, "it was stopped before its end"
+    assert counted < NUMBERS, "the job must be stopped before the end of its input"
     job.go.touch()
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(1)
@@ -293,7 +295,7 @@ def test_embedded_job_stops_with_drain(tmp_path: Path) -> None:
     counts = Counter(line for line in lines if line.startswith("key"))
     assert counts == Counter({line: 1 for line in EXPECTED if line.startswith("key")})
     sums = [int(line.removeprefix("window: ")) for line in lines if line.startswith("window")]
-    assert sum(sums) == sum(range(NUMBERS)), "windows that were cut short have fired, and no other"
+    assert sum(sums) == sum(range(NUMBERS)), "draining must fire the open windows and no others"
 
 
 def test_savepoint_with_unmatched_state_is_rejected_before_job_starts(tmp_path: Path) -> None:

@@ -104,7 +104,7 @@ def test_hadoop_user_is_derived_from_principal(kdc: Kdc, tmp_path: Path) -> None
         "<value>kerberos</value></property></configuration>"
     )
     environ = {"HADOOP_CONF_DIR": str(tmp_path), "HADOOP_USER_NAME": "mallory"}
-    with pytest.raises(AuthenticationError, match="`kinit` gets one"):
+    with pytest.raises(AuthenticationError, match="`kinit` to get a ticket"):
         HadoopConfiguration.load(environ)
     assert kdc.log_in("bob", os.environ["KRB5CCNAME"]) == 0
     assert HadoopConfiguration.load(environ).user == "bob"
@@ -114,7 +114,7 @@ def test_keytab_login_needs_no_ticket(kdc: Kdc) -> None:
     services = str(kdc.realm.services)
     kerberos.log_in(services, f"HTTP/localhost@{REALM}", None)
     assert kerberos.principal() == f"HTTP/localhost@{REALM}"  # not the keytab's first entry
-    with pytest.raises(AuthenticationError, match="does not take the key of carol in"):
+    with pytest.raises(AuthenticationError, match="login failed for carol in"):
         kerberos.log_in(services, "carol", None)
     with pytest.raises(ConfigurationError, match="/none cannot be read"):
         kerberos.log_in("/none", None, None)

@@ -145,7 +145,9 @@ def _can_connect(paths: list[str]) -> list[str]:
 def test_sockets_and_secret_are_accessible_only_to_owner(cluster: Cluster) -> None:
     sockets = [str(one) for one in cluster.cluster.directory.glob("flowyarn-*/slot-*/data-*.sock")]
     sockets.append(str(socket_path("rest", cluster.port)))
-    assert len(sockets) == 3 and _can_connect(sockets) == sockets, "their owner can"
+    assert len(sockets) == 3 and _can_connect(sockets) == sockets, (
+        "the owner must be able to connect"
+    )
     assert as_stranger(_can_connect, sockets) == []
     secret = cluster.cluster.directory / "secret"
     assert stat.S_IMODE(secret.stat().st_mode) == 0o600
@@ -300,13 +302,15 @@ def test_owner_programs_need_no_token_but_browser_needs_dedicated_host_name(
         assert _own_status("127.0.0.1", cluster.port, **headers) == status
         assert _own_status("127.0.0.1", cluster.port, Host=host, Origin=f"http://{host}") == status
     seen = stranger.http("GET", "/jobmanager/config", {"Host": printed})
-    assert statuses(cluster.ask([seen])) == [401], "the name is no secret"
+    assert statuses(cluster.ask([seen])) == [401], "the host name alone must not grant access"
     proof = {"Authorization": f"Bearer {token}"}
     requests = [
         stranger.http("GET", "/jobmanager/config", proof),  # as if sent through a tunnel
         stranger.http("POST", "/jobs", proof, b"x"),
     ]
-    assert statuses(cluster.ask(requests)) == [200, 401], "it submits no job"
+    assert statuses(cluster.ask(requests)) == [200, 401], (
+        "the web UI token must not allow job submission"
+    )
 
 
 def test_invalid_log_names_do_not_crash_processes(cluster: Cluster) -> None:
@@ -476,7 +480,7 @@ def test_client_sends_neither_token_nor_program_to_unverified_server(
         pretender.close()
     assert all(token is None and size == 0 for _, token, size in pretender.heard)
     if command == "run":
-        assert done.returncode == 1 and "may be anybody's" in done.stderr, done.stderr
+        assert done.returncode == 1 and "unauthenticated server" in done.stderr, done.stderr
         assert pretender.heard == []
 
 
@@ -536,5 +540,5 @@ def test_files_planted_by_other_user_are_neither_trusted_nor_overwritten(
     listed = run(sys.executable, "-P", "-m", "flowyarn.cli.main", "list")
     assert "No running jobs" in listed, listed
     assert "Stopping" in run(str(SCRIPTS / "jobmanager.sh"), "stop")
-    assert "no cluster is named" in run(sys.executable, "-P", "-m", "flowyarn.cli.main", "list")
+    assert "no cluster is specified" in run(sys.executable, "-P", "-m", "flowyarn.cli.main", "list")
     assert victim.read_text() == "precious"

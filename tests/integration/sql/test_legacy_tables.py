@@ -96,7 +96,7 @@ def test_csv_table_sink_replaces_file_only_in_overwrite_mode(tmp_path: Path) -> 
     names, types = ["n", "s", "t"], [INT, STRING, DataTypes.TIMESTAMP(3)]
     table = tables.sql_query("VALUES (1, CAST(NULL AS STRING), TIMESTAMP '2026-01-02 03:04:05')")
     tables.register_table_sink("keeps", CsvTableSink(names, types, target, num_files=1))
-    with pytest.raises(FlowyarnError, match="exists already"):
+    with pytest.raises(FlowyarnError, match="already exists"):
         table.execute_insert("keeps").wait()
     tables.register_table_sink(
         "o", CsvTableSink(names, types, target, "::", 1, WriteMode.OVERWRITE)
@@ -180,10 +180,10 @@ def test_invalid_legacy_table_definitions_are_rejected(tmp_path: Path) -> None:
     files = tables.connect(FileSystem(str(tmp_path))).with_format(OldCsv().field("n", STRING))
     with pytest.raises(ProgramError, match="with_schema"):
         files.create_temporary_table("t")
-    with pytest.raises(ProgramError, match="not of the types of the table's columns"):
+    with pytest.raises(ProgramError, match="do not match the table's column types"):
         files.with_schema(Schema().field("n", INT)).create_temporary_table("t")
     half = Schema().field("n", STRING).rowtime(Rowtime().timestamps_from_field("n"))
-    with pytest.raises(ProgramError, match="needs both timestamps and watermarks"):
+    with pytest.raises(ProgramError, match="requires both timestamps and watermarks"):
         files.with_schema(half).create_temporary_table("t")
     quoted = {"line_delim": ";", "quote_character": "'"}
     for options in ({"field_delim": "::"}, {"line_delim": "ä"}, {"ignore_comments": "//"}, quoted):

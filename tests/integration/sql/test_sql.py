@@ -80,7 +80,7 @@ def result(tables: TableEnvironment, query: str) -> Counter[tuple[Any, ...]]:
         for row in rows:
             gone = row.get_row_kind() in (RowKind.DELETE, RowKind.UPDATE_BEFORE)
             found[tuple(row)] += -1 if gone else 1
-    assert min(found.values(), default=0) >= 0, "a row went that was not there"
+    assert min(found.values(), default=0) >= 0, "a nonexistent row was retracted"
     return +found
 
 
@@ -275,7 +275,7 @@ def test_batch_windows_need_no_watermark() -> None:
     with made.execute().collect() as rows:
         assert {time.hour: total for time, total in rows} == expected
     tables.execute_sql("SET 'execution.runtime-mode' = 'streaming'")
-    with pytest.raises(SqlError, match="windows need a time attribute"):
+    with pytest.raises(SqlError, match="windows require a time attribute"):
         tables.execute_sql(query)
 
 
@@ -292,7 +292,7 @@ def test_current_watermark_filters_late_rows(tmp_path: Path) -> None:
     assert seconds == [None, 0, 20, 20, 20]
     in_time = "CURRENT_WATERMARK(ts) IS NULL OR ts > CURRENT_WATERMARK(ts)"
     assert result(tables, f"SELECT n FROM t WHERE {in_time}") == Counter([(0,), (1,), (4,)])
-    with pytest.raises(SqlError, match="takes an event time"):
+    with pytest.raises(SqlError, match="requires an event-time attribute"):
         tables.execute_sql("SELECT CURRENT_WATERMARK(n) FROM t")
 
 
@@ -466,7 +466,7 @@ def test_temporal_join_with_versioned_view(tmp_path: Path) -> None:
     assert sorted(map(tuple, found)) == [(1, 1), (2, 3), (3, 2), (4, None)]
     high = f"SELECT o.id, v.rate {join} o.currency = v.currency AND o.id + 1 = v.rate AND o.id < 9"
     assert result(tables, high) == Counter([(1, None), (2, 3), (3, None), (4, None)])
-    with pytest.raises(SqlError, match="there are versions for each currency"):
+    with pytest.raises(SqlError, match="key of the versioned table: currency"):
         tables.execute_sql(f"SELECT o.id, v.rate {join} o.id = v.rate")
 
 
@@ -631,9 +631,9 @@ def test_query_restores_from_savepoint(tmp_path: Path) -> None:
     assert client is not None
     await_condition(lambda: count() > 200)
     savepoint = client.stop_with_savepoint(False, str(tmp_path / "savepoints")).result()
-    assert 200 < count() < 4000, "it was stopped in its midst"
+    assert 200 < count() < 4000, "the job must be stopped mid-run"
     tables, insert = counted(tmp_path, savepoint)
-    with pytest.raises(JobFailedError, match="the checkpoint has state of GroupAggregate"):
+    with pytest.raises(JobFailedError, match="not in the program: GroupAggregate"):
         tables.execute_sql(insert.replace("SUM(n)", "MAX(n)")).wait()
     tables, insert = counted(tmp_path, savepoint, parallelism=1)
     tables.execute_sql(insert).wait()

@@ -98,8 +98,10 @@ def test_upsert_kafka_keeps_the_latest_row_of_each_key(kafka: KafkaServer, rows:
             'scan.bounded.mode' = 'latest-offset')""")
     tables.execute_sql(f"INSERT INTO counts {CHANGES}").wait()
     messages = [(json.loads(one.key()), one.value()) for one in kafka.read(topic)]
-    assert len(messages) == (3 if rows else 8), "each change is told, or the last one of a row"
-    assert ({"k": 3}, None) in messages, "a row that went has no tombstone"
+    assert len(messages) == (3 if rows else 8), (
+        "expected every change, or only the last change per key if buffered"
+    )
+    assert ({"k": 3}, None) in messages, "the deleted row has no tombstone"
     assert rows_left(tables, "SELECT * FROM counts") == [(1, 1, 10), (2, 2, 21)]
 
 
@@ -265,7 +267,7 @@ def test_jdbc_catalog_exposes_database_tables(database: DatabaseServer) -> None:
         "CREATE TABLE server.flow.t (a INT) WITH ('connector' = 'print')",
         "CREATE DATABASE server.mine",
     ):
-        with pytest.raises(SqlError, match="can only be read"):
+        with pytest.raises(SqlError, match="is read-only"):
             tables.execute_sql(statement)
-    with pytest.raises(SqlError, match="there is no table"):
+    with pytest.raises(SqlError, match="table .* does not exist"):
         tables.execute_sql("SELECT * FROM server.flow.nothing")

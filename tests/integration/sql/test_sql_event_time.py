@@ -69,4 +69,4 @@ def test_idle_partitions_do_not_stall_watermark(kafka: KafkaServer) -> None:
     tables.execute_sql(table(kafka, topic, "'scan.watermark.idle-timeout' = '500 ms'"))
     with tables.execute_sql(QUERIES["windows"]).collect() as rows:
         counts = [count for _, (count,) in zip(range(4), rows, strict=False)]
-    assert counts[2:] == [60, 60], "the first partition goes on alone"
+    assert counts[2:] == [60, 60], "the first partition alone must advance the watermark"

@@ -177,7 +177,7 @@ def test_pandas_udf_receives_arrays_as_numpy_arrays(tables: TableEnvironment) ->
 
 def test_pandas_udf_must_return_one_value_per_row(tables: TableEnvironment) -> None:
     table = tables.from_elements([(1,)], ["a"])
-    for function, message in ((lambda a: a[0], "one int64 for all"), (lambda a: a[1:], "0 values")):
+    for function, message in ((lambda a: a[0], "a single int64"), (lambda a: a[1:], "0 values")):
         wrong = udf(function, result_type=BIGINT, func_type="pandas", name="wrong")
         with pytest.raises(FlowyarnError, match=message):
             rows(table.select(wrong(table.a)))
@@ -383,7 +383,7 @@ def test_explain_includes_requested_details(tables: TableEnvironment) -> None:
     table = tables.from_elements([], row_of(a=INT))
     details = (ExplainDetail.ESTIMATED_COST, ExplainDetail.JSON_EXECUTION_PLAN)
     plan = table.select(table.a + 1).explain(*details)
-    assert "Calc" in plan and '"nodes"' in plan and "No costs are estimated" in plan
+    assert "Calc" in plan and '"nodes"' in plan and "Cost estimates are not available" in plan
 
 
 def test_stream_of_atomic_type_becomes_single_column_table() -> None:
@@ -392,7 +392,9 @@ def test_stream_of_atomic_type_becomes_single_column_table() -> None:
     numbers = env.from_collection([1, 2, 3], Types.INT()).rebalance()
     table = tables.from_data_stream(numbers.map(lambda n: n * 2, output_type=Types.INT()))
     assert rows(table.select(col("f0") + 1)) == [Row(3), Row(5), Row(7)]
-    with pytest.raises(FlowyarnError, match=r"(?s)known types.*one column, f0"):
+    with pytest.raises(
+        FlowyarnError, match=r"(?s)cannot derive table column types.*single column, f0"
+    ):
         tables.from_data_stream(numbers.map(lambda n: n * 2))
 
 

@@ -100,7 +100,7 @@ def test_window_sizes_accept_legacy_string_syntax() -> None:
     for old, new in pairs:
         assert old.on("t").alias("w").call == new.on(col("t")).alias("w").call
     for wrong in ("ten.minutes", "10.alias", "10 minutes"):
-        with pytest.raises(ProgramError, match="is no length of a window"):
+        with pytest.raises(ProgramError, match="is not a valid window length"):
             Tumble.over(wrong)
 
 
@@ -117,7 +117,9 @@ def test_count_windows_require_proctime_and_have_no_start(tmp_path: Path) -> Non
     table = readings(tmp_path, False, 1)
     window = Tumble.over(row_interval(2))
     by_value = table.window(window.on(table.v).alias("w")).group_by(col("w"))
-    with pytest.raises(SqlError, match=r"(?s)counted as they come.*PROCTIME\(\)"):
+    with pytest.raises(
+        SqlError, match=r"(?s)require processing time in streaming mode.*PROCTIME\(\)"
+    ):
         by_value.select(table.v.sum).execute()
     grouped = table.window(window.on(table.p).alias("w")).group_by(col("w"))
     with pytest.raises(SqlError, match="no start"):

@@ -80,7 +80,7 @@ def test_successful_and_failed_upgrades_lose_no_records(
     await_condition(lambda: written("two"))
     (jobs / "jobs.yaml").write_text("jobs: {}\n")
     code, told = apply("--prune", text_of="None")
-    assert code == 0 and "is stopped" in told
+    assert code == 0 and "stopped job" in told
     lines = lines_in(out)
     assert not any(line.startswith("bad") for line in lines)
     numbers = Counter(int(line.split()[1]) for line in lines)

@@ -86,7 +86,7 @@ def test_case_file_cannot_execute_code(
     ],
 )
 def test_case_file_is_validated(change: dict[str, Any]) -> None:
-    with pytest.raises(InputError, match="no failed call"):
+    with pytest.raises(InputError, match="not a valid failed call"):
         FailedCall(repr(CALL | change).replace("Ellipsis", "..."))
 
 

@@ -276,7 +276,7 @@ def check_fails_again(kind: str, told: str) -> FailedCall:
     message.
     """
     directory = find_local(kind)
-    assert directory is not None, "no call was kept"
+    assert directory is not None, "no failed call was saved"
     call = FailedCall(calls_of(directory)[0].read_text())
     program = DeployedProgram(directory)
     with (
@@ -284,7 +284,7 @@ def check_fails_again(kind: str, told: str) -> FailedCall:
         call_again(call, program.graph, program.blob) as again,
     ):
         again.prepare()()
-    assert str(raised.value) in told, "another error"
+    assert str(raised.value) in told, "the replay raised a different error"
     if call.said["line"]:
         last = traceback.extract_tb(raised.value.__traceback__)[-1]
         assert (last.filename, last.lineno) == tuple(call.said["line"])
@@ -397,7 +397,7 @@ def test_debug_fetches_failed_call_from_cluster(
     )
     assert "[0, 1, 4, 7]" in shown
     taken = re.search(
-        r"failed calls are taken job=\w+ by=user (\d+)", cluster.output("job_manager")
+        r"Failed calls downloaded job=\w+ by=user (\d+)", cluster.output("job_manager")
     )
     assert taken is not None and int(taken[1]) == os.getuid()
 
@@ -539,7 +539,7 @@ def test_fixed_job_reprocesses_dead_letters(seed: int, run_directory: Path, tmp_
     second, after = job(True, 3 - seed, more)
     second.get_job_execution_result().result()
     came = before.records + after.records
-    assert not fails.exists(), "it was not killed"
+    assert not fails.exists(), "the job was not killed"
     assert sorted(one for one in came if one[0] != "timer") == [(n, n) for n in range(count)]
     assert sorted(n for name, n in came if name == "timer") == list(range(1, count + 1))
 
@@ -603,4 +603,4 @@ def test_debug_restores_records_of_user_defined_classes(
     shown = flow("debug", "shares", said="p self.kind\nu\np type(one)\nq\n")
     assert "<Kind.REFUND: 1>" in shown and "-> return 1 / self.amount" in shown
     program.write_text(OWN_CLASSES.replace("return 1 /", "return 1 +"))
-    assert "gives     1" in flow("debug", "shares", str(program))
+    assert "result    1" in flow("debug", "shares", str(program))

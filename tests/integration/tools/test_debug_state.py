@@ -61,8 +61,10 @@ def test_debug_record_and_replay_use_state_of_running_job(
     told = flow(*replay, said="p balance\nq\n")
     assert f"balance = {balances[4] + 7}\n" in told and f"(Pdb) {balances[4] + 8}\n" in told
     program.write_text(program.read_text().replace('value["id"]', 'value.get("id")'))
-    assert "No function fails" in flow(*replay, program, source, sink)
-    assert not any('"id": null' in line for line in committed(sink)), "a replay is muted"
+    assert "No function failed" in flow(*replay, program, source, sink)
+    assert not any('"id": null' in line for line in committed(sink)), (
+        "a replay must not write to sinks"
+    )
     flow("cancel", *where, job_id)
 
 
@@ -81,10 +83,13 @@ def test_debug_record_uses_window_state_of_job_without_checkpoints(
     step = "debug", *where, "takings", "--operator"
     told = flow(*step, "minutes", "--record", '{"shop": 2, "amount": 1000}')
     total = 1000 + sum(one["amount"] for one in sales(60, 90) if one["shop"] == 2)
-    assert f"gives     {[json.dumps({'shop': 2, 'minute': 1, 'total': total})]}" in told
+    assert f"result    {[json.dumps({'shop': 2, 'minute': 1, 'total': total})]}" in told
     for arguments, error in [
-        (("minute", "--record", "1"), "no operator 'minute'\nit has 'sales', 'parsed', 'minutes'"),
-        (("minutes", "--record", '{"amount": 1}'), "finds no key in {'amount': 1}"),
+        (
+            ("minute", "--record", "1"),
+            "no operator 'minute'\navailable operators: 'sales', 'parsed', 'minutes'",
+        ),
+        (("minutes", "--record", '{"amount": 1}'), "cannot extract a key from {'amount': 1}"),
         (("sink", "--record", "1"), "sink is a sink"),
     ]:
         told = flow(*step, *arguments, code=1)
@@ -122,7 +127,7 @@ def test_failed_job_stores_program_with_checkpoint(tmp_path: Path) -> None:
     [
         ("--key 1", "--key needs --operator"),
         ("--fromSavepoint /x", "--fromSavepoint needs --operator or --replay"),
-        ("--replay --operator a --record 1", "--operator does not go with --replay"),
+        ("--replay --operator a --record 1", "--operator cannot be combined with --replay"),
     ],
 )
 def test_invalid_option_combinations_are_rejected(arguments: str, error: str) -> None:
@@ -188,7 +193,7 @@ def test_editor_attaches_at_failing_line(tmp_path: Path) -> None:
     subprocess.run([sys.executable, program], capture_output=True, check=False)
     with socket.create_server(("127.0.0.1", 0)) as taken:
         told = flow("debug", "--listen", taken.getsockname()[1], "refund-alerts", code=1)
-    assert "cannot be had" in told and "Traceback" not in told
+    assert "cannot bind to port" in told and "Traceback" not in told
     command = [sys.executable, "-m", "flowyarn.cli.main", "debug", "--listen", "0", "refund-alerts"]
     with ended(subprocess.Popen(command, stdout=subprocess.PIPE, text=True)) as process:
         assert process.stdout is not None

@@ -83,8 +83,8 @@ class Flow:
 def wait_for(path: Path, process: subprocess.Popen[bytes]) -> None:
     deadline = time.monotonic() + DEADLINE_S
     while not path.exists():
-        assert process.poll() is None, "it did not start"
-        assert time.monotonic() < deadline, "it did not come up"
+        assert process.poll() is None, "the process exited during startup"
+        assert time.monotonic() < deadline, "the process did not become ready in time"
         time.sleep(0.02)
 
 
@@ -217,7 +217,7 @@ def test_program_is_shipped_with_modules_and_results_are_collected(flow, line):
 
 def test_pyflink_program_runs_unchanged(flow):
     code, out, err = flow.run("-pyfs", "theirs", "theirs.py")
-    assert (code, err) == (0, "The program imports pyflink: flowyarn takes its place.\n")
+    assert (code, err) == (0, "The program imports pyflink; using flowyarn instead.\n")
     assert out.endswith("[101, 102]\n")
 
 
@@ -292,7 +292,7 @@ def test_killed_command_leaves_no_processes(directory):
 def test_ctrl_c_leaves_cluster_job_running_until_canceled(standalone):
     out, err = interrupted(standalone.start("run", "endless.py"))
     job_id = submitted(out)
-    assert f"job {job_id} goes on" in err
+    assert f"job {job_id} is still running" in err
     assert f"flow cancel -m http://127.0.0.1:{rest_port(standalone)} {job_id}" in err
     wait_for_state(standalone, job_id, "RUNNING")
     _, out, _ = standalone("list")

@@ -59,7 +59,7 @@ def balances(records: Iterable[dict[str, Any]], start: dict[int, int]) -> dict[i
 
 def rows(lines: Iterable[str]) -> dict[int, int]:
     told = [json.loads(line) for line in lines]
-    assert len({one["id"] for one in told}) == len(told), "a row is there twice"
+    assert len({one["id"] for one in told}) == len(told), "duplicate row"
     return {one["id"]: one["balance"] for one in told}
 
 
@@ -106,7 +106,7 @@ def test_rehearsal_compares_new_version_with_running_job(
     assert was == {n: balance for n, balance in written(sink).items() if n >= 2000}
     same = sum(was[n] == balance for n, balance in expected.items())
     gone, changed = len(was) - len(expected), len(expected) - same
-    assert f"{same:,} rows as before, {changed:,} changed, {gone:,} gone, 0 new" in told
+    assert f"{same:,} rows unchanged, {changed:,} changed, {gone:,} removed, 0 new" in told
 
 
 def kept_rows(kept: Path, sink: str) -> list[Any]:
@@ -144,10 +144,12 @@ def test_windowed_job_is_rehearsed_on_cluster(
     kept = tmp_path / "kept"
     told = flow("rehearse", new, source, sink, *options, *more, "--output-dir", kept, code=1)
     # The sale of 70 is in a window that was open at the savepoint, so both versions count it.
-    assert "takings: 19 rows as before, 1 changed, 0 gone, 0 new\n  shop 0, minute 3\n" in told
-    assert "minutes: those that begin at 1970-01-01 00:01:00\n" in told
-    assert re.search(r"^old .* MB +[1-9][0-9.]* k?B +0$", told, re.MULTILINE), "the size of state"
-    assert "takings (tried out: new) (FINISHED)" in flow("list", "-a", *where)
+    assert "takings: 19 rows unchanged, 1 changed, 0 removed, 0 new\n  shop 0, minute 3\n" in told
+    assert "minutes: windows that begin at 1970-01-01 00:01:00\n" in told
+    assert re.search(r"^old .* MB +[1-9][0-9.]* k?B +0$", told, re.MULTILINE), (
+        "the state size is not reported"
+    )
+    assert "takings (rehearsal: new) (FINISHED)" in flow("list", "-a", *where)
     assert list(savepoint.parent.iterdir()) == [savepoint]
     write(source, "c", sales(400, 401))
     await_condition(lambda: len(committed(sink)) == 25, 60, 0.05)
@@ -183,7 +185,7 @@ def test_rehearsal_of_sql_job_with_kafka_source(
 
     more = "--against", job_id, "--fromSavepoint", savepoint, "--key", "id", "--output-dir", kept
     told = flow("rehearse", *where, *more, new, code=1)
-    assert "alerts: 38 rows as before, 0 changed, 0 gone, 4 new" in told
+    assert "alerts: 38 rows unchanged, 0 changed, 0 removed, 4 new" in told
     live = [list(one.values()) for one in map(json.loads, committed(sink)) if one["id"] >= 100]
     assert sorted(list(row["$Row"]) for row in kept_rows(kept, "alerts")) == sorted(live)
 
@@ -223,7 +225,7 @@ def test_promote_replaces_job_or_keeps_old_version_running(
     feed(0, cancelled=True)
     told = promote(bad, "--duration", "0 s", code=1)
     assert "KeyError" in told
-    job_id = told.partition("the old version runs on as job ")[2][:32]
+    job_id = told.partition("the old version is running as job ")[2][:32]
     told = flow("savepoint", *options[:2], job_id, tmp_path)
     savepoint = told.partition("Path: ")[2].splitlines()[0]
     feed(500, cancelled=True)
@@ -254,7 +256,7 @@ def test_rehearsal_blocks_connections_unless_allowed(tmp_path: Path, kafka: Kafk
     told = flow(*against, program, code=1)
     assert "ping() would connect to localhost (pings.py, line 6)" in told
     told = flow(*against, "--allow", "localhost", "--key", "0", program)
-    assert "2 rows as before, 0 changed, 0 gone, 0 new" in told
+    assert "2 rows unchanged, 0 changed, 0 removed, 0 new" in told
     assert "2 rows differ between two runs of the old version" in told
 
 
@@ -301,7 +303,7 @@ def test_rehearsal_counts_dead_letters_without_storing_them(tmp_path: Path) -> N
     new.write_text(old.read_text().replace("// one", "// (one - 2)"))
     told = flow("rehearse", "-D", "task.dead-letter.max-records=9", "--against", old, new, code=1)
     assert re.search(r"^old .* 0\nnew .* 2  2 ZeroDivisionError in Map$", told, re.MULTILINE)
-    assert find_local("parts") is find_local("parts (tried out: new)") is None
+    assert find_local("parts") is find_local("parts (rehearsal: new)") is None
 
 
 def test_rehearsal_rejects_non_replayable_source(tmp_path: Path) -> None:

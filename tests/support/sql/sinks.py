@@ -100,7 +100,7 @@ class Lines:
         changes = defaultdict(list)
         for path in self._directory.rglob("*"):
             if path.is_file():
-                assert not path.name.startswith("."), "a hidden file is left"
+                assert not path.name.startswith("."), "a hidden file remains in the output"
                 for line in path.read_text().splitlines():
                     number, *change = pickle.loads(bytes.fromhex(line))
                     changes[number].append(Change(*change))

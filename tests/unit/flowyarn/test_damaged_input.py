@@ -32,5 +32,5 @@ def test_malformed_query_raises_sql_error(query: str, message: str) -> None:
 
 @pytest.mark.parametrize("data", [b"\x00\x01", b"\x02\xff\xff\x00", b"\x0b\x00", b"\x63"])
 def test_truncated_binlog_json_raises_input_error(data: bytes) -> None:
-    with pytest.raises(InputError, match="damaged JSON"):
+    with pytest.raises(InputError, match="corrupt JSON"):
         read_json(data)

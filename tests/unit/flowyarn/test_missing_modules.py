@@ -10,12 +10,15 @@ from flowyarn.system.error_text import program_traceback
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        ("from flowyarn.datastream.connectors.pulsar import PulsarSource", "connector to Pulsar"),
-        ("from flowyarn.datastream.connectors.cassandra import CassandraSink", "to Cassandra yet"),
-        ("import flowyarn.datastream.connectors.kinesis", "no connector to Kinesis"),
+        ("from flowyarn.datastream.connectors.pulsar import PulsarSource", "connector for Pulsar"),
+        ("from flowyarn.datastream.connectors.cassandra import CassandraSink", "for Cassandra yet"),
+        ("import flowyarn.datastream.connectors.kinesis", "no connector for Kinesis"),
         ("from flowyarn.datastream.connectors import MongoSource", "package flowyarn-mongodb"),
-        ("from flowyarn.datastream.connectors import FileSink, RMQSource", "connector to RabbitMQ"),
-        ("from flowyarn.table.module import Module", "table.module is not there"),
+        (
+            "from flowyarn.datastream.connectors import FileSink, RMQSource",
+            "connector for RabbitMQ",
+        ),
+        ("from flowyarn.table.module import Module", "table.module is not available"),
     ],
 )
 def test_import_of_unsupported_pyflink_module_is_explained(line: str, message: str) -> None:
@@ -28,13 +31,13 @@ def test_import_of_unsupported_pyflink_module_is_explained(line: str, message: s
 @pytest.mark.parametrize(
     ("module", "name", "advice"),
     [
-        ("datastream.window", "mod_inverse", "Python has pow"),
+        ("datastream.window", "mod_inverse", "use Python's pow"),
         ("datastream.data_stream", "_get_one_input_stream_operator", "call map"),
         ("table", "col", "from table.expressions"),
-        ("table.catalog", "CatalogPartitionSpec", "in SQL"),
+        ("table.catalog", "CatalogPartitionSpec", "SQL statements"),
         ("table.descriptors", "Elasticsearch", "'connector' = 'elasticsearch-7'"),
-        ("table.types", "MapType", "DataTypes makes"),
-        ("table.types", "_to_java_data_type", "the DataType itself"),
+        ("table.types", "MapType", "with DataTypes"),
+        ("table.types", "_to_java_data_type", "the DataType directly"),
         ("table.types", "no_such", "cannot import name"),
     ],
 )
@@ -54,5 +57,5 @@ def test_other_missing_names_raise_standard_import_errors() -> None:
 def test_failed_pyflink_import_shows_migration_hint() -> None:
     with pytest.raises(ModuleNotFoundError) as raised:
         importlib.import_module("pyflink.datastream")
-    hint = "\nHint: `flow run` runs the program as it is; for `python` import flowyarn where"
+    hint = "\nHint: `flow run` runs the program unchanged; to run it with `python`, import"
     assert f"No module named 'pyflink'{hint}" in program_traceback(raised.value)

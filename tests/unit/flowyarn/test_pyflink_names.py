@@ -35,11 +35,11 @@ def test_pyflink_imports_resolve_to_flowyarn_modules(
     assert names["connectors"] is flowyarn.datastream.connectors
     spec = flowyarn.common.types.__spec__
     assert spec is not None and spec.name == "flowyarn.common.types"
-    assert capsys.readouterr().err == "The program imports pyflink: flowyarn takes its place.\n"
+    assert capsys.readouterr().err == "The program imports pyflink; using flowyarn instead.\n"
 
 
 def test_missing_module_error_names_the_requested_import(standing_in: None) -> None:
     with pytest.raises(ModuleNotFoundError, match="flowyarn has no module pyflink.ml"):
         importlib.import_module("pyflink.ml")
-    with pytest.raises(ModuleNotFoundError, match="flowyarn has no connector to Pulsar yet"):
+    with pytest.raises(ModuleNotFoundError, match="flowyarn has no connector for Pulsar yet"):
         importlib.import_module("pyflink.datastream.connectors.pulsar")

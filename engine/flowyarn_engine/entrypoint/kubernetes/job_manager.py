@@ -109,7 +109,7 @@ class _Cluster:
         self.id = configuration.get(options.KUBERNETES_CLUSTER_ID) or ""
         deployment = self._deployment()
         if deployment is None:
-            raise ClusterError(f"the Deployment {self.id} of this cluster is gone")
+            raise ClusterError(f"the Deployment {self.id} of this cluster no longer exists")
         self._owner = owner_of(deployment)
         self._pod = pod
         self._selector = selector_of(self.id, "taskmanager")
@@ -182,7 +182,7 @@ class _Cluster:
         killed = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, killed.set)
         if self._outcome is not None:
-            logger.info("the application ends: %s", self._outcome)
+            logger.info("Application ended: %s", self._outcome)
             await asyncio.to_thread(self._publish, self._outcome)
         if self._elsewhere.exists():
             with contextlib.suppress(FlowyarnError):
@@ -193,7 +193,7 @@ class _Cluster:
                 await asyncio.to_thread(self.api.delete, "deployment", self.id)
             except ClusterError as error:
                 # If this process ended now, Kubernetes would start the pod again.
-                logger.warning("the cluster cannot end itself: %s", error)
+                logger.warning("Cannot delete the cluster's Deployment; retrying: %s", error)
             await asyncio.wait([sigterm_wait], timeout=DELETE_S)
 
     def _publish(self, outcome: Outcome) -> None:
@@ -215,7 +215,7 @@ class _Cluster:
             self.api.create("event", event)
         except ClusterError as error:
             # The outcome is in the log, too, so an error here is only reported.
-            logger.warning("the end of the application cannot be told: %s", error)
+            logger.warning("Cannot publish the application's outcome: %s", error)
 
     def _number(self) -> int:
         """Delete leftover TaskManager pods and derive this JobManager's number from their names."""

@@ -62,7 +62,7 @@ class LeaseLeadership:
         has_waited = False
         while not await self._try():
             if not has_waited:
-                logger.info("another JobManager leads; this one stands by")
+                logger.info("Another JobManager is the leader; waiting as standby")
             has_waited = True
             await asyncio.sleep(self._retry_s)
         self._renewing = asyncio.ensure_future(self._renew())

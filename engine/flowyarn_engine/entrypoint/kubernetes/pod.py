@@ -40,9 +40,9 @@ class KubernetesPod:
             return KubernetesPod(environ["FLOW_POD_NAME"], environ["FLOW_POD_IP"])
         except KeyError as error:
             raise ClusterError(
-                "this process is to be started by Kubernetes",
+                "this process must be started by Kubernetes",
                 detail=f"{error.args[0]} is not set",
-                hint="kubernetes-session brings up a cluster",
+                hint="start a cluster with kubernetes-session",
             ) from error
 
     def own_secret(self) -> Path:

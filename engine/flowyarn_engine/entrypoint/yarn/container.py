@@ -72,7 +72,7 @@ class YarnContainer:
             )
         except KeyError as error:
             raise ClusterError(
-                "this process is to be started by YARN", detail=f"{error.args[0]} is not set"
+                "this process must be started by YARN", detail=f"{error.args[0]} is not set"
             ) from error
 
     def settle_in(self, kind: str) -> None:

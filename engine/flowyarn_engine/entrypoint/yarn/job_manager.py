@@ -108,10 +108,10 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
     except FlowyarnError as error:
         if _is_successor(container):
             raise  # failing the application could lose jobs; the supervisor retries
-        logger.exception("the JobManager cannot go on")
+        logger.exception("The JobManager failed with a fatal error")
         outcome = Outcome("FAILED", str(error))
     if outcome is not None:
-        logger.info("the application ends status=%s", outcome.status)
+        logger.info("Ending the application status=%s", outcome.status)
         write_outcome(container.directory, outcome.status, outcome.diagnostics)
         await asyncio.to_thread(_remove_files, container)
         await yarn.end(outcome.status, outcome.diagnostics)
@@ -201,7 +201,7 @@ class _Attempt:
             result_id = self._mode.job_id or self._container.application_id
             result = await asyncio.to_thread(directory.read_result, result_id)
             if result is not None:
-                logger.info("an earlier attempt has brought the job to its end")
+                logger.info("The job already terminated in an earlier attempt")
                 return outcome_of_result(result)
         for leftover in self._container.directory.glob("blobs-*"):
             shutil.rmtree(leftover, ignore_errors=True)
@@ -305,10 +305,12 @@ class _Attempt:
         finally:
             leases.cancel()
             killed = self._killed.is_set()
-            logger.info("JobManager shuts down%s", " at once" if killed else "")
+            logger.info("Shutting down the JobManager%s", " immediately" if killed else "")
             if outcome is None:
                 job_manager.abandon()  # the next JobManager recovers the jobs
-            await job_manager.close("the application ends", 0.0 if killed else END_GRACE_S)
+            await job_manager.close(
+                "the application is shutting down", 0.0 if killed else END_GRACE_S
+            )
             await driver.close()
             if not killed:
                 await control.stop()
@@ -332,8 +334,8 @@ class _Attempt:
                 port_file.write_text(str(port))
                 return port, port in previous
         raise ClusterError(
-            f"no port of {options.YARN_MASTER_PORT.key} is free on {self._container.host}",
-            hint="allow a larger range, such as 50100-50200",
+            f"no port in {options.YARN_MASTER_PORT.key} is available on {self._container.host}",
+            hint="configure a larger range, such as 50100-50200",
         )
 
     async def _take_over(self) -> JobPersistence:
@@ -430,7 +432,7 @@ class _Attempt:
         await asyncio.wait([work], timeout=END_GRACE_S)
         if work.done() and not work.cancelled():
             return work.result()
-        return Outcome("SUCCEEDED", "stopped as it was told to")
+        return Outcome("SUCCEEDED", "stopped on request")
 
     # ----------------------------------------------------------------------- published information
 
@@ -452,7 +454,7 @@ class _Attempt:
         await self._mode.wait_until_ready()
         await asyncio.to_thread(self._write_address, directory, address)
         await self._yarn.publish(ADDRESS_KEY, address.to_json())
-        logger.info("announced proxy=%s directory=%s", proxy, directory.url)
+        logger.info("Published the JobManager address proxy=%s directory=%s", proxy, directory.url)
 
     def _write_address(self, directory: ApplicationDirectory, address: JobManagerAddress) -> None:
         authority = self._encryption.authority if self._encryption else b""

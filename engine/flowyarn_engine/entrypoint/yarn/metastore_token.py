@@ -50,10 +50,10 @@ async def keep_metastore_token(
                     hand_out([token])
                 # Only a renewal reports the token's expiration time.
                 end_ms = await asyncio.to_thread(renew_token, metastore, token)
-            logger.info("the token for the Hive Metastore is %s", "new" if hand_out else "renewed")
+            logger.info("Refreshed the Hive Metastore token (%s)", "new" if hand_out else "renewed")
             pause_s = (end_ms - SystemClock().now_ms()) / 1000 * RENEWAL_SHARE
             retry_s = PAUSE_MIN_S
         except FlowyarnError as error:
-            logger.warning("the token for the Hive Metastore was not renewed: %s", error)
+            logger.warning("Cannot renew the Hive Metastore token; retrying: %s", error)
             pause_s = retry_s = min(retry_s * 2, PAUSE_MAX_S)
         await asyncio.sleep(min(max(pause_s, PAUSE_MIN_S), PAUSE_MAX_S))

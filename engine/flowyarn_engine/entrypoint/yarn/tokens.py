@@ -133,7 +133,9 @@ class TokenSource:
                     return token, name_node.renew(token) if renews else 0
             except OSError as error:
                 problems.append(f"{address}: {error}")
-        raise ClusterError(f"{system.service} gives no token", detail="; ".join(problems))
+        raise ClusterError(
+            f"cannot obtain a delegation token from {system.service}", detail="; ".join(problems)
+        )
 
 
 def for_service(token: Token, service: str) -> Token:
@@ -183,7 +185,7 @@ class DelegationTokenManager:
             except ClusterError as error:
                 if waited_s >= retry_timeout_s:
                     raise
-                logger.warning("no tokens for HDFS yet: %s", error)
+                logger.warning("Cannot obtain HDFS delegation tokens; retrying: %s", error)
             await asyncio.sleep(RETRY_MIN_S)
             waited_s += RETRY_MIN_S
 
@@ -198,10 +200,10 @@ class DelegationTokenManager:
             await asyncio.sleep(pause_s)
             try:
                 left_s = await self.renew()
-                logger.info("new tokens for HDFS, good for %.0f s", left_s)
+                logger.info("Obtained new HDFS delegation tokens, valid for %.0f s", left_s)
                 pause_s = left_s * RENEWAL_SHARE
             except ClusterError as error:
-                logger.warning("no new tokens for HDFS yet: %s", error)
+                logger.warning("Cannot obtain new HDFS delegation tokens; retrying: %s", error)
                 pause_s = min(max(RETRY_MIN_S, pause_s / 10), RETRY_MAX_S)
 
     def passing_on(self, accept: Acceptor) -> Acceptor:

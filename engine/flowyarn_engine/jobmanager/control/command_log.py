@@ -25,7 +25,7 @@ def log_command(command: cp.Command, job: Callable[[str], JobMaster | None]) -> 
     """
     match command:
         case cp.ClientLost():
-            text = "job is suspended, its client is not heard of any more job=%s"
+            text = "suspending job after client heartbeat timeout job=%s"
             logger.warning(text, command.job_id)
         case cp.TaskManagerLost():
             level = logging.INFO if command.expected else logging.WARNING
@@ -41,11 +41,13 @@ def log_command(command: cp.Command, job: Callable[[str], JobMaster | None]) -> 
         case jm.StatusChanged():
             logger.info("job is %s job=%s", command.status.name, command.job_id)
             if command.status is JobStatus.RESTARTING and (master := job(command.job_id)):
-                _log_cause("job restarts", command.job_id, master.failures.restart_causes[-1])
+                _log_cause("job restarting", command.job_id, master.failures.restart_causes[-1])
         case jm.JobEnded():
             master = job(command.job_id)
             if master and master.status in (JobStatus.FAILED, JobStatus.SUSPENDED):
-                assert master.failures.root is not None, "nothing fails without a reason"
+                assert master.failures.root is not None, (
+                    "a failed or suspended job must have a root cause"
+                )
                 event = f"job {master.status.name.lower()}"
                 _log_cause(event, command.job_id, master.failures.root)
 

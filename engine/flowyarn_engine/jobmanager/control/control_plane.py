@@ -215,7 +215,7 @@ class ControlPlane:
         reason = self.resources.waiting_reason(job_id)
         if not reason:
             return ""
-        hint = "for more, start another TaskManager: flow cluster taskmanager start"
+        hint = "to add slots, start another TaskManager: flow cluster taskmanager start"
         detail = hint if self.workers is None else self.workers.waiting_reason()
         return f"{reason}; {detail}" if detail else reason
 
@@ -255,7 +255,7 @@ class ControlPlane:
             case "heartbeat":
                 self._statistics(resource_id, message.heartbeat)
             case "goodbye":
-                reason = f"it said goodbye: {message.goodbye.reason}"
+                reason = f"it shut down: {message.goodbye.reason}"
                 self._lost(resource_id, reason, expected=True)
 
     def _register(self, connection: int, info: pb.TaskManagerInfo) -> None:
@@ -265,12 +265,17 @@ class ControlPlane:
                 return
             self._lost(info.resource_id, "it connected again")
         if self.workers is not None and not self.workers.knows(info.resource_id):
-            self._refuse(connection, "nobody has asked for it, or it was given up meanwhile")
+            self._refuse(
+                connection, "the TaskManager was never asked for or has already been released"
+            )
             return
         slots = self.resources.total_slots() + info.slots
         if self.settings.slots_max is not None and slots > self.settings.slots_max:
-            limit = f"the cluster has {self.settings.slots_max} slots at most"
-            reason = f"{limit} (slotmanager.number-of-slots.max); with this TaskManager: {slots}"
+            limit = f"the cluster is limited to {self.settings.slots_max} slots"
+            reason = (
+                f"{limit} (slotmanager.number-of-slots.max); this TaskManager would raise the "
+                f"total to {slots}"
+            )
             self._refuse(connection, reason)
             return
         self._connection_of[info.resource_id] = connection
@@ -301,8 +306,8 @@ class ControlPlane:
         if heard_ms is None or self._at_ms - heard_ms > 2 * self.settings.heartbeat_interval_ms:
             return ""
         return (
-            f"a TaskManager {info.resource_id} is there already (process {registered.pid} on "
-            f"{registered.host}); give each a taskmanager.resource-id of its own"
+            f"TaskManager {info.resource_id} is already registered (process {registered.pid} on "
+            f"{registered.host}); set a unique taskmanager.resource-id for each TaskManager"
         )
 
     def _lost(self, resource_id: str, why: str, *, expected: bool = False) -> None:
@@ -312,7 +317,7 @@ class ControlPlane:
         reason = failure(
             "TaskManagerLost",
             f"TaskManager {resource_id} on {host} was lost: {why}",
-            hint="its log, or the system's (out of memory?), may say more",
+            hint="check the TaskManager's log, and the system log for out-of-memory kills",
             location=host,
         )
         self._out.append(TaskManagerLost(resource_id, reason, expected))
@@ -334,7 +339,7 @@ class ControlPlane:
         shutdown = pb.ToTaskManager(shutdown=pb.Shutdown(reason=reason))
         self._out.append(Send(connection, shutdown))
         self._out.append(Disconnect(connection, reason))
-        cause = failure("TaskManagerReleased", f"TaskManager {resource_id} is released: {reason}")
+        cause = failure("TaskManagerReleased", f"TaskManager {resource_id} was released: {reason}")
         self._to_resources(resources.TaskManagerGone(resource_id, cause))
 
     def _statistics(self, resource_id: str, beat: pb.TaskManagerHeartbeat) -> None:
@@ -352,7 +357,7 @@ class ControlPlane:
             self._tick(event.at_ms)
         elif purpose == CLIENT_TIMER:
             self._out.append(ClientLost(subject))
-            lost = failure("ClientLost", "its client has not been heard of for too long")
+            lost = failure("ClientLost", "the client's heartbeat timed out")
             master = self.dispatcher.job(subject)
             # A query has no state to resume from, so cancel it instead of suspending it.
             if master is not None and is_query(master.graph):
@@ -441,7 +446,7 @@ class ControlPlane:
                 self._to_resources(released)
             case resources.Allocate():
                 job = self.dispatcher.job(command.job_id)
-                assert job is not None, "a job that asks for slots is known"
+                assert job is not None, "a job that requests slots must be registered"
                 allocate = pb.AllocateSlot(
                     allocation_id=command.allocation_id, job=job.job_information()
                 )

@@ -78,7 +78,7 @@ class Dispatcher:
     """
 
     def __init__(self, ended_jobs_max: int, ended_jobs_ms: int) -> None:
-        assert ended_jobs_max >= 1, "whoever waits for a job's end must find it"
+        assert ended_jobs_max >= 1, "at least one ended job must be retained for waiting clients"
         self._ended_jobs_max = ended_jobs_max
         self._ended_jobs_ms = ended_jobs_ms
         self._masters: dict[str, JobMaster] = {}
@@ -132,8 +132,8 @@ class Dispatcher:
         master = self._masters.get(job_id)
         if master is None:
             raise JobNotFoundError(
-                f"the cluster knows no job {job_id}",
-                hint="`flow list -a` shows the jobs that it knows",
+                f"job {job_id} was not found on the cluster",
+                hint="run `flow list -a` to list all jobs",
             )
         return master
 
@@ -156,7 +156,10 @@ class Dispatcher:
         entry = _entry(graph)
         for master in self._masters.values() if entry else ():
             if not master.status.is_terminal_state() and _entry(master.graph) == entry:
-                return f"job {master.job_id} runs for it already; was the directory applied twice?"
+                return (
+                    f"job {master.job_id} is already running for this entry; was the "
+                    "directory applied twice?"
+                )
         return None
 
     def judge(
@@ -165,12 +168,12 @@ class Dispatcher:
         """Decide whether to accept or reject a job."""
         problem = _problem(graph)
         if problem is None and graph.job_id in self._masters:
-            problem = "a job of this id was submitted before"
+            problem = "a job with this ID has already been submitted"
         if problem is None and recovered is None:
             problem = self._runs_already(graph)
         if problem is None:
             return Accept(graph, recovered)
-        message = f"job {graph.job_id or '(without an id)'} was refused: {problem}"
+        message = f"job {graph.job_id or '(without an id)'} was rejected: {problem}"
         return Refuse(graph.job_id, failure("ClusterError", message))
 
 
@@ -191,11 +194,14 @@ def _problem(graph: graph_pb.JobGraph) -> str | None:
     """Return the first validation error in a graph from an untrusted client, or None."""
     if graph.format_version != GRAPH_FORMAT_VERSION:
         version = graph.format_version
-        return f"its graph has format {version}, this JobManager reads {GRAPH_FORMAT_VERSION}"
+        return (
+            f"its graph has format {version}, but this JobManager requires format "
+            f"{GRAPH_FORMAT_VERSION}"
+        )
     if len(graph.job_id) != 32 or any(c not in "0123456789abcdef" for c in graph.job_id):
         return "its id is not 32 hex digits"
     if len(graph.name) > JOB_NAME_MAX:
-        return f"its name has {len(graph.name):,} characters, {JOB_NAME_MAX:,} are possible"
+        return f"its name has {len(graph.name):,} characters, but the limit is {JOB_NAME_MAX:,}"
     if not graph.vertices:
         return "it has no operators"
     ids = {vertex.id for vertex in graph.vertices}
@@ -209,5 +215,5 @@ def _problem(graph: graph_pb.JobGraph) -> str | None:
             )
     for position, edge in enumerate(graph.edges):
         if edge.index != position or edge.source not in ids or edge.target not in ids:
-            return f"its edge {position} is damaged"
+            return f"its edge {position} is invalid"
     return None

@@ -74,7 +74,7 @@ class ExpectedSlots:
         except TimeoutError:
             reason = self._plane.workers.waiting_reason() if self._plane.workers else ""
             raise ClusterError(
-                f"job {job_id} keeps its parallelism",
-                detail=f"{count} slots more did not come within {retry_timeout_s:g} s "
-                f"({options.SLOT_REQUEST_TIMEOUT.key}): {reason}",
+                f"job {job_id} was not rescaled",
+                detail=f"{count} additional slots did not become available within "
+                f"{retry_timeout_s:g} s ({options.SLOT_REQUEST_TIMEOUT.key}): {reason}",
             ) from None

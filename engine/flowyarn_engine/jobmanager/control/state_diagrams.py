@@ -42,25 +42,25 @@ def page() -> str:
         for title, about, drawn in (
             (
                 "A job",
-                "Kept by its JobMaster; `state` in REST. SUSPENDED and RECONCILING wait for "
-                "high availability.",
+                "The JobMaster tracks this state, which is `state` in the REST API. SUSPENDED "
+                "and RECONCILING are reserved for high availability.",
                 diagram(JOB_MOVES),
             ),
             (
                 "An execution",
-                "One attempt at running a subtask; `status` in REST. RECONCILING waits for high "
-                "availability.",
+                "An execution is one attempt to run a subtask. Its state is `status` in the REST "
+                "API. RECONCILING is reserved for high availability.",
                 diagram(EXECUTION_MOVES),
             ),
             (
-                "A slot, as its job sees it",
-                "An allocation in the SlotPool. A slot that is lost is asked for again under a new "
-                "name.",
+                "A slot in the JobMaster",
+                "An allocation in the SlotPool. A lost slot is requested again with a new "
+                "allocation ID.",
                 diagram(SLOT_MOVES),
             ),
             (
-                "A slot, as the ResourceManager sees it",
-                "It ends when its TaskManager says that the process is gone.",
+                "A slot in the ResourceManager",
+                "An allocation ends when its TaskManager reports that the process has exited.",
                 diagram(ALLOCATION_MOVES),
             ),
         )

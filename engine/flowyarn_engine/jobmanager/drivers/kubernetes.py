@@ -154,7 +154,7 @@ class KubernetesDriver:
                 await asyncio.to_thread(self._api.delete, "pod", name)
                 return
             except ClusterError as error:
-                logger.warning("pod %s cannot be deleted: %s", name, error)
+                logger.warning("Cannot delete pod %s: %s", name, error)
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, RETRY_LAST_S)
 
@@ -169,7 +169,7 @@ class KubernetesDriver:
                     pause_s = RETRY_FIRST_S
                     asyncio.run_coroutine_threadsafe(self._saw(event, resource), loop)
             except ClusterError as error:
-                logger.warning("Kubernetes does not tell of pods: %s", error)
+                logger.warning("Cannot watch Kubernetes pods: %s", error)
                 self._closed.wait(pause_s)
                 pause_s = min(2 * pause_s, RETRY_LAST_S)
             except RuntimeError:  # the event loop has ended meanwhile
@@ -196,7 +196,7 @@ class KubernetesDriver:
         with suppress(ClusterError):
             pod = await asyncio.to_thread(self._api.get, "pod", name)
             if pod is None and name in self._workers:
-                await self._end(name, "the pod is gone")
+                await self._end(name, "the pod no longer exists")
 
     async def _look(self, pod: dict[str, Any]) -> None:
         name = pod["metadata"]["name"]
@@ -210,7 +210,7 @@ class KubernetesDriver:
         worker.waits = waiting_reason(pod)
         if not worker.node and (node := node_of(pod)):
             worker.node = node
-            logger.info("TaskManager's pod has a node id=%s node=%s", name, node)
+            logger.info("TaskManager pod scheduled id=%s node=%s", name, node)
             self._listener.allocated(name, node)
 
     async def _end(self, name: str, reason: str) -> None:
@@ -231,5 +231,5 @@ class KubernetesDriver:
         if reason != self._said:
             self._said = reason
             if reason:
-                logger.info("TaskManagers are not there yet: %s", reason)
+                logger.info("Waiting for TaskManagers: %s", reason)
             self._listener.waits(reason)

@@ -36,7 +36,7 @@ class WorkerEvents:
 
     def ended(self, worker_id: str, reason: str) -> None:
         """Log the container's exit and post a `WorkerEnded` event."""
-        logger.warning("TaskManager's container ended id=%s reason=%s", worker_id, reason)
+        logger.warning("TaskManager container ended id=%s reason=%s", worker_id, reason)
         self._post(WorkerEnded(worker_id, reason, self._now_ms()))
 
     def waits(self, reason: str) -> None:

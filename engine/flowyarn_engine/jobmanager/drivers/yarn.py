@@ -260,7 +260,7 @@ class YarnDriver:
                     if container.name in reports:
                         await self._look(container, reports[container.name])
             except ClusterError as error:
-                logger.warning("skein does not tell of containers: %s", error.message)
+                logger.warning("Cannot get container states from skein: %s", error.message)
             busy = any(not c.yarn_id or c.kill_at_s for c in self._containers.values())
             await asyncio.sleep(POLL_BUSY_S if busy else POLL_QUIET_S)
 
@@ -275,7 +275,7 @@ class YarnDriver:
         return {report.id: report for report in reports}
 
     async def _look(self, container: _Container, seen: Any) -> None:
-        assert self._listener is not None, "started first"
+        assert self._listener is not None, "the driver must be started first"
         state = str(seen.state)
         is_new = not container.yarn_id and bool(seen.yarn_container_id)
         if is_new:
@@ -288,7 +288,7 @@ class YarnDriver:
         if state == "RUNNING" and is_new:
             container.host = container.node_http.rpartition(":")[0]
             logger.info(
-                "TaskManager's container runs id=%s container=%s host=%s",
+                "TaskManager container is running id=%s container=%s host=%s",
                 container.worker_id,
                 container.yarn_id,
                 container.host,
@@ -299,7 +299,7 @@ class YarnDriver:
             await self._application.call(kill)
 
     def _ended(self, container: _Container, reason: str) -> None:
-        assert self._listener is not None, "started first"
+        assert self._listener is not None, "the driver must be started first"
         self._containers.pop(container.worker_id, None)
         if container.kill_at_s is None:
             self._listener.ended(container.worker_id, reason)
@@ -320,7 +320,7 @@ class YarnDriver:
             if reason != self._said and self._listener is not None:
                 self._said = reason
                 if reason:
-                    logger.info("TaskManagers are not given yet: %s", reason)
+                    logger.info("Waiting for TaskManagers: %s", reason)
                 self._listener.waits(reason)
 
 
@@ -329,4 +329,6 @@ def _translated(work: Callable[[], T]) -> T:
     try:
         return work()
     except (skein.exceptions.SkeinError, KeyError, ValueError, OSError) as error:
-        raise ClusterError("skein's ApplicationMaster refused", detail=str(error)) from error
+        raise ClusterError(
+            "the request to skein's ApplicationMaster failed", detail=str(error)
+        ) from error

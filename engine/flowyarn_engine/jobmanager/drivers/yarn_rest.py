@@ -37,7 +37,7 @@ _STATUSES: Final = {
     -105: "killed by the ApplicationMaster",
     -106: "killed by the ResourceManager",
     -107: "killed after its application had ended",
-    -108: "killed: its node runs short of resources",
+    -108: "killed because its node is low on resources",
 }
 
 _STAMP = re.compile(r"^\[[^\]]*\]")
@@ -160,12 +160,15 @@ def _why(
         used = queue_info.get("resourcesUsed", queue_info.get("usedResources", {})).get("memory", 0)
         queue_free = max(0, int(limit) - int(used))
         if queue_free < asked_mib:
-            return f"queue {name} is full: asked {asked_mib} MiB, {min(queue_free, free)} free"
+            return f"queue {name} is full: requested {asked_mib} MiB, {min(queue_free, free)} free"
     if free < asked_mib:
-        return f"the cluster is full: asked {asked_mib} MiB, {free} free"
+        return f"the cluster is full: requested {asked_mib} MiB, {free} free"
     max_free = max((int(node.get("availMemoryMB", 0)) for node in nodes.get("node", [])), default=0)
     if max_free < asked_mib:
-        return f"no node has room: asked {asked_mib} MiB, {max_free} free on the emptiest"
+        return (
+            f"no node has enough memory: requested {asked_mib} MiB, at most {max_free} free per "
+            "node"
+        )
     return ""
 
 

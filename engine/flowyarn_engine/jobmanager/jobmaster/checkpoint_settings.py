@@ -221,7 +221,8 @@ def set_dead_letter_options(
         directory = local_dead_letter_directory()
     if not directory:
         raise ConfigurationError(
-            f"{options.FAILED_RECORDS.key} needs a directory that all machines reach",
+            f"{options.FAILED_RECORDS.key} requires a directory that is accessible from all "
+            "machines",
             hint=f"set {options.FAILED_RECORDS_DIR.key} or {options.CHECKPOINT_DIR.key}",
         )
     graph.configuration[options.FAILED_RECORDS_DIR.key] = directory

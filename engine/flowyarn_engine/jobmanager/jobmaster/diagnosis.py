@@ -303,10 +303,10 @@ def _blocked(job: JobStats) -> Iterator[Finding]:
         sentence += location
         if call.user_frame and call.inner_frame:
             sentence += f", which is in {call.inner_frame}"
-        advice = "give the call a timeout, and check the system that it waits for"
+        advice = "add a timeout to the call, and check the system that it is waiting for"
         if call.holds_gil:
             sentence += ", in native code that holds the GIL"
-            advice = "bound the work of that call; a regular expression may be backtracking"
+            advice = "limit the work done by that call; a regular expression may be backtracking"
         yield Finding("blocked", sentence, advice, job.now_ms - call.duration_ms)
 
 
@@ -424,24 +424,24 @@ def _same_error(job: JobStats) -> Iterator[Finding]:
     if len(repeats) < job.restarts:
         sentence += f", {len(repeats)} of the last {len(job.errors)}"
     sentence += f" for the same error: {last.what}"
-    advice = "its Exceptions and `flow logs` say more"
+    advice = "see Exceptions in the web UI, or run `flow logs`"
     if last.record:
         if all(error.record == last.record for error in repeats):
             sentence += ", with the same record each time"
-            advice = "let the function take that record, or drop it: no restart helps"
+            advice = "handle that record in the function or filter it out; restarting does not help"
         else:
-            advice = "let the function take such records, or drop them"
+            advice = "handle such records in the function or filter them out"
     yield Finding("same-error", sentence, advice, repeats[0].at_ms)
 
 
 def _dead_letter(job: JobStats) -> Iterator[Finding]:
     """Report dead-lettered records. The finding is never cleared, because they need review."""
     if job.dead_letter:
-        records = "1 record is" if job.dead_letter == 1 else f"{job.dead_letter:,} records are"
+        records = "1 record was" if job.dead_letter == 1 else f"{job.dead_letter:,} records were"
         yield Finding(
             "put-aside",
-            f"{records} put aside: a function fails on them",
-            "`flow debug` opens the last one, and `flow debug --list` shows all",
+            f"{records} dead-lettered because a function failed",
+            "run `flow debug` to open the last record, or `flow debug --list` to list all records",
             job.now_ms,
         )
 
@@ -526,18 +526,21 @@ def _is_silent(job: JobStats, subtask: SubtaskStats) -> bool:
 def _held_back(job: JobStats, source: VertexStats, subtask: SubtaskStats) -> Finding:
     since_ms = subtask.watermark_since_ms
     sentence = (
-        f"Event time stands still for {_span(job.now_ms - since_ms)}: it waits for {source.name}"
+        f"Event time has stalled for {_span(job.now_ms - since_ms)}: waiting for {source.name}"
     )
     if len(source.subtasks) > 1:
         sentence += f" ({source.subtasks.index(subtask) + 1}/{len(source.subtasks)})"
-    advice = "give its WatermarkStrategy `.with_idleness(...)`: then nobody waits for a silent one"
+    advice = (
+        "add `.with_idleness(...)` to its WatermarkStrategy so that idle inputs do not hold "
+        "back the watermark"
+    )
     if _is_silent(job, subtask):
-        sentence += ", which gives no records"
+        sentence += ", which emits no records"
     elif subtask.watermark is None:
-        sentence += ", which gives records and no watermarks"
-        advice = "give it a WatermarkStrategy, `.with_idleness(...)` if a part of it may be silent"
+        sentence += ", which emits records but no watermarks"
+        advice = "assign a WatermarkStrategy, with `.with_idleness(...)` if some splits may be idle"
     else:
-        sentence += ", whose records bring no later time (a part of it may give none)"
+        sentence += ", whose records do not advance the watermark (a split may be idle)"
     return Finding("event-time", sentence, advice, since_ms)
 
 
@@ -567,7 +570,7 @@ def _bottleneck(job: JobStats) -> Iterator[Finding]:
         if busiest.busy < BUSY or job.now_ms - since_ms < WAITS_MS:
             continue
         share, advice = _skew(vertex, busiest)
-        sentence = f"{vertex.name} holds up all before it for {_span(job.now_ms - since_ms)}"
+        sentence = f"{vertex.name} has been causing backpressure for {_span(job.now_ms - since_ms)}"
         yield Finding("bottleneck", f"{sentence}: {share}", advice, since_ms)
 
 
@@ -579,18 +582,19 @@ def _skew(vertex: VertexStats, busiest: SubtaskStats) -> tuple[str, str]:
     if total == 1 or not records or busiest.records * total < SKEWED * records:
         if busiest.waits >= MOSTLY_WAITS * busiest.busy:
             return (
-                f"{busy}, mostly with waiting for something outside",
-                "let it wait for many records at once: an asynchronous function, a sink that "
-                "writes batches, or more subtasks by `flow rescale`",
+                f"{busy}, mostly waiting for an external system",
+                "overlap the waits: use an async function or a batching sink, or raise the "
+                "parallelism with `flow rescale`",
             )
-        return busy, "`flow rescale` gives it more subtasks; or let its function do less per record"
-    uneven = f"{busy} and gets {busiest.records / records:.0%} of the records"
+        return busy, "raise its parallelism with `flow rescale`, or reduce the work per record"
+    uneven = f"{busy} and receives {busiest.records / records:.0%} of the records"
     if any(edge.keyed for edge in vertex.inputs):
         return (
-            f"{uneven}: most have one key, or few",
-            "more subtasks do not help: divide large keys, and sum up their parts in a second step",
+            f"{uneven}: a few keys dominate",
+            "a higher parallelism does not help; split the hot keys and combine the partial "
+            "results in a second aggregation",
         )
-    return uneven, "put `.rebalance()` before it"
+    return uneven, "add `.rebalance()` before this operator"
 
 
 def _falls_behind(job: JobStats) -> Iterator[Finding]:
@@ -613,11 +617,10 @@ def _falls_behind(job: JobStats) -> Iterator[Finding]:
         span = _span(job.now_ms - since_ms)
         yield Finding(
             "falls-behind",
-            f"{vertex.name} falls behind for {span}: {pending:,.0f} records wait, {increase:,.0f} "
-            "more "
-            "than then",
-            "`flow rescale` gives it more subtasks, up to one a partition; or let the functions "
-            "behind it do less per record",
+            f"{vertex.name} has been falling behind for {span}: {pending:,.0f} records are "
+            f"pending, an increase of {increase:,.0f}",
+            "raise its parallelism with `flow rescale`, up to one subtask per partition, or "
+            "reduce the work per record downstream",
             since_ms,
         )
 
@@ -641,10 +644,10 @@ def _late(job: JobStats) -> Iterator[Finding]:
             continue
         yield Finding(
             "late-records",
-            f"{vertex.name} drops records that come late: {dropped:,.0f} in "
+            f"{vertex.name} is dropping late records: {dropped:,.0f} in "
             f"{_span(job.now_ms - since_ms)}, {dropped / max(received, dropped):.1%} of its input",
-            "let the WatermarkStrategy allow more disorder, or keep them: `allowed_lateness`, "
-            "`side_output_late_data`",
+            "allow more out-of-orderness in the WatermarkStrategy, or keep late records with "
+            "`allowed_lateness` or `side_output_late_data`",
             since_ms,
         )
 
@@ -664,9 +667,9 @@ def _memory(job: JobStats) -> Iterator[Finding]:
         memory, index = max(near, key=lambda slot: slot[0].used_bytes / slot[0].limit_bytes)
         yield Finding(
             "memory",
-            f"Memory is near its limit: the slot of subtask {index + 1} occupies "
-            f"{memory.used_bytes >> 20:,} of {memory.limit_bytes >> 20:,} MiB, and is killed "
-            "above it",
+            f"Memory is near its limit: the slot of subtask {index + 1} uses "
+            f"{memory.used_bytes >> 20:,} of {memory.limit_bytes >> 20:,} MiB, and is killed if "
+            "it exceeds the limit",
             "raise taskmanager.memory.process.size, or keep state on disk: `state.backend.type: "
             "rocksdb`",
             memory.since_ms,
@@ -686,10 +689,10 @@ def _state(job: JobStats) -> Iterator[Finding]:
     since_ms = job.now_ms - (SIZES - 1) * SIZE_EVERY_MS
     yield Finding(
         "state-grows",
-        f"State has grown for {_span(job.now_ms - since_ms)} without a break, from "
+        f"State has grown continuously for {_span(job.now_ms - since_ms)}, from "
         f"{sizes[0] >> 20:,} to {sizes[-1] >> 20:,} MiB",
-        "its Checkpoints say which step has it; give that state a time to live, or clear() it when "
-        "its key is done",
+        "find the operator under Checkpoints in the web UI; set a state TTL, or clear() the "
+        "state when a key is no longer needed",
         since_ms,
     )
 
@@ -706,12 +709,14 @@ def _checkpoint(job: JobStats, runs_since_ms: int) -> Iterator[Finding]:
     passed_ms = job.now_ms - since_ms
     if passed_ms < _MINUTE + MISSED * checkpoints.interval_ms:
         return
-    sentence = f"No checkpoint was complete for {_span(passed_ms)}"
+    sentence = f"No checkpoint has completed for {_span(passed_ms)}"
     if checkpoints.waits_for:
-        sentence += f": the next waits for {checkpoints.waits_for}"
+        sentence += f": the pending checkpoint is waiting for {checkpoints.waits_for}"
     elif checkpoints.failed:
         sentence += ": the last one failed"
-    advice = "a restart would do all since then again: see what its Checkpoints say"
+    advice = (
+        "a restart would repeat all work since the last checkpoint; see Checkpoints in the web UI"
+    )
     yield Finding("checkpoint", sentence, advice, since_ms)
 
 

@@ -326,7 +326,7 @@ class ExecutionGraph:
         """Replace each subtask's terminated attempt with a new attempt numbered `number`."""
         for subtask in subtasks:
             old = subtask.current
-            assert old.state.terminal, "a subtask has one live attempt at most"
+            assert old.state.terminal, "a subtask can have at most one live attempt"
             del self._by_attempt[old.attempt.id]
             self._in_slot.pop(old.allocation_id, None)
             old.counts[old.state] -= 1

@@ -92,14 +92,14 @@ DEPLOYMENT_TIMER = "deployment"
 RESTART_TIMER = "restart"
 #: The hint for a job that fails although its restart strategy allows a restart.
 NO_RESTART_HINT = (
-    "the job was not restarted: its client has begun to fetch its results, which would come again; "
-    "write them to a sink instead"
+    "the job was not restarted because its client has begun to fetch its results and would "
+    "receive duplicates; write the results to a sink instead"
 )
 #: The hint for a failure that recurred after every restart.
-HOPELESS: Final = "it came again after each restart, so the job has ended"
+HOPELESS: Final = "the failure recurred after each restart, so the job has ended"
 #: The error message and hint for a job that cannot resume because results for its client were lost.
-LOST_RESULTS: Final = "results on their way to the client were lost with the JobManager"
-LOST_RESULTS_HINT: Final = "start the job again, or write its results to a sink"
+LOST_RESULTS: Final = "results in transit to the client were lost with the JobManager"
+LOST_RESULTS_HINT: Final = "resubmit the job, or write its results to a sink"
 #: The states of a job that will not finish, while its tasks terminate and its last results are
 #: committed.
 _ENDING: Final = (JobStatus.FAILING, JobStatus.CANCELLING)
@@ -268,7 +268,7 @@ class JobMaster:
             self.timestamps[JobStatus.INITIALIZING] = past.started_ms or at_ms
             self.failures.history = list(past.failures)
             self.failures.restart_causes = list(past.restart_causes)
-            reason = failure("JobManagerLost", "another JobManager has taken the job over")
+            reason = failure("JobManagerLost", "another JobManager has taken over the job")
             self.failures.restarts_for(FailureRecord(reason, at_ms))
             return
         if end.failure is not None:
@@ -318,7 +318,7 @@ class JobMaster:
         return failure(
             "JobManagerLost",
             "the JobManager failed, and the job has no checkpoints to resume from",
-            detail=f"it was not restarted: {decision.why}",
+            detail=f"the job was not restarted: {decision.why}",
             hint="enable checkpointing, or set restart-strategy.type to start over",
         )
 
@@ -385,7 +385,7 @@ class JobMaster:
             self._coordinators.keeps_checkpoints = kept_at_end(ends_as, retention)
         fails = ends_as is JobStatus.FAILED
         self._enter(JobStatus.FAILING if fails else JobStatus.CANCELLING, at_ms)
-        self._stop_checkpoints("the job ends", at_ms)
+        self._stop_checkpoints("the job is terminating", at_ms)
         self._commands += self._slots.cancel_tasks(at_ms)
         self._settle(at_ms)
 
@@ -463,7 +463,7 @@ class JobMaster:
         elif ExecutionState.CANCELING not in subtask.current.timestamps:
             reason = pb.Failure(
                 error_class="TaskCancelled",
-                message=f"{subtask.task_name} was cancelled, though nobody asked for it",
+                message=f"{subtask.task_name} was canceled unexpectedly",
             )
             self._failed(record_of(reason, event.at_ms, subtask), [subtask])
         elif failure.traceback:
@@ -612,7 +612,7 @@ class JobMaster:
 
     def _storage_said(self, event: StorageResult) -> None:
         checkpoints, answer = self.checkpoints, event.answer
-        assert checkpoints is not None, "only checkpoints are stored"
+        assert checkpoints is not None, "a storage result requires a job with checkpoints"
         if not isinstance(answer, StorageOpened | StorageRefused):
             self._checkpoint(checkpoints.handle(answer), event.at_ms)
             if self.status in _ENDING:
@@ -666,7 +666,7 @@ class JobMaster:
                 case EndJob(savepoint=savepoint) if savepoint is not None and savepoint.cancel:
                     self._cancel(at_ms)
                 case EndJob():
-                    assert self.checkpoints is not None, "the last of its checkpoints is complete"
+                    assert self.checkpoints is not None, "EndJob requires a job with checkpoints"
                     self._commands += self.checkpoints.close_tasks()
                 case FailJob():
                     self.failures.late = frozenset(outcome.late)
@@ -682,7 +682,7 @@ class JobMaster:
 
     def _savepoint_wanted(self, event: SavepointWanted) -> None:
         savepoint = event.savepoint
-        rejection = "" if self.checkpoints is not None else "the job takes no checkpoints"
+        rejection = "" if self.checkpoints is not None else "the job does not use checkpoints"
         if savepoint.parallelism and not rejection:
             rejection = self._rescaling.ask(savepoint, event.free_slots)
         if rejection:
@@ -706,7 +706,7 @@ class JobMaster:
 
         Either no task is running, or all tasks are paused after a completed checkpoint.
         """
-        message = wish.reason or f"parallelism {wish.parallelism} was asked for"
+        message = wish.reason or f"parallelism {wish.parallelism} was requested"
         reason = failure(RESCALING, message)
         self._begin_restart(record_of(reason, at_ms, None), 0)
         self._settle(at_ms)
@@ -714,7 +714,9 @@ class JobMaster:
     def _go_back(self, record: FailureRecord) -> None:
         """Restart with the previous parallelism after the job failed to start with the new one."""
         self._rescaling.go_back()
-        self._answer_rescaling(f"{record.failure.message}; it goes on as it was")
+        self._answer_rescaling(
+            f"{record.failure.message}; the job continues with its previous parallelism"
+        )
         self._begin_restart(record, 0)
         self._settle(record.at_ms)
 

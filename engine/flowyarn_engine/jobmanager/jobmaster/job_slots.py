@@ -156,7 +156,9 @@ class JobSlots:
 
     def _slot_of(self, subtask: ExecutionVertex) -> PooledSlot:
         slot = self._pool.slot(slot_of(subtask))
-        assert slot is not None and slot.address is not None, "the pool said it was complete"
+        assert slot is not None and slot.address is not None, (
+            "a complete slot pool must have an address for every slot"
+        )
         return slot
 
     def _deployment(

@@ -37,7 +37,7 @@ def collected(
             continue
         for index, snapshot in enumerate(operator.subtasks):
             subtask = executions.of_operator(operator.id, index)
-            assert subtask is not None, "the checkpoint is one of these executions"
+            assert subtask is not None, "the checkpoint must belong to this execution graph"
             for committable in snapshot.committables:
                 if int.from_bytes(committable[:8], "big") <= previous_id:
                     continue

@@ -45,14 +45,14 @@ class Rescaling:
                 slots can be acquired on demand.
         """
         if self.wish is not None:
-            return "its parallelism is being changed"
+            return "the job is already being rescaled"
         try:
             shape = rescaled(self._graph, wish.parallelism)
         except StateError as error:
             return str(error)
         extra_slots = _slots_more(self._graph, shape)
         if free_slots is not None and extra_slots > free_slots:
-            return f"more slots are needed: {extra_slots}, and free are {free_slots}"
+            return f"not enough slots: {extra_slots} more needed, {free_slots} free"
         self.wish = wish
         return ""
 
@@ -87,18 +87,20 @@ def rescaled(graph: JobGraph, parallelism: int) -> Shape:
     for vertex in graph.vertices:
         if shape[vertex.id] > max(vertex.max_parallelism, vertex.parallelism):
             raise StateError(
-                f"{vertex.name} has {vertex.max_parallelism} key groups, and so "
-                f"{vertex.max_parallelism} subtasks at most",
-                hint="that is its max parallelism, which state keeps for ever",
+                f"{vertex.name} has {vertex.max_parallelism} key groups, which allow at most "
+                f"{vertex.max_parallelism} subtasks",
+                hint="this is the max parallelism, which cannot change once the job has state",
             )
     if len(fixed) == len(graph.vertices):
         raise StateError(
             "the program sets the parallelism of all its operators",
-            detail="operators that run in one task with such a one keep it too",
-            hint="stop the job, and start the program from the savepoint with another parallelism",
+            detail="operators chained to an operator with an explicit parallelism also keep "
+            "their parallelism",
+            hint="stop the job, and run the program from the savepoint with a different "
+            "parallelism",
         )
     if shape == shape_of(graph):
-        raise StateError(f"the job has parallelism {parallelism} already")
+        raise StateError(f"the job already has parallelism {parallelism}")
     return shape
 
 

@@ -85,5 +85,5 @@ def may_move(before: S, after: S) -> bool:
 
 def move(before: S, after: S) -> S:
     """Assert that the transition is allowed and return the new state."""
-    assert may_move(before, after), f"{before.name} does not become {after.name}"
+    assert may_move(before, after), f"illegal state transition from {before.name} to {after.name}"
     return after

@@ -95,7 +95,7 @@ def read(text: str | bytes) -> Archive:
         # The overview is part of every job list, so it must not be able to break one.
         json.dumps(overview, allow_nan=False, ensure_ascii=False).encode()
     except (ValueError, KeyError, TypeError, RecursionError, msgspec.MsgspecError) as error:
-        raise StateError("this is no archive of a job", detail=str(error)) from error
+        raise StateError("not a valid job archive", detail=str(error)) from error
     return Archive(overview, zlib.compress(data, 1))
 
 

@@ -117,7 +117,7 @@ class Archivist:
                 files.rename(partial, path)
             files.remove(partial)
         except FlowyarnError as error:
-            logger.warning("job is not archived job=%s cause=%s", job.id, error)
+            logger.warning("cannot archive job job=%s cause=%s", job.id, error)
 
     async def close(self) -> None:
         """Wait up to `PUBLISH_S` seconds for pending archives to be written."""

@@ -313,7 +313,7 @@ class ResourceManager:
             reason = failure(
                 "TaskManagerLost",
                 f"TaskManager {info.resource_id} ({info.host}) connected again",
-                detail="its earlier connection, and what ran through it, is given up",
+                detail="its previous connection and everything that ran over it are abandoned",
                 location=info.host,
             )
             commands += self._gone(info.resource_id, reason)

@@ -274,7 +274,7 @@ class Workers:
         surplus = min(len(pending) - needed, len(waiting))
         commands: list[WorkerCommand] = []
         for worker in waiting[len(waiting) - max(0, surplus) :]:
-            commands += self._release(worker, "it is not needed any more")
+            commands += self._release(worker, "it is no longer needed")
         return commands
 
     # ------------------------------------------------------------------------------------- queries

@@ -181,9 +181,9 @@ class _Load:
         self.value = max_busy * demand_factor
         parts = [f"{busiest} was busy {max_busy:.0%} of {_duration(elapsed_ms)}"]
         if backpressure >= 0.01:
-            parts.append(f"sources waited for it {backpressure:.0%}")
+            parts.append(f"sources were backpressured {backpressure:.0%}")
         if pending:
-            parts.append(f"{pending:,.0f} records wait")
+            parts.append(f"{pending:,.0f} records pending")
         self.reason = ", ".join(parts)
 
 

@@ -42,14 +42,14 @@ class BlobStore:
         for digest, data in blobs.items():
             if hashlib.sha256(data).hexdigest() != digest:
                 raise ClusterError(
-                    f"job {job_id} was refused: blob {digest} arrived damaged",
+                    f"job {job_id} was rejected: blob {digest} arrived damaged",
                     hint="submit the job again",
                 )
         missing = sorted(digest for digest in referenced - blobs.keys() if self.get(digest) is None)
         if missing:
             raise ClusterError(
-                f"job {job_id} was refused: {len(missing)} of its blobs did not arrive",
-                detail=f"the first: {missing[0]}",
+                f"job {job_id} was rejected: {len(missing)} of its blobs did not arrive",
+                detail=f"first missing blob: {missing[0]}",
             )
         self._jobs[job_id] = referenced
         try:
@@ -58,8 +58,8 @@ class BlobStore:
         except OSError as error:
             self.drop(job_id)
             raise ClusterError(
-                f"job {job_id} was refused: its files cannot be kept: {error.strerror}",
-                detail=f"the JobManager keeps them in {self._directory}",
+                f"job {job_id} was rejected: its files cannot be stored: {error.strerror}",
+                detail=f"the JobManager stores job files in {self._directory}",
             ) from error
 
     def get(self, digest: str) -> bytes | None:

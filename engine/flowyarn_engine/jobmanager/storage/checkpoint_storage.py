@@ -131,10 +131,10 @@ class JobStorage:
                 case PublishMetadata():
                     self._publish(action)
                 case DiscardSavepoint():
-                    with self._tolerated("removing a savepoint that failed"):
+                    with self._tolerated("removing an incomplete savepoint"):
                         _savepoint_directory(action.directory).discard()
                 case MarkCommitted():
-                    with self._tolerated("marking what is committed"):
+                    with self._tolerated("marking a checkpoint as committed"):
                         self._mark_committed(action.checkpoint_id)
                 case Sweep():
                     with self._tolerated("removing old checkpoints"):
@@ -145,7 +145,7 @@ class JobStorage:
 
     @property
     def _opened(self) -> CheckpointStore:
-        assert self._store is not None, "the storage is opened first"
+        assert self._store is not None, "the storage must be opened first"
         return self._store
 
     @contextmanager
@@ -171,7 +171,7 @@ class JobStorage:
                     self._refuse(action, error)
                     return
                 # Unreachable storage does not mean that the checkpoint is missing, so retry.
-                logger.warning("checkpoints cannot be read job=%s: %s", self._job_id, error)
+                logger.warning("cannot read checkpoints, retrying job=%s: %s", self._job_id, error)
                 self._closing.wait(RETRY_S)
             else:
                 self._answer(answer)
@@ -214,7 +214,7 @@ class JobStorage:
                     own_directory(Path(settings.parent))
             store.submit(settings.mode)
         except FlowyarnError as error:
-            error.hint = error.hint or f"{options.CHECKPOINT_DIR.key} can name another directory"
+            error.hint = error.hint or f"set {options.CHECKPOINT_DIR.key} to another directory"
             raise
         return store
 
@@ -226,7 +226,7 @@ class JobStorage:
             try:
                 content = metadata.read(store.read(checkpoint_id), join(path, METADATA))
             except DamagedCheckpointError as error:
-                logger.warning("a checkpoint is passed over job=%s: %s", self._job_id, error)
+                logger.warning("skipping a damaged checkpoint job=%s: %s", self._job_id, error)
                 unreadable.append(checkpoint_id)
                 continue
             committed = {checkpoint.checkpoint_id: checkpoint.committed for checkpoint in stored}[
@@ -293,7 +293,9 @@ class JobStorage:
             try:
                 return self._opened.settle(checkpoint_id)
             except FlowyarnError as error:
-                logger.warning("checkpoints are out of reach job=%s: %s", self._job_id, error)
+                logger.warning(
+                    "checkpoint storage is unreachable, retrying job=%s: %s", self._job_id, error
+                )
                 self._closing.wait(RETRY_S)
         return False
 
@@ -311,12 +313,12 @@ class JobStorage:
                 )
                 if has_uncommitted and not action.keep:
                     message = (
-                        "the last checkpoint stays, its results are not committed job=%s in %s"
+                        "retaining the last checkpoint, which has uncommitted results job=%s in %s"
                     )
                     logger.warning(message, self._job_id, self._settings.directory)
                 if has_uncommitted or action.keep:
                     store.retain(self._settings.retained)
-                    with self._tolerated("keeping failed calls with the checkpoint"):
+                    with self._tolerated("storing failed calls with the checkpoint"):
                         keep_beside_checkpoints(self._job_id, self._settings.directory)
                     self._limit_leftovers()
                 else:
@@ -327,7 +329,7 @@ class JobStorage:
             except FlowyarnError as error:
                 last_error = error
                 waiting.wait(RETRY_S)
-        logger.warning("checkpoints were not removed job=%s: %s", self._job_id, last_error)
+        logger.warning("cannot remove checkpoints job=%s: %s", self._job_id, last_error)
 
     def _limit_leftovers(self) -> None:
         bytes_max, directory = (

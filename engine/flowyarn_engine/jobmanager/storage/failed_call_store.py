@@ -79,7 +79,7 @@ class FailedCalls:
             elif call.number:
                 self._link_dead_letters(graph)
         except (OSError, FlowyarnError) as error:
-            logger.warning("a failed call is not kept job=%s cause=%s", graph.job_id, error)
+            logger.warning("cannot store a failed call job=%s cause=%s", graph.job_id, error)
         counts = self._dead_letters.get(graph.job_id, {})
         # After a rescale, the remaining subtasks count the records of the removed ones.
         return sum(
@@ -127,7 +127,7 @@ class FailedCalls:
         _write(directory / "calls" / str(max(numbers, default=0) + 1), text.encode())
         for number in numbers[: 1 - CALLS_MAX or None]:
             (directory / "calls" / str(number)).unlink(missing_ok=True)
-        logger.info("a failed call is kept directory=%s", directory)
+        logger.info("stored a failed call directory=%s", directory)
 
     def _write_program(self, directory: Path, graph: JobGraph) -> None:
         partial = directory.with_suffix(".partial")

@@ -196,7 +196,7 @@ class JobPersistence:
                 if self._store.leads():
                     return True
             except FlowyarnError as error:
-                logger.warning("the jobs' directory is out of reach: %s", error)
+                logger.warning("the job storage directory is unreachable, retrying: %s", error)
                 self._closing.wait(RETRY_S)
             else:
                 break
@@ -224,7 +224,7 @@ class JobPersistence:
             self._closing.set()
             return False
         except FlowyarnError as error:
-            logger.warning("a job cannot be kept as it is now: %s", error)
+            logger.warning("cannot persist the current state of a job: %s", error)
             return False
         return True
 
@@ -232,7 +232,7 @@ class JobPersistence:
         try:
             self._loop.call_soon_threadsafe(call, *arguments)
         except RuntimeError:  # the event loop has already been closed
-            logger.debug("nobody hears that any more")
+            logger.debug("dropping a callback because the event loop is closed")
 
     def _depose(self, error: NotLeaderError) -> None:
         if not self.deposed.done():

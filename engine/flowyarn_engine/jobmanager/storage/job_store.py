@@ -113,8 +113,9 @@ class JobStore:
         """Return the error with which a JobManager terminates after losing leadership."""
         return NotLeaderError(
             "another JobManager has taken over the jobs of this one",
-            detail=f"they are kept in {self._directory}",
-            hint="clusters that are to run side by side each need a high-availability.cluster-id",
+            detail=f"the jobs are stored in {self._directory}",
+            hint="set a different high-availability.cluster-id for each cluster that runs at the "
+            "same time",
         )
 
     def _epochs(self) -> list[int]:
@@ -229,7 +230,7 @@ class JobStore:
         names = self._files.names(path)
         restarts = _numbers(names, _GRAPH)
         if not restarts:
-            raise _damaged(path, "no job is in it")
+            raise _damaged(path, "the directory contains no job graph")
         job = _opened(self._files.read(join(path, f"{_GRAPH}{restarts[-1]}")), path)
         past = JobPast(job.started_ms, _records(job.failures), _records(job.restart_causes))
         end, archive = None, ""
@@ -292,11 +293,11 @@ def _records(kept: Iterable[pb.FailureRecord]) -> tuple[FailureRecord, ...]:
 
 def _opened(sealed: bytes, path: str) -> pb.PersistedJob:
     if not sealed.startswith((_MAGIC, _MAGIC_OF_GRAPH)):
-        raise _damaged(path, "this version of flowyarn cannot read its graph")
+        raise _damaged(path, "this version of flowyarn cannot read the job graph")
     digest_end = len(_MAGIC) + _DIGEST_BYTES
     digest, data = sealed[len(_MAGIC) : digest_end], sealed[digest_end:]
     if hashlib.sha256(data).digest() != digest:
-        raise _damaged(path, "its graph is not what it was")
+        raise _damaged(path, "the job graph does not match its checksum")
     try:
         if sealed.startswith(_MAGIC_OF_GRAPH):
             return pb.PersistedJob(graph=graph_pb.JobGraph.FromString(data))
@@ -315,13 +316,13 @@ def _end(data: bytes, path: str) -> tuple[JobEnd, str]:
         end = JobEnd(status, *times, failure, bool(document["retained"]))
         return end, str(document.get("archive") or "")
     except (ValueError, KeyError, TypeError, ParseError) as error:
-        raise _damaged(path, f"how it ended cannot be read: {error}") from error
+        raise _damaged(path, f"cannot parse the job result: {error}") from error
 
 
 def _damaged(path: str, why: str) -> StateError:
     return StateError(
-        f"the job kept in {path} cannot be read",
+        f"the job stored in {path} cannot be read",
         detail=why,
-        hint="move that directory away, and the JobManager starts without the job; its checkpoints "
-        "stay: `flow run -s` goes on from them",
+        hint="move that directory elsewhere to start the JobManager without the job; its "
+        "checkpoints are retained, and `flow run -s` resumes from them",
     )

@@ -77,7 +77,7 @@ def stable_order(codes: Array, distinct: int) -> Array:
     """
     order = np.argsort(codes.astype(np.uint16), kind="stable")
     if distinct > 1 << 16:
-        assert distinct <= 1 << 32, "numbers of 32 bits"
+        assert distinct <= 1 << 32, "codes must fit in 32 bits"
         high = (codes >> 16).astype(np.uint16)
         order = order[np.argsort(high[order], kind="stable")]
     return order
@@ -229,7 +229,7 @@ class AggregateArrays(KeyArrays):
             self._aggregates, self.values, values, strict=True
         ):
             if aggregate.ufunc is not None:
-                assert column is not None, "a column to aggregate"
+                assert column is not None, "the aggregate requires an input column"
                 getattr(np, aggregate.ufunc).at(
                     accumulators, numbers, column.astype(accumulators.dtype, copy=False)
                 )
@@ -250,7 +250,7 @@ class AggregateArrays(KeyArrays):
         ):
             results = accumulators
             if aggregate.ufunc is not None:
-                assert column is not None, "a column to aggregate"
+                assert column is not None, "the aggregate requires an input column"
                 ordered = column.take(order).astype(accumulators.dtype, copy=False)
                 results = running(
                     getattr(np, aggregate.ufunc), accumulators.take(numbers), groups, ordered

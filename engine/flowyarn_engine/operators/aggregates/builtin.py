@@ -112,8 +112,9 @@ class Aggregate(ABC):
         names = ", ".join(sorted({value_class.__name__ for value_class in kinds}))
         return ProgramError(
             f"cannot compute {self.kind}({self.field!r}) of values of type {names}",
-            detail=f"{error}; a record: {short(odd)}",
-            hint="aggregate a field that holds numbers (or, for min and max, values of one type)",
+            detail=f"{error}; sample record: {short(odd)}",
+            hint="aggregate a numeric field (or, for min and max, a field whose values all have "
+            "the same type)",
         )
 
 

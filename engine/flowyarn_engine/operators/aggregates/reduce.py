@@ -50,7 +50,7 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
         super().setup(context, output)
         self._reduce = reducer(self.spec.function, context.blob.input_type())
         reader = self.key_readers[0]
-        assert reader is not None, "reduce needs a key"
+        assert reader is not None, "reduce requires a key"
         self._keys = reader
         self._keys_are_plain = False
         # A function with an `open` method may have asked for keyed state, which needs the current
@@ -88,7 +88,7 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
         if self._on_columns is None:
             from flowyarn_engine.operators.aggregates.reduce_columns import ColumnReduce
 
-            assert self._reduced_fields is not None, "looked at before"
+            assert self._reduced_fields is not None, "the function was analyzed in open()"
             function, table = self.spec.function, self._state.table
             self._on_columns = ColumnReduce(function, *self._reduced_fields, table)
         reduced = self._on_columns.reduced(batch)
@@ -134,7 +134,7 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
             return
         entries = table.whole() if self._keys_are_plain and batch.keys is None else None
         if entries is not None:
-            assert self._key_function is not None, "looked at before"
+            assert self._key_function is not None, "plain keys require an inline key function"
             self.with_inline_keys(
                 batch,
                 partial(_running_by, reduce, entries, self._key_function, rows, out),

@@ -113,7 +113,7 @@ class ColumnReduce:
     def _reduced(self, batch: RecordBatch) -> RecordBatch:
         columns, width = batch.columns(), len(self._results)
         if not isinstance(batch.type_info, TupleTypeInfo) or columns.num_columns != width:
-            raise NotVectorizable("records of another shape")
+            raise NotVectorizable("records are not tuples of the expected length")
         value_columns = columns.columns
         key = value_columns.pop(self._key)
         values = list(map(_numbers_in, value_columns))
@@ -121,10 +121,10 @@ class ColumnReduce:
             self._borrowed = arrays.Borrowed([self._table], _Records(self._key, values))
         state_arrays = self._borrowed.arrays
         if [value.dtype for value in state_arrays.values] != [value.dtype for value in values]:
-            raise NotVectorizable("columns of other types than before")
+            raise NotVectorizable("column types changed between batches")
         numbers = self._borrowed.number([key], batch.key_numbers)
         if numbers is None:
-            raise NotVectorizable("keys that cannot be numbered, or state of another form")
+            raise NotVectorizable("keys cannot be numbered, or the state does not fit the arrays")
         groups = arrays.group(numbers, len(self._borrowed.keys))
         order, key_numbers, starts, lengths = groups
         records = [value.take(order) for value in values]
@@ -134,7 +134,7 @@ class ColumnReduce:
             self._go_through(state_arrays, groups, records, self._borrowed.keys)
         for column, record in zip(value_columns, records, strict=True):
             if column.type.bit_width < 64 and not _fits(record, column.type):
-                raise RowFallbackRequired("a result that is too large for its column")
+                raise RowFallbackRequired("a result overflows its column type")
         state_arrays.counts[key_numbers] = 1
         result_columns = []
         for value, record, column in zip(state_arrays.values, records, value_columns, strict=True):
@@ -151,7 +151,7 @@ class ColumnReduce:
     ) -> None:
         """Overwrite `records` with the results of applying the function to them in order."""
         if len(keys) < _KEYS_MIN:
-            raise RowFallbackRequired("few keys")
+            raise RowFallbackRequired("too few keys")
         order, key_numbers, starts, _ = groups
         existing = np.flatnonzero(kept.counts.take(key_numbers))
         if len(existing):  # new keys keep their first record unchanged; only known ones are reduced
@@ -176,7 +176,7 @@ class ColumnReduce:
             value = full(evaluation.value(node), count)
             kind = new[len(applied)].dtype.kind
             if kind_of(value) != {"i": "int", "f": "float"}[kind]:
-                raise NotVectorizable("the function gives another type than it is given")
+                raise NotVectorizable("the function's result type differs from its input type")
             applied.append(value.values if isinstance(value, Integers) else np.asarray(value))
         return applied
 
@@ -205,13 +205,15 @@ class ColumnReduce:
         # The user's function may raise anything. The error is dropped here: the reduce runs again
         # record by record, and raises it there with the record's context.
         except Exception:
-            raise RowFallbackRequired("the function fails") from None
+            raise RowFallbackRequired("the function raised an exception") from None
         results = list(zip(*values, strict=True))
         del results[position]
         for record, field in zip(records, results, strict=True):
             numbers = arrays.exact(field, record.dtype)
             if numbers is None:
-                raise RowFallbackRequired("the function gives other numbers than it is given")
+                raise RowFallbackRequired(
+                    "the function's results do not fit the input's numeric type"
+                )
             record[start:end] = numbers
 
 
@@ -229,7 +231,7 @@ def _add_up(kept: _Records, groups: arrays.Groups, records: list[Array]) -> None
     for values, record in zip(kept.values, records, strict=True):
         before = np.where(has_record, values.take(groups.numbers), 0)
         if arrays.largest_of(before) + arrays.largest_of(record) * len(record) > arrays.LONG_MAX:
-            raise RowFallbackRequired("integers of more than 64 bits")
+            raise RowFallbackRequired("an integer sum may exceed 64 bits")
         arrays.running(np.add, before, groups, record)
 
 
@@ -250,8 +252,8 @@ def _numbers_in(column: pa.Array) -> Array:
         RowFallbackRequired: If the column contains nulls.
     """
     if not (pa.types.is_signed_integer(column.type) or column.type == pa.float64()):
-        raise NotVectorizable(f"a column of the type {column.type}")
+        raise NotVectorizable(f"unsupported column type {column.type}")
     if column.null_count:
-        raise RowFallbackRequired("there are nulls")
+        raise RowFallbackRequired("the column contains nulls")
     values: Array = column.to_numpy()
     return values if values.dtype.itemsize == 8 else values.astype(np.int64)

@@ -151,7 +151,7 @@ class AggregateResults:
 
         arrays = list(keys) if self._are_tuples else []
         for column, value_type, fit in zip(values, self._values, self._fits, strict=True):
-            assert value_type is not None, "columns have a type"
+            assert value_type is not None, "a columnar batch must have a type"
             arrow = arrow_type(value_type)
             if isinstance(column, list):
                 arrays.append(pa.array(fit(column), arrow))

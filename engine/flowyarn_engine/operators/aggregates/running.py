@@ -51,7 +51,7 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
         reader = self.key_readers[0]
-        assert reader is not None, "an aggregate needs a key"
+        assert reader is not None, "an aggregate requires a key"
         self._keys = reader
         key = context.blob.keys[0]
         self._key_fields: tuple[int | str, ...] = key.fields if isinstance(key, FieldKey) else ()
@@ -152,7 +152,7 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         from flowyarn_engine.operators.aggregates.arrays import field_columns
 
         results, columns = self._results, batch.columns()
-        assert batch.type_info is not None, "columns have a type"
+        assert batch.type_info is not None, "a columnar batch must have a type"
         if not self._key_fields or any(aggregate.keeps_record for aggregate in results.aggregates):
             return None
         # Keys and first records must match those of row processing. Float keys are excluded,

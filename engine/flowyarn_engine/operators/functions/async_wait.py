@@ -242,7 +242,7 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
                 raise
         if self._on_timeout is None:
             raise TimeoutError(
-                f"an async function gave no result within {self.spec.timeout_ms} ms for {row!r}"
+                f"async function timed out after {self.spec.timeout_ms} ms for record {row!r}"
             )
         late = self._on_timeout(row)
         return _results(await late if inspect.isawaitable(late) else late, row)
@@ -328,13 +328,13 @@ def _results(results: Any, row: Any) -> Iterable[Any]:
     if results is None:
         raise ProgramError(
             "The result of AsyncFunction cannot be none",
-            detail=f"the record: {short(row)}",
-            hint="return a list of records: [] for none, [record] for one",
+            detail=f"record: {short(row)}",
+            hint="return a list of records: [] for no output, [record] for a single record",
         )
     if isinstance(results, (str, bytes)) or not isinstance(results, Iterable):
         raise ProgramError(
             "The result of AsyncFunction should be of list type",
-            detail=f"it is {short(results)}; the record: {short(row)}",
-            hint="return a list of records: [] for none, [record] for one",
+            detail=f"got {short(results)} for record {short(row)}",
+            hint="return a list of records: [] for no output, [record] for a single record",
         )
     return results

@@ -49,13 +49,13 @@ class _BroadcastContext(KeyedBroadcastProcessFunction.Context, BroadcastProcessF
         """Call `function(key, state)` for every key that has a value in that keyed state."""
         if self._operator.by_key:
             raise StateError(
-                "apply_to_keyed_state was called in BATCH mode, in which the broadcast side comes "
-                "before any key",
+                "apply_to_keyed_state is not supported in BATCH mode, where the broadcast input "
+                "is processed before any keyed records",
                 hint="read the broadcast state in process_element()",
             )
         if not self._operator.keyed:
             raise StateError(
-                "apply_to_keyed_state was called where the input is not keyed",
+                "apply_to_keyed_state requires a keyed input",
                 hint="call key_by(...) before connect(...)",
             )
         self._operator.keyed_backend().apply_to_keys(state_descriptor, function, self._operator.own)
@@ -96,7 +96,7 @@ class _ReadOnlyContext(
     def get_current_key(self) -> Any:
         if not self._operator.keyed:
             raise StateError(
-                "the current key was asked for where the input is not keyed",
+                "the current key is not available because the input is not keyed",
                 hint="call key_by(...) before connect(...)",
             )
         return self._operator.keyed_backend().key
@@ -139,10 +139,10 @@ class BroadcastProcessOperator(RowProcessOperator[BroadcastProcessSpec]):
         """
         if descriptor.name not in self._names:
             raise StateError(
-                f"broadcast state {descriptor.name!r} is not known to operator "
+                f"broadcast state {descriptor.name!r} is not registered for operator "
                 f"{self.context.operator_name!r}",
-                detail=f"known: {', '.join(sorted(self._names))}",
-                hint="give its descriptor to stream.broadcast(...) too",
+                detail=f"registered states: {', '.join(sorted(self._names))}",
+                hint="also pass its descriptor to stream.broadcast(...)",
             )
         return self.operator_state.get_broadcast_state(descriptor)
 

@@ -160,7 +160,7 @@ def _as_tuples(batch: RecordBatch) -> RecordBatch:
     kind = batch.type_info
     if isinstance(kind, RowTypeInfo):
         kind = Types.TUPLE(kind.get_field_types())
-    assert kind is not None, "columns have a type"
+    assert kind is not None, "a columnar batch must have a type"
     return batch.with_records(None, batch.columns(), kind)
 
 
@@ -182,5 +182,5 @@ def _times_of_column(column: pa.Array) -> array[int]:
 def _no_time() -> ProgramError:
     return ProgramError(
         "a row has no event time: its rowtime column is NULL",
-        hint="filter such rows, or give the column a value by COALESCE in a computed column",
+        hint="filter out such rows, or supply a default value with COALESCE in a computed column",
     )

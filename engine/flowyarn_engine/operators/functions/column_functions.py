@@ -65,7 +65,7 @@ class ColumnFunction:
 
         try:
             if expression.parameters != 1:
-                raise NotVectorizable("a function of one record")
+                raise NotVectorizable("the function must have exactly one parameter")
             arguments = [record_of(batch)]
             evaluation = Evaluation(arguments, len(batch), outer_names(self._function))
             with np.errstate(all="ignore"):
@@ -130,13 +130,13 @@ class ColumnFunction:
             if isinstance(result, Items):
                 return columns, Types.TUPLE(column_types)
             if not evaluation.makes_rows(result):
-                raise NotVectorizable(f"{result.maker} is something else")
+                raise NotVectorizable(f"{result.maker} does not create Row objects")
             return columns, Types.ROW_NAMED(list(result.names), column_types)
         if _passed_on(batch, evaluation, result) is None:
             return columns_of(evaluation.value(result), len(batch))
         column, field_type = _field_of(batch, evaluation, result)
         if _has_fields(field_type):
-            raise NotVectorizable("a record inside of records")
+            raise NotVectorizable("nested records are not supported")
         return [column], field_type
 
     def _as_declared(
@@ -152,9 +152,9 @@ class ColumnFunction:
             return columns, kind
         schema = arrow_schema(declared)
         if _has_fields(declared) != _has_fields(kind) or len(schema) != len(columns):
-            raise NotVectorizable("another type was declared")
+            raise NotVectorizable("the result does not match the declared type")
         if isinstance(kind, RowTypeInfo) and _names(kind) != _names(declared):
-            raise NotVectorizable("other names were declared")
+            raise NotVectorizable("the field names differ from the declared names")
         converted = []
         for column, target_type in zip(columns, schema.types, strict=True):
             if column.type == target_type:
@@ -162,7 +162,9 @@ class ColumnFunction:
             elif _is_wider(column.type, target_type):
                 converted.append(_cast(cast_column, column, target_type))
             else:
-                raise NotVectorizable(f"{target_type} was declared for {column.type}")
+                raise NotVectorizable(
+                    f"cannot cast {column.type} to the declared type {target_type}"
+                )
         if any(array is None for array in converted):
             raise RowFallbackRequired("a number does not fit into the declared type")
         return converted, declared
@@ -251,7 +253,7 @@ def _is_wider(kind: pa.DataType, wanted: pa.DataType) -> bool:
 def field_types(batch: RecordBatch) -> Sequence[TypeInformation]:
     """Return the types of a batch's columns."""
     type_info = batch.type_info
-    assert type_info is not None, "columns have a type"
+    assert type_info is not None, "a columnar batch must have a type"
     return (
         type_info.get_field_types()
         if isinstance(type_info, RowTypeInfo | TupleTypeInfo)
@@ -266,15 +268,15 @@ def record_of(batch: RecordBatch) -> Any:
 
     type_info, columns = batch.type_info, batch.columns().columns
     if type_info is None:
-        raise NotVectorizable("records of an unknown type")
+        raise NotVectorizable("the record type is unknown")
     if len(field_types(batch)) != len(columns):
-        raise NotVectorizable("columns of another type")
+        raise NotVectorizable("the columns do not match the record type")
     readable = [hold_values(type_info, [index]) for index in range(len(columns))]
     if _has_fields(type_info):
         names = type_info.get_field_names() if isinstance(type_info, RowTypeInfo) else None
         return Record(columns, names, readable)
     if not readable[0]:
-        raise NotVectorizable("values in an encoded form")
+        raise NotVectorizable("the column holds encoded values")
     return read_column(columns[0])
 
 

@@ -227,7 +227,7 @@ class FunctionOperator(Operator[S]):
     def process_sorted(self, batch: RecordBatch, input_index: int) -> None:
         """Process a batch that is sorted by key. With `by_key`, drop earlier keys' state."""
         if self.by_key and self._backend is not None:
-            assert batch.keys is not None, "sorted by them"
+            assert batch.keys is not None, "a sorted batch must have keys"
             self._backend.keep_only(batch.keys[0])
         self.process_batch(batch, input_index)
 
@@ -354,7 +354,7 @@ class FunctionOperator(Operator[S]):
             failed = error
         if failed is not None:
             reader = self.key_readers[0]
-            assert reader is not None, "an inline key"
+            assert reader is not None, "an inline key requires a keyed input"
             reader(batch)
             raise failed
 
@@ -365,7 +365,7 @@ class FunctionOperator(Operator[S]):
         if self._backend is None:
             from flowyarn_engine.state.factory import create_keyed_backend
 
-            assert self.keyed, "keyed state without a key"
+            assert self.keyed, "keyed state requires a keyed input"
             task = self.context.task
             self._backend = create_keyed_backend(
                 # in BATCH mode only one key has state at a time, which fits into memory
@@ -415,7 +415,9 @@ class FunctionOperator(Operator[S]):
         if self.dead_letters_enabled:
             self.context.flush_dead_letters()
         if self.context.batch:
-            assert checkpoint.ended, "in BATCH mode only what sinks are to commit is in one"
+            assert checkpoint.ended, (
+                "in BATCH mode, only finished operators take part in a checkpoint"
+            )
             return iter(())
         if self._checkpointed:
             snapshot_context = FunctionSnapshotContext(
@@ -454,7 +456,7 @@ class FunctionOperator(Operator[S]):
             f"the key of {self.context.operator_name}",
             saved,
             declared,
-            hint="key the stream as before; state of other keys would not be found",
+            hint="use the same key type as before; otherwise the restored state cannot be found",
         )
 
     def notify_checkpoint(self, checkpoint_id: int, completed: bool) -> None:
@@ -492,7 +494,7 @@ class FunctionOperator(Operator[S]):
     def resume(self) -> None:
         """Emit chunks until the generator is exhausted or the operator must suspend."""
         chunks = self._chunks
-        assert chunks is not None, "resumed with nothing to do"
+        assert chunks is not None, "resume() called without pending chunks"
         while True:
             with self.context.user_code():
                 batch = next(chunks, None)

@@ -110,7 +110,7 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
         if stamps is None or NO_TIMESTAMP in stamps:
             first = batch.rows()[0 if stamps is None else stamps.index(NO_TIMESTAMP)]
             raise ProgramError(
-                "an interval join was given a record without timestamp",
+                "an interval join received a record without timestamp",
                 detail=f"the record: {short(first)}",
                 hint="call assign_timestamps_and_watermarks(...) on both streams",
             )
@@ -126,7 +126,9 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
         call: Call,
         out: Chunk,
     ) -> Iterator[RecordBatch]:
-        assert keys is not None and batch.timestamps is not None, "checked before"
+        assert keys is not None and batch.timestamps is not None, (
+            "keys and timestamps were already checked"
+        )
         out.with_timestamps()
         records = zip(keys, self._sides, batch.rows(), batch.timestamps, strict=True)
         pairs = self._pairs(islice(records, start, end), keys, out)

@@ -61,7 +61,7 @@ class GroupsOperator(KeyedProcessOperator):
             return
         with self.context.user_code():
             keys = self.keys_of(batch, input_index)
-            assert keys is not None, "groups have keys"
+            assert keys is not None, "grouping requires a keyed input"
             table, ttl = self._table, self._table.ttl
             states = table.get_all(dict.fromkeys(keys))
             states = states if ttl is None else ttl.alive(states)

@@ -68,7 +68,7 @@ class RowContext(KeyedProcessFunction.OnTimerContext):
     def get_current_key(self) -> Any:
         if self._backend is None:
             raise StateError(
-                "the current key was asked for where the input is not keyed",
+                "cannot get the current key because the input is not keyed",
                 hint="call key_by(...) before process(...)",
             )
         return self._backend.key
@@ -183,7 +183,9 @@ class RowProcessOperator(FunctionOperator[S]):
     def _end_key(self, out: Chunk) -> Iterator[RecordBatch]:
         """Fire the remaining timers after a key's last record, and reset time for the next key."""
         timers = self.timers
-        assert isinstance(timers, KeyedTimerService), "sorted by key"
+        assert isinstance(timers, KeyedTimerService), (
+            "input sorted by key requires a keyed timer service"
+        )
         yield from self._advance(MAX_WATERMARK, out)
         timers.begin_key()
 
@@ -217,7 +219,9 @@ class RowProcessOperator(FunctionOperator[S]):
         The watermark is always just below the timestamp of the next record.
         """
         timers = self.timers
-        assert isinstance(timers, KeyedTimerService), "sorted by key"
+        assert isinstance(timers, KeyedTimerService), (
+            "input sorted by key requires a keyed timer service"
+        )
         waiting = list(islice(steps, 1))
 
         def until_due() -> Iterator[tuple[Any, Any, int]]:
@@ -335,14 +339,14 @@ class RowProcessOperator(FunctionOperator[S]):
 
     def advance_processing_time(self, now_ms: int) -> None:
         timers = self.timers
-        assert isinstance(timers, KeyedTimerService), "a timer without key"
+        assert isinstance(timers, KeyedTimerService), "timers require a keyed input"
         out = Chunk(with_timestamps=False, private=not self.only_reads)
         fired = self._fire(timers.processing, now_ms, TimeDomain.PROCESSING_TIME, out)
         self.run_chunks(self._whole(fired, out), self.ask_again)
 
     def ask_again(self) -> None:
         """Schedule a callback for the next processing-time timer."""
-        assert isinstance(self.timers, KeyedTimerService), "a timer without key"
+        assert isinstance(self.timers, KeyedTimerService), "timers require a keyed input"
         self.timers.ask_again()
 
     @staticmethod

@@ -38,7 +38,7 @@ class BackendStateStore(KeyedStateStore):
     def _state(self, descriptor: Any) -> Any:
         if not isinstance(descriptor, StateDescriptor):
             raise StateError(
-                f"state is asked for by a descriptor, not by {short(descriptor)}",
+                f"expected a state descriptor, got {short(descriptor)}",
                 hint='for example get_state(ValueStateDescriptor("total", Types.LONG()))',
             )
         return self._backend().get_state(descriptor, self._cursor, self._keep)
@@ -75,8 +75,8 @@ class StreamingRuntimeContext(BackendStateStore, RuntimeContext):
 
     def _refuse(self) -> KeyedStateBackend:
         raise StateError(
-            f"keyed state was asked for in operator {self._context.operator_name!r}, "
-            "whose input is not keyed",
+            f"cannot access keyed state in operator {self._context.operator_name!r}, whose input "
+            "is not keyed",
             hint="call key_by(...) before the operation that uses the state",
         )
 

@@ -439,9 +439,9 @@ class MapBatchesOperator(FunctionOperator[MapBatchesSpec]):
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         if batch.type_info is None:
             raise ProgramError(
-                f"operator {self.context.operator_name!r} (map_batches) got records "
-                "of an unknown type, which cannot become Arrow columns",
-                hint="declare output_type=... on the operation before it",
+                f"operator {self.context.operator_name!r} (map_batches) got records of an unknown "
+                "type, which cannot be converted to Arrow columns",
+                hint="declare output_type=... on the preceding operation",
             )
         columns = batch.columns()
         self.run_chunks(self._batches(columns, batch.timestamps))

@@ -52,9 +52,9 @@ class UnkeyedTimerService(TimerService):
 
     def _refuse(self) -> None:
         raise StateError(
-            f"a timer was set in operator {self._context.operator_name!r}, "
-            "whose input is not keyed",
-            hint="timers belong to a key: call key_by(...) before process(...)",
+            f"cannot use timers in operator {self._context.operator_name!r}, whose input is not "
+            "keyed",
+            hint="timers are scoped to a key; call key_by(...) before process(...)",
         )
 
 
@@ -134,6 +134,6 @@ class KeyedTimerService(UnkeyedTimerService):
 
 def _beyond(timestamp: int) -> ProgramError:
     return ProgramError(
-        f"a timer was registered for {timestamp}, which is beyond the end of time",
-        hint="times are in ms since the epoch, at most 2**63 - 1",
+        f"timer timestamp {timestamp} exceeds the maximum timestamp",
+        hint="timestamps are in milliseconds since the epoch and must not exceed 2**63 - 1",
     )

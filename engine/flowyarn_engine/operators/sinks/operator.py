@@ -75,7 +75,7 @@ def sink_id(job_id: str, operator_id: str) -> str:
 
 def encode(item: Any) -> bytes:
     """Serialize a committable."""
-    return pickling.dumps(item, "what a sink has prepared")
+    return pickling.dumps(item, "a committable of a sink")
 
 
 def events_of(committables: Sequence[bytes]) -> Iterator[bytes]:
@@ -217,7 +217,9 @@ class SinkWriterOperator(Operator[SinkSpec]):
         self._writer_context.commit_wanted = False
         self._ready = [*self._ready, *self._writer.prepare_commit()]
         if self._ready:
-            assert self._committer is not None, "prepared, and nobody to commit it"
+            assert self._committer is not None, (
+                "the writer prepared committables, but there is no committer"
+            )
             self._ready = self._committer.commit(self._ready)
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:

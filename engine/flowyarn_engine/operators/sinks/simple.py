@@ -249,7 +249,7 @@ class CollectOperator(Operator[CollectSpec]):
 def _too_large(length: int) -> OutputError:
     return OutputError(
         f"a record of {length >> 20} MiB is too large to be collected",
-        hint="write it with a sink, or collect what is computed from it",
+        hint="write the record to a sink, or collect a smaller result computed from it",
     )
 
 

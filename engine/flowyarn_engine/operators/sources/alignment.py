@@ -72,9 +72,9 @@ class SourceAlignment:
             return False
         if watermarks.paused and not watermarks.all_paused():
             raise ConfigurationError(
-                f"source {self._context.operator_name!r} cannot pause single splits, "
-                "which watermark alignment needs",
-                hint=f"let {type(reader).__name__} define pause_or_resume_splits, "
-                "or leave out with_watermark_alignment(...)",
+                f"source {self._context.operator_name!r} cannot pause individual splits, which "
+                "watermark alignment requires",
+                hint=f"implement pause_or_resume_splits in {type(reader).__name__}, or remove "
+                "with_watermark_alignment(...)",
             )
         return watermarks.all_paused()

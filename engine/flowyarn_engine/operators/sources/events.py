@@ -49,7 +49,7 @@ def decode_time(body: bytes) -> int:
 
 def encode_custom(event: Any) -> bytes:
     """Encode a source-specific event."""
-    return SOURCE_EVENT + dumps(event, "an event of the source")
+    return SOURCE_EVENT + dumps(event, "a source event")
 
 
 def decode_custom(body: bytes) -> Any:

@@ -154,7 +154,7 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
 
     def advance_processing_time(self, now_ms: int) -> None:
         """Run the periodic watermark generation and report progress for watermark alignment."""
-        assert self._watermarks is not None, "a timer without watermarks"
+        assert self._watermarks is not None, "timer fired in a source without watermarks"
         # Read the clock again, because timers fire late in a busy task.
         now_ms = self.context.clock.now_ms()
         if 0 < self._periodic_ms <= now_ms:
@@ -205,7 +205,7 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
     def handle_event(self, payload: bytes) -> None:
         """Handle a coordinator event, such as a split assignment or a source-specific event."""
         reader = self._reader
-        assert reader is not None, "an event before open"
+        assert reader is not None, "event received before open"
         kind, body = events.decode(payload)
         if kind == events.LIMIT:
             if self._alignment is not None:
@@ -227,7 +227,7 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
     def snapshot(self, checkpoint: CheckpointRequest) -> Iterator[Piece]:
         """Snapshot the reader's splits. They are small, so they are serialized synchronously."""
         reader = self._reader
-        assert reader is not None, "a snapshot before open"
+        assert reader is not None, "snapshot requested before open"
         with self.context.user_code():
             splits = reader.snapshot_state(checkpoint.checkpoint_id)
             items = [self._source.serialize_splits([split]) for split in splits]

@@ -155,7 +155,7 @@ class AlignedWindows(Windows):
         if start in self._windows.fired or entries is None:
             return False
         operator, contents, key_of = self._operator, self._contents, self._key_function
-        assert isinstance(contents, Reduced) and key_of is not None, "looked at before"
+        assert isinstance(contents, Reduced) and key_of is not None, "already checked by the caller"
         with operator.context.user_code():
             operator.with_inline_keys(
                 batch, partial(contents.add_by, entries, key_of, batch.rows())
@@ -295,7 +295,7 @@ class AlignedWindows(Windows):
     ) -> Iterator[RecordBatch]:
         """Add the records that could not be added as columns to their windows as rows."""
         keys = self._operator.keys_of(batch, 0)
-        assert keys is not None, "windows need a key"
+        assert keys is not None, "windows require a key"
         out = Chunk(with_timestamps=True, private=not self._operator.only_reads)
         yield from self._into_windows(rest, keys, batch.rows(), stamps, newest, out)
         if out.rows:

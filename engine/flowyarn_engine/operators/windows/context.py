@@ -137,7 +137,7 @@ class _NoWindowState(BackendStateStore):
 
     def _state(self, descriptor: Any) -> Any:
         raise StateError(
-            f"state {descriptor.name!r} was asked for in a window that may merge with others",
+            f"cannot access state {descriptor.name!r} in a merging window",
             detail="per-window state is not allowed with merging windows (sessions)",
             hint="use context.global_state()",
         )

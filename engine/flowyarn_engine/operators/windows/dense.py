@@ -176,7 +176,7 @@ class DenseWindow:
             self._firsts.append(take(fresh))
         for index, best in self._best.items():
             column = values[index]
-            assert column is not None, "a column to compare"
+            assert column is not None, "min_by and max_by require an input column"
             best.add(numbers, column, take)
         self._arrays.add(numbers, values)
         return True
@@ -269,7 +269,7 @@ class DenseWindows:
 
     def new_window(self, values: Sequence[Array | None]) -> DenseWindow:
         """Create an empty `DenseWindow`."""
-        assert self.keys is not None, "keys are numbered"
+        assert self.keys is not None, "key IDs must be assigned first"
         return DenseWindow(self.keys, self._fields, values)
 
     def add(

@@ -174,9 +174,10 @@ class GeneralWindows(Windows):
         # may have expired too.
         if self._cleanup_time(result) <= now < max(ends):
             raise ProgramError(
-                f"{type(self._assigner).__name__} merged windows into one that is over: {result}",
-                detail=f"they were {short(context.merged)}; time has reached {now}",
-                hint="merge_windows() must not bring a window's end forward that far",
+                f"{type(self._assigner).__name__} merged windows into an expired window: {result}",
+                detail=f"the merged windows were {short(context.merged)}; the current time is "
+                f"{now}",
+                hint="merge_windows() must return a window that ends after the current time",
             )
         self._trigger.on_merge(result, context)
         key = self._backend.key

@@ -137,7 +137,7 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
-        assert isinstance(self.timers, KeyedTimerService), "windows need a key"
+        assert isinstance(self.timers, KeyedTimerService), "windows require a keyed stream"
         spec = self.spec
         self.window_timers = self.timers
         self.on_timer = None
@@ -198,7 +198,7 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         call: Call,
         out: Chunk,
     ) -> Iterator[RecordBatch]:
-        assert keys is not None, "windows need a key"
+        assert keys is not None, "windows require a keyed stream"
         if start == end:
             return iter(())
         timestamps = batch.timestamps and batch.timestamps[start:end]
@@ -220,7 +220,7 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
             first = rows[0 if times is None else times.index(NO_TIMESTAMP)]
             # Let the assigner raise its error about records without timestamps.
             self.spec.assigner.assign_windows(first, NO_TIMESTAMP, self.assigner_context)
-        assert times is not None, "the assigner refused"
+        assert times is not None, "the assigner must reject records without timestamps"
         return times
 
     @property
@@ -320,7 +320,7 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
 
 
 def _unused(value: Any, context: Any) -> None:
-    raise AssertionError("windows take records by themselves")
+    raise AssertionError("windows must process records themselves")
 
 
 def _window_call(

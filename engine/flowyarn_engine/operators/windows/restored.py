@@ -47,8 +47,8 @@ _FORMS: Final = {
 _KEYS_AT_ONCE: Final = 1024
 
 _HINT: Final = (
-    "restore the windows as they were, or let them end before the program is changed "
-    "(`flow stop --drain`)"
+    "restore with the original window definition, or drain the windows before changing the "
+    "program (`flow stop --drain`)"
 )
 
 
@@ -121,9 +121,10 @@ def _type_of_contents(operator: WindowOperator) -> TypeInformation:
 
 def _others(operator: WindowOperator) -> StateError:
     return StateError(
-        f"{operator.context.operator_name} has other windows than the restored ones",
-        detail="their assigner, trigger or evictor is of another kind, and so is what "
-        "is kept of them",
+        f"the windows of {operator.context.operator_name} are incompatible with the restored "
+        "windows",
+        detail="the assigner, trigger or evictor is of a different kind and uses a different "
+        "state layout",
         hint=_HINT,
     )
 

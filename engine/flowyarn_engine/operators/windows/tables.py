@@ -46,7 +46,7 @@ class WindowTablesOperator(FunctionOperator[WindowTablesSpec]):
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         function, rows, read_keys = self.spec.function, batch.rows(), self.key_readers[input_index]
-        assert read_keys is not None, "windows of queries have keys"
+        assert read_keys is not None, "query windows require a keyed input"
         windows: defaultdict[int | None, list[tuple[Any, Any]]] = defaultdict(list)
         with self.context.user_code():
             ends = function.ends(rows, input_index)

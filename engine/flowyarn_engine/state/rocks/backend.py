@@ -107,17 +107,17 @@ class RocksDBStateBackend(KeyedStateBackend):
     def list_state(
         self, table: StateTable, cursor: Cursor | KeyedStateBackend, keep: Keep
     ) -> RocksListState:
-        assert isinstance(table, RocksCollections), "a table of lists"
+        assert isinstance(table, RocksCollections), "list state requires a RocksCollections table"
         return RocksListState(table, cursor, keep)
 
     def map_state(
         self, table: StateTable, cursor: Cursor | KeyedStateBackend, keep: Keep
     ) -> RocksMapState:
-        assert isinstance(table, RocksCollections), "a table of maps"
+        assert isinstance(table, RocksCollections), "map state requires a RocksCollections table"
         return RocksMapState(table, cursor, keep)
 
     def drop_table(self, table: StateTable) -> None:
-        assert isinstance(table, RocksRows), "a table of this backend"
+        assert isinstance(table, RocksRows), "the table must belong to the rocksdb backend"
         table.drop()
         del self._live[table.number]
         self._free.append(table.number)

@@ -65,8 +65,10 @@ def database_of(piece: Piece) -> Database:
     version = metadata.pop("format")
     if version > FORMAT_VERSION:
         raise StateError(
-            f"the files of RocksDB are of format {version}, {FORMAT_VERSION} is understood",
-            hint="take a savepoint with the version of flowyarn that wrote them: all can read it",
+            f"the RocksDB snapshot has format version {version}, but only versions up to "
+            f"{FORMAT_VERSION} are supported",
+            hint="take a savepoint with the flowyarn version that wrote the snapshot; any "
+            "version can read savepoints",
         )
     tables = [(number, last, _state(**state)) for number, last, state in metadata.pop("tables")]
     return Database(tables=tables, **metadata)
@@ -82,7 +84,7 @@ def view_of(piece: Piece, directory: str | None = None) -> StoreView:
     Args:
         directory: The parent of the new directory, or None for the system's temporary directory.
     """
-    assert piece.files is not None, "the piece of a database"
+    assert piece.files is not None, "expected a database piece with files"
     return StoreView.restored(database_of(piece).manifest, piece.files, directory)
 
 

@@ -195,7 +195,7 @@ class RocksRows(StateTable):
         table.
         """
         ttl = self.ttl
-        assert ttl is not None, "called with time-to-live only"
+        assert ttl is not None, "sweeping requires a state TTL"
         now_ms = ttl.now_ms()
         # A row holds one entry of a map, but several values of a list.
         kind = "list" if self.kind == "list" else "value"
@@ -300,7 +300,8 @@ def encode_namespace(namespace: Any) -> bytes:
         return encode_key((window_class.__module__, window_class.__qualname__, *attributes))
     except TypeMismatchError as error:
         raise TypeMismatchError(
-            f"the window {namespace!r} cannot be kept in RocksDB",
+            f"window {namespace!r} cannot be stored in RocksDB",
             detail=error.message,
-            hint="let windows hold numbers, strings and tuples, or use the backend hashmap",
+            hint="use only numbers, strings and tuples as window attributes, or use the hashmap "
+            "state backend",
         ) from error

@@ -208,9 +208,9 @@ class RocksStore:
             self._open()
         except Exception as error:
             raise OutputError(
-                f"RocksDB could not be opened in {base or tempfile.gettempdir()}",
+                f"cannot open RocksDB in {base or tempfile.gettempdir()}",
                 detail=str(error),
-                hint="name a local directory with state.backend.rocksdb.localdir or io.tmp.dirs",
+                hint="set state.backend.rocksdb.localdir or io.tmp.dirs to a local directory",
             ) from error
         self._write_options = rocksdict.WriteOptions()
         # `disable_wal` is an attribute; the package's stub declares a method.
@@ -244,7 +244,7 @@ class RocksStore:
         try:
             self._open()
         except Exception as error:
-            raise StateError("the files of RocksDB cannot be opened", detail=str(error)) from error
+            raise StateError("cannot open the restored RocksDB files", detail=str(error)) from error
 
     def new_batch(self) -> rocksdict.WriteBatch:
         """Return an empty write batch."""
@@ -257,9 +257,10 @@ class RocksStore:
             self._database.write(batch, self._write_options)
         except Exception as error:
             raise OutputError(
-                f"state could not be written to RocksDB in {self.directory}",
+                f"cannot write state to RocksDB in {self.directory}",
                 detail=str(error),
-                hint="is the disk full? see state.backend.rocksdb.localdir",
+                hint="check whether the disk is full; state.backend.rocksdb.localdir sets the "
+                "directory",
             ) from error
 
     def delete_prefix(self, prefix: bytes) -> None:
@@ -355,8 +356,9 @@ def _directory(settings: Configuration) -> str | None:
     for part in (settings.get(options.ROCKSDB_LOCAL_DIR) or "").split(","):
         if not is_local(part.strip()):
             raise ConfigurationError(
-                f"{options.ROCKSDB_LOCAL_DIR.key}: {part.strip()} is no local directory",
-                hint="name directories on the machines that run the job, such as /data/1,/data/2",
+                f"{options.ROCKSDB_LOCAL_DIR.key}: {part.strip()} is not a local directory",
+                hint="specify directories on the machines that run the job, such as "
+                "/data/1,/data/2",
             )
         # Colons separate directories, except for the colon in `file:`.
         directories += re.findall(r"(?:file:)?[^:]+", part.strip())

@@ -135,7 +135,7 @@ class RocksTimerQueue(TimerQueue):
         rows = [self._first] if self._first else []
         for timer in self.take_later(HELD_MAX // 2):
             row = self._row(*timer)
-            batch.put(row, pickling.dumps(timer[1:], "the key of a timer"))
+            batch.put(row, pickling.dumps(timer[1:], "a timer key"))
             rows.append(row)
         self._store.write(batch)
         self._first = min(rows, default=b"")
@@ -180,7 +180,7 @@ def timers_in(view: StoreView, number: int) -> Iterator[Part]:
     rows = view.rows(number.to_bytes(2, "big"))
     while chunk := list(islice(rows, PIECE_ENTRIES)):
         timers = [(_time_of(row), *pickling.loads(data)) for row, data in chunk]
-        yield len(timers), pickling.dumps(timers, "the keys of timers")
+        yield len(timers), pickling.dumps(timers, "timer keys")
 
 
 def _time_of(row: bytes) -> int:

@@ -57,7 +57,9 @@ class DeadLetterReporter:
         """Buffer the record on which a function has just failed; see `OperatorContext`."""
         operator_id = self._context.operator_id
         if self._written + len(self._buffer) >= self._records_max:
-            logger.warning("no more records are put aside operator=%s", operator_id)
+            logger.warning(
+                "Dead-letter limit reached; not storing the failed record operator=%s", operator_id
+            )
             return False
         from flowyarn_engine.taskmanager.failures.capture import failed_call
 
@@ -65,7 +67,7 @@ class DeadLetterReporter:
         try:
             text = failed_call(error, self._task, operator_id, operator, now_ms, replayable=True)
         except Exception:  # objects of user classes may raise anything when they are inspected
-            logger.warning("a record cannot be put aside", exc_info=True)
+            logger.warning("Cannot capture the failed record as a dead letter", exc_info=True)
             return False
         if text is None:
             logger.warning("Cannot store the failed record without loss operator=%s", operator_id)

@@ -63,7 +63,7 @@ def failure_of(error: BaseException, *, task: str = "", operator: str | None = N
         failure.hint = _how_to_import(error)
         failure.suppresses_restarts = True  # a restart would fail to import the same module
     elif operator and isinstance(error, TypeError | AttributeError) and _was_given_none(error):
-        failure.hint = "the function before it gave None: is a `return` missing there?"
+        failure.hint = "the upstream function returned None; check whether it is missing a `return`"
     return failure
 
 
@@ -86,14 +86,14 @@ def _how_to_import(error: BaseException) -> str:
     """Return the hint for an import failure."""
     # The class belongs to the program's `__main__`, which a task does not have.
     if repr(sys.modules["__main__"]) in _text(error):
-        return "put it into a module that the program imports, or make it in open()"
-    restart_hint = "start the job again, from its last checkpoint if it has one (`flow run -s`)"
+        return "move it to a module that the program imports, or create it in open()"
+    restart_hint = "restart the job, from its last checkpoint if it has one (`flow run -s`)"
     if f"{flowyarn.__name__}." in _text(error) or f"{flowyarn_engine.__name__}." in _text(error):
         return f"flowyarn has changed since the job was submitted: {restart_hint}"
     if isinstance(error, ModuleNotFoundError):
         return (
-            f"the tasks must have {error.name} too: ship it with -pyfs or env.add_python_file(), "
-            "or have it installed with -pyreq or env.set_python_requirements()"
+            f"the tasks also need {error.name}: ship it with -pyfs or env.add_python_file(), or "
+            "install it with -pyreq or env.set_python_requirements()"
         )
     return f"if that module has changed since the job was submitted, {restart_hint}"
 
@@ -221,7 +221,7 @@ def _text(error: BaseException) -> str:
         return str(error)
     # a failing `__str__` in user code must not hide the original error
     except BaseException as second:
-        return f"<its text cannot be had: {second!r}>"
+        return f"<cannot convert the exception to a string: {second!r}>"
 
 
 def _cut(text: str) -> str:

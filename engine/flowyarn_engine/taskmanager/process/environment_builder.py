@@ -106,7 +106,7 @@ def unpack(source: Source, directory: Path) -> None:
         raise InputError(
             f"the archive {name} would be unpacked outside of the job's directory: "
             f"{source['target']}",
-            hint="give a relative target directory without ..",
+            hint="specify a relative target directory that does not contain '..'",
         )
     target.mkdir(parents=True, exist_ok=True)
     path = Path(source["path"]) if source["path"] else _fetch(source, directory)
@@ -166,17 +166,17 @@ def _fetch(source: Source, directory: Path) -> Path:
                 file.write(block)
     except FileNotFoundError as error:
         raise ClusterError(
-            f"{source['name']} is gone: {source['url']}",
-            detail="it was there when the job was submitted",
-            hint="submit the job again: that uploads it",
+            f"{source['name']} no longer exists: {source['url']}",
+            detail="the file existed when the job was submitted",
+            hint="resubmit the job to upload the file again",
         ) from error
     except OSError as error:
         raise ClusterError(f"{source['url']} cannot be fetched", detail=str(error)) from error
     if digest.hexdigest() != source["sha256"]:
         raise ClusterError(
-            f"{source['url']} is not what its name says",
+            f"{source['url']} does not match the checksum in its name",
             detail=f"its sha256 is {digest.hexdigest()}",
-            hint="remove it and submit the job again: that uploads it",
+            hint="delete the file and resubmit the job to upload it again",
         )
     return path
 

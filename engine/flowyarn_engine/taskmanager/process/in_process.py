@@ -161,7 +161,7 @@ class InProcessLauncher:
             self._current.check_cancelled()
 
     def _tell_end(self, handle: _InProcessSlot) -> None:
-        assert self._loop is not None, "a slot runs, so its loop is known"
+        assert self._loop is not None, "the event loop must be attached before a slot runs"
         try:
             self._loop.call_soon_threadsafe(handle.on_end, "its loop has ended")
         except RuntimeError:

@@ -61,8 +61,8 @@ class JobEnvironments:
             raise ClusterError(
                 f"the job was submitted from Python {submitted}, "
                 f"the cluster runs Python {PYTHON_VERSION}",
-                hint="what one minor version of Python pickled, another may not read: "
-                "submit with the cluster's",
+                hint="pickled code may be incompatible between minor versions of Python; submit "
+                "the job with the cluster's version",
             )
         local = Environment()
         local.CopyFrom(environment)
@@ -163,17 +163,19 @@ def _interpreter(local: Environment) -> str:
         return str(inside)
     if inside.is_symlink():
         raise ClusterError(
-            f"the job's interpreter {executable} is a link to what is not on this node",
+            f"the job's interpreter {executable} is a link whose target does not exist on this "
+            "node",
             detail=f"{executable} -> {inside.readlink()}",
-            hint="a virtual environment holds no interpreter of its own: pack it with conda-pack, "
-            "or leave -pyexec away and let flowyarn ship the client's Python",
+            hint="a virtual environment does not contain its own interpreter; pack the "
+            "environment with conda-pack, or omit -pyexec so that flowyarn ships the "
+            "client's Python",
         )
     first = Path(executable).parts[0]
     targets = {archive.split(":", 2)[2] for archive in local.archives}
     if any(Path(target).parts[:1] == (first,) for target in targets):
         raise ClusterError(
-            f"the job's archives have no interpreter {executable}",
-            detail=f"they are unpacked into: {', '.join(sorted(targets))}",
+            f"the job's archives do not contain the interpreter {executable}",
+            detail=f"the archives are unpacked into: {', '.join(sorted(targets))}",
             hint="-pyarch FILE#DIR -pyexec DIRECTORY/bin/python",
         )
     return executable
@@ -191,9 +193,9 @@ async def _build(instructions: BuildRequest) -> Path:
         response = json.loads(out)
     except ValueError:
         raise ClusterError(
-            "a part of the job's environment cannot be made",
-            detail=f"the process that makes it ended with {process.returncode}",
-            hint="its standard error says more",
+            "cannot build a part of the job's environment",
+            detail=f"the builder process exited with code {process.returncode}",
+            hint="see the standard error of the builder process for details",
         ) from None
     if "directory" in response:
         return Path(response["directory"])

@@ -59,8 +59,9 @@ class SlotsMemory:
             message=f"slot process {pid} was killed: its processes used "
             f"{used_bytes >> 20} MiB of memory",
             detail=f"a slot's share is {self.share_bytes >> 20} MiB: "
-            f"taskmanager.memory.process.size is {self._memory_bytes >> 20} MiB, of which the "
-            f"TaskManager itself takes {self._own_bytes >> 20}; slots: {self._num_slots}",
+            f"taskmanager.memory.process.size is {self._memory_bytes >> 20} MiB, of which "
+            f"the TaskManager itself uses {self._own_bytes >> 20} MiB; slots: "
+            f"{self._num_slots}",
             hint="raise taskmanager.memory.process.size, or lower taskmanager.numberOfTaskSlots",
         )
 

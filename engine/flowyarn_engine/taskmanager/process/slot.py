@@ -107,7 +107,9 @@ class Slot:
 
     def stop(self) -> None:
         """Cancel all tasks and make `run` return, for use when the TaskManager is unavailable."""
-        self.deliver(pb.ToSlot(shutdown=pb.Shutdown(reason="the TaskManager is gone")))
+        self.deliver(
+            pb.ToSlot(shutdown=pb.Shutdown(reason="the TaskManager is no longer available"))
+        )
 
     def _deploy(self, message: pb.DeployTasks) -> None:
         if self._stopping:
@@ -175,6 +177,6 @@ class Slot:
         try:
             loop.run()
         except BaseException as error:  # an engine bug, which would otherwise go unnoticed
-            logger.warning("a thread of the slot failed", exc_info=error)
+            logger.warning("A task thread of the slot failed", exc_info=error)
             self._send(pb.FromSlot(failed=pb.SlotFailed(reason=failure_of(error))))
             self.stop()  # the job restarts when the slot has ended

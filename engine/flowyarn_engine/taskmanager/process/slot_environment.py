@@ -153,7 +153,8 @@ def _place(described: str, index: int, load_blob: Callable[[str], bytes], work_d
         raise InputError(
             f"the Python file {name} cannot be unpacked",
             detail=str(error),
-            hint="it was named with -pyfs or add_python_file; zip, whl and egg files are zips",
+            hint="a file passed to -pyfs or add_python_file must be a .py file or a valid zip "
+            "archive (zip, whl or egg)",
         ) from error
     return str(directory)
 

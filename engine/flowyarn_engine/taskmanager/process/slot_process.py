@@ -89,7 +89,7 @@ def main(connection: socket.socket) -> int:
     try:
         slot, signal, data_plane = start_slot(control, first.start)
     except Exception as error:  # any error is reported to the TaskManager
-        logger.warning("slot cannot start", exc_info=error)
+        logger.warning("Cannot start the slot", exc_info=error)
         control.send(failed(error))
         return 1
     signal.install()

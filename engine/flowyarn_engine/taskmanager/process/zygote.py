@@ -267,7 +267,9 @@ def _load(version: str, directories: list[str]) -> None:
     """
     own_version = f"{sys.version_info[0]}.{sys.version_info[1]}"
     if own_version != version:
-        raise ImportError(f"it is Python {own_version}, the cluster runs Python {version}")
+        raise ImportError(
+            f"the interpreter is Python {own_version}, but the cluster runs Python {version}"
+        )
     original_path = list(sys.path)
     sys.path[:] = [*directories, *original_path]
     from flowyarn.system.protected_libraries import load_own_libraries

@@ -161,7 +161,7 @@ class ZygoteClient:
 
     def resume(self) -> bool:
         """Attach to the running event loop. Return False if the zygote has exited."""
-        assert self._connection is not None, "only what rests can resume"
+        assert self._connection is not None, "only a detached zygote can be resumed"
         try:
             self._connection.recv(1, socket.MSG_PEEK)
             # A detached zygote sends no messages, so a readable socket means EOF.
@@ -176,7 +176,7 @@ class ZygoteClient:
     def end(self) -> None:
         """Stop a detached zygote and wait for it to exit."""
         connection, self._connection = self._connection, None
-        assert connection is not None, "it was ended before"
+        assert connection is not None, "the zygote was already stopped"
         _hang_up(connection)
         connection.close()
 
@@ -252,12 +252,14 @@ class ZygoteClient:
             return ClusterError(
                 f"slots cannot run with {self.python}",
                 detail=self._trouble,
-                hint="the job's interpreter (-pyexec) must be of the cluster's minor version",
+                hint="the job's interpreter (-pyexec) must have the same minor Python version as "
+                "the cluster",
             )
         return ClusterError(
-            "the process that slots are forked from is gone",
+            "the zygote process that forks slots has exited",
             detail=f"interpreter: {self.python}",
-            hint="it needs what flowyarn needs (`pip install flowyarn`); standard error says more",
+            hint="install flowyarn's dependencies in this interpreter (`pip install flowyarn`); "
+            "see standard error for details",
         )
 
 
@@ -287,9 +289,9 @@ def _hang_up(connection: socket.socket) -> None:
 
 def _cannot_fork(reason: str) -> ClusterError:
     return ClusterError(
-        "no process can be started for a slot",
+        "cannot start a process for the slot",
         detail=reason,
-        hint="the machine needs more memory, or higher limits of processes and open files (ulimit)",
+        hint="add memory, or raise the limits on processes and open files (ulimit)",
     )
 
 

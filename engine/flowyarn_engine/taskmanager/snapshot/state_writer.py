@@ -83,7 +83,9 @@ class StateWriter:
 
     def _share(self, operator_id: str, state: StateInfo, files: PieceFiles) -> None:
         """Start uploading the files of a piece that no earlier checkpoint has stored."""
-        assert isinstance(files, LinkedFiles) and self._take_files is not None, "an own database"
+        assert isinstance(files, LinkedFiles) and self._take_files is not None, (
+            "expected files of the task's own database"
+        )
         shared_files = self._take_files(files.names)
         self._shared[operator_id, state] = shared_files.files.values()
         directory = directory_beside(self._path.rpartition("/")[0])
@@ -147,10 +149,11 @@ class StateWriter:
             return
         if not self._path:
             raise StateError(
-                f"a task has more than {self._inline_bytes_max:,} bytes of state, "
-                "too much for checkpoints that the JobManager keeps",
-                hint="set execution.checkpointing.dir to a directory that all machines reach, "
-                "and execution.checkpointing.storage to filesystem if the program chose another",
+                f"a task has more than {self._inline_bytes_max:,} bytes of state, which exceeds "
+                "the limit of JobManager checkpoint storage",
+                hint="set execution.checkpointing.dir to a directory that all machines can "
+                "access, and set execution.checkpointing.storage to filesystem if the "
+                "program selects another storage",
             )
         self._file = StateFile(self._path, self._wake)
         for buffered_part in self._held:

@@ -108,7 +108,7 @@ class TaskCheckpoints:
     def _align(self, event: aligner.Event, barrier: Barrier | None = None) -> None:
         gate = self._task.gate
         for command in self._aligner.handle(event):
-            assert gate is not None, "only inputs are aligned"
+            assert gate is not None, "barrier alignment requires an input gate"
             match command:
                 case aligner.Block():
                     gate.block(command.channel)
@@ -116,10 +116,12 @@ class TaskCheckpoints:
                     for channel in command.channels:
                         gate.unblock(channel)
                 case aligner.TakeSnapshot():
-                    assert barrier is not None, "the last barrier makes the cut"
+                    assert barrier is not None, "only a barrier can trigger a snapshot"
                     self._take_snapshot(barrier)
                 case aligner.Decline():
-                    raise AssertionError("tasks with checkpoints stay until all have ended")
+                    raise AssertionError(
+                        "with checkpointing, no task exits before all tasks have finished"
+                    )
 
     # ------------------------------------------------------------------------------------ snapshot
 

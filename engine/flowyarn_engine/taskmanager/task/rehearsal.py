@@ -130,7 +130,9 @@ class RehearsedChain(Chain):
     def _write_notes(self) -> None:
         errors: Counter[str] = Counter()
         for operator in self.operators.values():
-            assert isinstance(operator.context, RehearsedContext), "the factory makes both"
+            assert isinstance(operator.context, RehearsedContext), (
+                "a RehearsedChain requires a RehearsedContext"
+            )
             errors += operator.context.errors
         report = RehearsalReport(
             process=f"{socket.gethostname()}:{os.getpid()}",

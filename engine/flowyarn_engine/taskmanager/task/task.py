@@ -293,7 +293,7 @@ class Task:
     # ------------------------------------------------------------------------------ elements
 
     def _take_batch(self, channel: int, batch: RecordBatch) -> None:
-        assert self.gate is not None, "a batch comes from a gate"
+        assert self.gate is not None, "a batch requires an input gate"
         if batch.watermarks:
             # Watermarks inside a batch belong to its channel. Operators need the task's watermark,
             # which is the minimum over all channels.
@@ -308,7 +308,7 @@ class Task:
 
     def _feed(self) -> None:
         """Pass the next slice of a pending batch to the chain."""
-        assert self.gate is not None, "a batch comes from a gate"
+        assert self.gate is not None, "a batch requires an input gate"
         batch, start, channel = self._pending.popleft()
         input_index = self.gate.input_index[channel]
         columnar = batch.has_columns and not batch.has_rows
@@ -358,7 +358,7 @@ class Task:
         elif isinstance(element, StreamStatus):
             self._tell(self._valve.status(channel, element.idle))
         elif isinstance(element, Barrier):
-            assert self.barriers is not None, "a barrier came, and nobody handles barriers"
+            assert self.barriers is not None, "received a barrier without a barrier handler"
             self.barriers.on_barrier(channel, element)
         else:
             assert isinstance(element, EndOfData | EndOfInput), f"unknown element {element!r}"
@@ -373,7 +373,7 @@ class Task:
             self.chain.process_status(True)
 
     def _end_channel(self, channel: int) -> None:
-        assert self.gate is not None, "only a channel ends"
+        assert self.gate is not None, "a channel requires an input gate"
         self._tell(self._valve.end(channel))
         input_index = self.gate.input_index[channel]
         channels = self._open_channels[input_index]
@@ -403,7 +403,7 @@ class Task:
 
     def _take_snapshot(self) -> Outcome:
         barrier = self._barrier
-        assert self.barriers is not None and barrier is not None, "a cut has begun"
+        assert self.barriers is not None and barrier is not None, "no snapshot is in progress"
         if not self.barriers.snapshot(barrier):
             return self._resume()
         self._go_on()
@@ -447,7 +447,7 @@ class Task:
 
     def _end_data(self) -> Outcome:
         """Stop processing but keep running, so that every checkpoint includes all tasks."""
-        assert self.barriers is not None, "without checkpoints a task closes at once"
+        assert self.barriers is not None, "without checkpoints, a task closes immediately"
         for partition in self.partitions:
             partition.broadcast(EndOfData())
         self.data_ended = True
@@ -462,15 +462,15 @@ class Task:
         if polled is None:
             return Outcome.IDLE
         channel, element = polled
-        assert not isinstance(element, RecordBatch), "records came behind the end of all data"
+        assert not isinstance(element, RecordBatch), "received records after the end of data"
         if isinstance(element, Barrier):
-            assert self.barriers is not None, "only with checkpoints a task stays"
+            assert self.barriers is not None, "a task outlives its data only with checkpoints"
             self.barriers.on_barrier(channel, element)
         return Outcome.MORE
 
     def close_soon(self) -> None:
         """Close the task in its next slice, once the job needs no more checkpoints from it."""
-        assert self.data_ended or self.holds_still, "there is data to be processed"
+        assert self.data_ended or self.holds_still, "the task still has data to process"
         self._do = self._close
 
     def _close(self) -> Outcome:

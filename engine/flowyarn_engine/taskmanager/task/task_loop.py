@@ -277,7 +277,7 @@ class TaskLoop:
 
     def _write_piece(self, entry: _Entry) -> bool:
         current.task = entry.info
-        assert entry.checkpoints is not None, "looked at before"
+        assert entry.checkpoints is not None, "checked by the caller"
         try:
             return entry.checkpoints.write()
         except BaseException as error:
@@ -354,11 +354,11 @@ class TaskLoop:
                 self._release_events(entry)
         elif kind == "end_sources":
             for entry, _ in self._checkpoints_of(message.end_sources.attempt_ids):
-                assert entry.task is not None, "it has checkpoints"
+                assert entry.task is not None, "an entry with checkpoints has a task"
                 self._within(entry, entry.task.end_source)
         elif kind == "close_tasks":
             for entry, _ in self._checkpoints_of(message.close_tasks.attempt_ids):
-                assert entry.task is not None, "it has checkpoints"
+                assert entry.task is not None, "an entry with checkpoints has a task"
                 entry.task.close_soon()
 
     def _checkpoints_of(
@@ -436,7 +436,7 @@ class TaskLoop:
         logger.warning("%s failed", name, exc_info=error)
         if self._keep_call(entry, error) and not failure.hint:
             job = entry.info.job_id[:SHOWN_ID_DIGITS]
-            failure.hint = f"`flow debug {job}` opens pdb there, with that record"
+            failure.hint = f"run `flow debug {job}` to replay the failed call in pdb"
         self._report(entry, pb.FAILED, failure)
         self._release(entry)
 
@@ -452,7 +452,7 @@ class TaskLoop:
         try:
             call = failed_call(error, entry.info, *step, self._clock.now_ms())
         except Exception:  # inspecting user objects can raise anything
-            logger.warning("what the function was called with is not kept", exc_info=True)
+            logger.warning("Cannot capture the failed call", exc_info=True)
             return False
         if call is None:
             return False
@@ -480,7 +480,7 @@ class TaskLoop:
             self.completes = False
             if error is not None:
                 logger.info(
-                    "%s: an error in close()", entry.info.name_with_subtasks, exc_info=error
+                    "%s: close() raised an exception", entry.info.name_with_subtasks, exc_info=error
                 )
 
     def _forget(self, entry: _Entry) -> None:
@@ -550,7 +550,7 @@ class TaskLoop:
         task, passed = entry.task, entry.checkpoints.passed if entry.checkpoints else 0
         events, entry.held_back = entry.held_back, []
         for event in events:
-            assert task is not None, "it is looked for by its operators"
+            assert task is not None, "events are queued only for entries with a task"
             if event.after_checkpoint > passed:
                 entry.held_back.append(event)
             elif not task.restored_ended:

@@ -46,7 +46,7 @@ def read_json(data: bytes) -> str:
         return "".join(_value(data, data[0], 1)) if data else "null"
     except (LookupError, ValueError, ArithmeticError, RecursionError, struct.error) as error:
         raise InputError(
-            "the binary log contains a damaged JSON value", detail=type(error).__name__
+            "the binary log contains a corrupt JSON value", detail=type(error).__name__
         ) from error
 
 

@@ -130,7 +130,7 @@ class BinlogStream:
             if event is not None:
                 yield event
             elif not self.has_ended and not self.wait(_ANSWER_MAX_S):
-                raise TimeoutError("the server does not send its log")
+                raise TimeoutError("timed out waiting for the server to send its binlog")
 
     def wait(self, timeout_s: float) -> bool:
         """Receive more data, and return False if none arrives within the timeout.

@@ -119,8 +119,8 @@ class MySqlDatabase(Database):
 def _is_before(place: BinlogOffset, mark: BinlogOffset) -> bool:
     if place[0] != mark[0]:
         raise InputLostError(
-            "the server was replaced by another one while its tables were copied",
-            hint="start the job without its checkpoints, to copy them again",
+            "the server was replaced while its tables were being copied",
+            hint="start the job without restoring a checkpoint to copy the tables again",
         )
     return place < mark
 

@@ -29,8 +29,8 @@ class GtidSet:
                 bytes.fromhex(source.replace("-", ""))
             except ValueError as error:
                 raise ConfigurationError(
-                    f"GTIDs of this form cannot be followed: {part}",
-                    hint="'uuid:1-5' is one, GTIDs with tags are none",
+                    f"unsupported GTID format: {part}",
+                    hint="use the form 'uuid:1-5'; tagged GTIDs are not supported",
                 ) from error
 
     def __str__(self) -> str:

@@ -92,7 +92,7 @@ class MySqlLog(Log):
         except BinlogServerError as server_error:
             raise self._refused(server_error) from server_error
         except OSError as error:
-            raise InputError(f"the {self._server.address} is gone: {error}") from error
+            raise InputError(f"lost the connection to {self._server.address}: {error}") from error
         position = self._reader.position
         if not changes and not self._is_time_to_tell(position):
             return None
@@ -106,7 +106,7 @@ class MySqlLog(Log):
             self._heard_s = now_s
             return True
         if now_s > self._heard_s + _SILENT_MAX_S:
-            raise TimeoutError(f"it has said nothing for {_SILENT_MAX_S} s")
+            raise TimeoutError(f"no data received for {_SILENT_MAX_S} s")
         return False
 
     def _is_time_to_tell(self, position: Position) -> bool:
@@ -120,8 +120,9 @@ class MySqlLog(Log):
     def _refused(self, said: BinlogServerError) -> Exception:
         if said.number != _CANNOT_SEND or "same server" in str(said):
             return InputError(
-                f"the {self._server.address} ended its log: {said}",
-                hint="'server-id' must be a number, or a range of numbers, that nobody else has"
+                f"{self._server.address} terminated the binlog stream: {said}",
+                hint="'server-id' must be a number or range that no other server or replication "
+                "client uses"
                 if "same server" in str(said)
                 else None,
             )
@@ -149,30 +150,36 @@ def _where_to_begin(server: Server, catalog: Catalog, position: Position) -> Pos
         if position.file and catalog.gtids_at(position.file, position.offset) == gtids:
             return position
         if not gtids or (position.file and position.server == catalog.server_id):
-            raise _lost(server, position, "it has removed them, or begun its log anew")
+            raise _lost(server, position, "the server has purged the changes or reset its binlog")
         # Without this check the server would send its whole log.
         if not MariaDbGtids(gtids) <= MariaDbGtids(value(connection, "SELECT @@gtid_binlog_pos")):
-            raise _lost(server, position, "it does not have all transactions that were read")
+            raise _lost(
+                server, position, "the server is missing transactions that were already read"
+            )
     else:
         if gtids and catalog.has_gtids:
             if not value(connection, "SELECT GTID_SUBSET(%s, @@gtid_executed)", [gtids]):
-                raise _lost(server, position, "it does not have all transactions that were read")
+                raise _lost(
+                    server, position, "the server is missing transactions that were already read"
+                )
             if not value(connection, "SELECT GTID_SUBSET(@@gtid_purged, %s)", [gtids]):
-                raise _lost(server, position, "it has removed them")
+                raise _lost(server, position, "the server has purged the changes")
         if position.server == catalog.server_id:
             if position.file and position.file not in catalog.log_files():
-                raise _lost(server, position, f"it has removed the file {position.file}")
+                raise _lost(server, position, f"the server has purged the file {position.file}")
             return position
         if not gtids or not catalog.has_gtids:
-            raise _lost(server, position, "it is another server than before, without GTIDs")
-    logger.info("another server's log is followed server=%s gtids=%s", server.address, gtids)
+            raise _lost(server, position, "the server has changed and GTIDs are not available")
+    logger.info(
+        "resuming from the binlog of a different server server=%s gtids=%s", server.address, gtids
+    )
     return by_gtids
 
 
 def _lost(server: Server, position: Position, reason: str) -> InputLostError:
     return InputLostError(
-        f"changes since {position} are lost: the {server.address} does not have them any more",
+        f"changes since {position} are lost: {server.address} no longer has them",
         detail=reason,
-        hint="start the job without its checkpoints, to copy the tables again; the server keeps "
-        "its log for as long as binlog_expire_logs_seconds says",
+        hint="start the job without restoring a checkpoint to copy the tables again; "
+        "binlog_expire_logs_seconds controls how long the server retains its binlog",
     )

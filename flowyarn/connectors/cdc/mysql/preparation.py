@@ -61,19 +61,19 @@ class Preparation:
                     "in the server's configuration" if name == "log_bin" else "with SET GLOBAL"
                 )
                 raise ConfigurationError(
-                    f"the {self._server.address} does not log all changes of rows",
-                    detail=f"its setting {name} is {settings[name]}",
+                    f"{self._server.address} does not log all row changes",
+                    detail=f"{name} is set to {settings[name]}",
                     hint=f"set {name} to {required_value} {instruction}",
                 )
         if settings.get("binlog_row_value_options"):
             raise ConfigurationError(
-                f"the {self._server.address} logs only parts of JSON values",
+                f"{self._server.address} logs partial updates of JSON values",
                 hint="SET GLOBAL binlog_row_value_options = ''",
             )
         if settings.get("binlog_row_metadata") != "FULL":
             logger.warning(
-                "the log does not name columns, so the job fails when a table is altered. "
-                "SET GLOBAL binlog_row_metadata = 'FULL' helps server=%s",
+                "the binlog does not include column names, so the job will fail if a table is "
+                "altered; run SET GLOBAL binlog_row_metadata = 'FULL' to prevent this server=%s",
                 self._server.address,
             )
 
@@ -86,8 +86,8 @@ class Preparation:
         path = f"{schema}.{name}"
         if missing:
             raise ConfigurationError(
-                f"the table {path} has no column {missing[0]!r}",
-                detail=f"it has {', '.join(columns)}",
+                f"table {path} has no column {missing[0]!r}",
+                detail=f"available columns: {', '.join(columns)}",
             )
         key = self._key(catalog, schema, name)
         names = (*selected, *[column_name for column_name in key if column_name not in selected])
@@ -96,9 +96,11 @@ class Preparation:
         for column_name in key:
             if columns[column_name].data_type not in KEY_TYPES:
                 raise ConfigurationError(
-                    f"the table {path} cannot be read by its key: {column_name!r} has the type "
-                    f"{columns[column_name].data_type}",
-                    hint="'scan.incremental.snapshot.chunk.key-column' names another unique column",
+                    f"table {path} cannot be read by its key: column {column_name!r} has the "
+                    "unsupported "
+                    f"key type {columns[column_name].data_type}",
+                    hint="set 'scan.incremental.snapshot.chunk.key-column' to another unique "
+                    "column",
                 )
         return Table(schema, name, names, tuple(map(names.index, key)))
 
@@ -115,11 +117,13 @@ class Preparation:
             if index not in may_be_null and key_column in (None, *columns[: len(columns) == 1]):
                 return columns
         reason = (
-            "no primary key" if key_column is None else f"no unique index of {key_column!r} alone"
+            "no primary key"
+            if key_column is None
+            else f"no single-column unique index on {key_column!r}"
         )
         raise ConfigurationError(
-            f"the table {schema}.{name} has {reason}: its rows cannot be told apart",
-            hint="a unique index of columns that are NOT NULL will do",
+            f"table {schema}.{name} has {reason}, so its rows cannot be uniquely identified",
+            hint="a unique index on NOT NULL columns is sufficient",
         )
 
     # ------------------------------------------------------------------------------------- log
@@ -141,13 +145,15 @@ class Preparation:
         """Return the position at a file offset, including the GTIDs that precede it."""
         if file not in catalog.log_files():
             raise ConfigurationError(
-                f"the {self._server.address} has no log file {file}",
-                detail=f"it has {', '.join(catalog.log_files())}",
+                f"{self._server.address} has no binlog file {file}",
+                detail=f"available files: {', '.join(catalog.log_files())}",
             )
         if catalog.is_mariadb:
             gtids = catalog.gtids_at(file, offset)
             if gtids is None:
-                raise ConfigurationError(f"the log file {file} has no transaction at {offset}")
+                raise ConfigurationError(
+                    f"binlog file {file} has no transaction at offset {offset}"
+                )
             return Position(catalog.server_id, file, offset, gtids)
         position = Position(catalog.server_id, file, 4, "")
         if offset > 4 and catalog.has_gtids:
@@ -200,7 +206,6 @@ def _see_that_it_can_be_read(path: str, column: Column) -> None:
     if column.data_type not in OF_TEXTS or not binlog_tables.codec_of(column.charset):
         unsupported = column.data_type if column.data_type not in OF_TEXTS else column.charset
         raise ConfigurationError(
-            f"the column {column.name!r} of the table {path} cannot be read: {unsupported} is not "
-            "known",
+            f"cannot read column {column.name!r} of table {path}: {unsupported} is not supported",
             hint="declare the table without that column",
         )

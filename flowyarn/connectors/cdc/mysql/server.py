@@ -85,13 +85,13 @@ class Server:
                 reason = _reason(error)
                 if isinstance(error, RuntimeError) or error.args[0] in _LASTING:
                     raise ConfigurationError(
-                        f"the {self.address} refuses the connection: {reason}",
-                        hint="see 'username' and 'password'",
+                        f"{self.address} rejected the connection: {reason}",
+                        hint="check the 'username' and 'password' options",
                     ) from error
                 pause_s = next(pauses, None)
                 if pause_s is None or time.monotonic() > end:
-                    raise InputError(f"the {self.address} does not answer: {reason}") from error
-                outage.warn("waiting for the %s reason=%s", self.address, reason)
+                    raise InputError(f"cannot connect to {self.address}: {reason}") from error
+                outage.warn("cannot connect to %s; retrying reason=%s", self.address, reason)
             sleep(pause_s)
 
     def _connected(self) -> Connection[Any]:
@@ -146,7 +146,7 @@ class Server:
             raise self._error(error) from error
 
     def _error(self, error: Exception) -> FlowyarnError:
-        message = f"the {self.address} cannot be read: {_reason(error)}"
+        message = f"cannot read from {self.address}: {_reason(error)}"
         number = (
             error.number if isinstance(error, BinlogServerError) else next(iter(error.args), None)
         )
@@ -170,7 +170,7 @@ def replica_ids(text: str | None) -> tuple[int, int] | None:
     match = re.fullmatch(r"(\d+)(?:-(\d+))?", text)
     if match is None or not 0 < int(match[1]) <= int(match[2] or match[1]) < 1 << 32:
         raise ConfigurationError(
-            f"a server-id is a number or a range such as 5400-5408, not {text!r}"
+            f"server-id must be a number or a range such as 5400-5408, got {text!r}"
         )
     return int(match[1]), int(match[2] or match[1])
 

@@ -83,7 +83,7 @@ class MySqlCdc(CdcTable):
         options = table.options
         if mode is StartupMode.TIMESTAMP:
             if _TIMESTAMP not in options:
-                raise SqlError(f"the startup mode 'timestamp' needs {_TIMESTAMP!r}")
+                raise SqlError(f"startup mode 'timestamp' requires {_TIMESTAMP!r}")
             return Startup(mode, {"time_ms": number(table, _TIMESTAMP, 0)})
         if mode is not StartupMode.SPECIFIC_OFFSET:
             return Startup(mode)
@@ -95,8 +95,8 @@ class MySqlCdc(CdcTable):
         file, offset = options.get(f"{_OFFSET}file"), number(table, f"{_OFFSET}pos", 4)
         if file is None:
             raise SqlError(
-                f"the startup mode 'specific-offset' needs '{_OFFSET}file' and '{_OFFSET}pos', "
-                f"or '{_OFFSET}gtid-set'"
+                f"startup mode 'specific-offset' requires '{_OFFSET}file' and '{_OFFSET}pos', or "
+                f"'{_OFFSET}gtid-set'"
             )
         return Startup(mode, {"file": file, "offset": offset})
 
@@ -135,7 +135,7 @@ class MySqlCdc(CdcTable):
         try:
             local_time = LocalTime(zone)
         except (KeyError, ValueError) as error:
-            raise SqlError(f"{_TIME_ZONE}: there is no time zone {zone!r}") from error
+            raise SqlError(f"{_TIME_ZONE}: unknown time zone {zone!r}") from error
         adjustments: Adjustments = {"TIMESTAMP": local_time, "ARRAY": words}
         return {
             field.name: adjustments[field.data_type.name]

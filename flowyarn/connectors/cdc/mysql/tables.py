@@ -38,9 +38,9 @@ def select_rows(
     missing = [name for name in table.columns if name not in columns_by_name]
     if missing:
         raise InputLostError(
-            f"the table {table.path} has no column {missing[0]!r} any more",
-            detail=f"it has {', '.join(columns_by_name) or 'none'}",
-            hint="declare the table without it, and start the job anew",
+            f"table {table.path} no longer has column {missing[0]!r}",
+            detail=f"available columns: {', '.join(columns_by_name) or 'none'}",
+            hint="remove the column from the table declaration, and restart the job",
         )
     columns = [columns_by_name[name] for name in table.columns]
     converters = [OF_TEXTS[column.data_type] for column in columns]

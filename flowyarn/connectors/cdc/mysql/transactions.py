@@ -16,7 +16,7 @@ from flowyarn.connectors.cdc.mysql.catalog import BinlogOffset, Column, file_num
 from flowyarn.connectors.cdc.mysql.gtids import GtidSet, MariaDbGtids
 from flowyarn.errors import InputLostError
 
-_COPY_AGAIN: Final = "start the job without its checkpoints, to copy the tables again"
+_COPY_AGAIN: Final = "start the job without its checkpoints to take a new snapshot of the tables"
 #: Matches statements that change rows or remove a table without logging row events.
 _STATEMENT: Final = re.compile(
     r"(?:\s|/\*.*?\*/)*(truncate|insert|update|delete|replace|load"
@@ -155,7 +155,7 @@ class TransactionReader:
         elif event_type == binlog.PARTIAL_UPDATE_ROWS:
             self._refuse_partial(event)
         elif event_type == binlog.TAGGED_GTID:
-            raise InputLostError("the log has GTIDs with tags, which are not read here")
+            raise InputLostError("the binlog contains tagged GTIDs, which are not supported")
         elif self._commit is None and not self._begins_by_gtids:
             if event_type == binlog.PREVIOUS_GTIDS and isinstance(self._gtids, GtidSet):
                 self._gtids = self._gtids or GtidSet.decoded(event[binlog.HEADER_BYTES :])
@@ -236,8 +236,8 @@ class TransactionReader:
             is_replaced = re.search(rf"\bto\s+(?:\S+\.)?`?{name}", names, re.IGNORECASE)
             if re.search(name, names) and not is_replaced:
                 raise InputLostError(
-                    f"the log does not have the rows of the table {table.path} that were changed "
-                    f"by {word}",
+                    f"the binlog does not contain the rows of table {table.path} that were "
+                    f"changed by {word}",
                     detail=f"statement: {statement[:200]}",
                     hint=_hint(word),
                 )
@@ -264,8 +264,8 @@ class TransactionReader:
             described = [column.logged(event) for column, event in column_pairs]
             if len(catalog_columns) != len(columns) or None in described:
                 raise InputLostError(
-                    f"the table {table.path} was altered, and the log does not say what its "
-                    "columns were then",
+                    f"table {table.path} was altered, and the binlog does not describe its "
+                    "earlier columns",
                     hint=f"SET GLOBAL binlog_row_metadata = 'FULL'; then {_COPY_AGAIN}",
                 )
             columns = tuple([column for column in described if column is not None])
@@ -279,14 +279,15 @@ class TransactionReader:
         path = reader.table.path
         if self._is_prepared:
             raise InputLostError(
-                f"the table {path} was written to by an XA transaction",
-                detail="the log has its rows before it is committed, or even if it never is",
+                f"table {path} was modified by an XA transaction",
+                detail="the binlog contains its rows before the commit, even if it is never "
+                "committed",
                 hint=_COPY_AGAIN,
             )
         rows = binlog.read_rows(event, event_type)
         if not rows.is_whole:
             raise InputLostError(
-                f"the log does not have all columns of the table {path}",
+                f"the binlog does not contain all columns of table {path}",
                 hint=f"SET GLOBAL binlog_row_image = 'FULL'; then {_COPY_AGAIN}",
             )
         event_changes = reader.changes(rows, event_type, self._commit)
@@ -301,7 +302,7 @@ class TransactionReader:
         reader = self._readers[binlog.table_number(event)]
         if reader is not None:
             raise InputLostError(
-                f"the log has only parts of JSON values of the table {reader.table.path}",
+                f"the binlog contains partial JSON updates for table {reader.table.path}",
                 hint=f"SET GLOBAL binlog_row_value_options = ''; then {_COPY_AGAIN}",
             )
 
@@ -309,7 +310,7 @@ class TransactionReader:
 def _hint(word: str) -> str:
     """Return the error hint for a statement that logs no row events."""
     if word in _EMPTYING:
-        keep = "'debezium.skipped.operations' = 't' keeps what was read of them"
+        keep = "set 'debezium.skipped.operations' = 't' to keep the rows that were already read"
         return f"{_COPY_AGAIN}; or {keep}"
     return (
         _COPY_AGAIN if word == "ALTER" else f"SET GLOBAL binlog_format = 'ROW'; then {_COPY_AGAIN}"
@@ -325,9 +326,9 @@ class _TableReader:
         missing = [name for name in table.columns if name not in names]
         if missing:
             raise InputLostError(
-                f"the table {table.path} has no column {missing[0]!r} any more",
-                detail=f"it has {', '.join(names)}",
-                hint="declare the table without it, and start the job anew",
+                f"table {table.path} no longer has column {missing[0]!r}",
+                detail=f"available columns: {', '.join(names)}",
+                hint="remove the column from the table declaration, and restart the job",
             )
         column_indexes = [names.index(name) for name in table.columns]
         self._read: RowReader = row_reader(columns, column_indexes)

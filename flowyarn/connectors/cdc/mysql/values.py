@@ -122,7 +122,7 @@ def time_type(digits: int) -> FixedType:
 def _time_of_day(sign: str, hour: int, minute: int, second: int, micros: int) -> datetime.time:
     if sign or hour > 23:
         raise InputError(
-            f"a TIME of {sign}{hour:02}:{minute:02}:{second:02} is no time of day",
+            f"TIME value {sign}{hour:02}:{minute:02}:{second:02} is not a valid time of day",
             hint="declare the table without that column",
         )
     return datetime.time(hour, minute, second, micros)

@@ -163,7 +163,7 @@ class PostgresLog(Log):
                 ]
         except FlowyarnError as error:
             # Reading the WAL does not depend on this check.
-            self._outage.warn("the publication's tables are not known reason=%s", error)
+            self._outage.warn("Cannot list the tables of the publication reason=%s", error)
             return
         for names, table in self._tables.items():
             before = self._published.get(names)
@@ -175,10 +175,10 @@ class PostgresLog(Log):
             if self._ignores_truncate and (names in published_tables or table in missing_tables):
                 continue
             raise InputLostError(
-                f"changes of the table {table.path} do not come any more: it was renamed, dropped "
-                f"or made anew, or taken out of the publication {self._slot.publication}",
+                f"changes of table {table.path} are no longer received: it was renamed, dropped, "
+                f"recreated or removed from publication {self._slot.publication}",
                 detail=f"database: {self._server.address}",
-                hint="start the job without its checkpoints, to copy the table again",
+                hint="start the job without its checkpoints to take a new snapshot of the table",
             )
         self._published = published_tables
 
@@ -227,9 +227,11 @@ class PostgresLog(Log):
         tables = [relation.table.path for oid in oids if (relation := self._relations.get(oid))]
         if tables:
             raise InputLostError(
-                f"the table {tables[0]} was emptied by TRUNCATE: the log does not have its rows",
-                hint="start the job without its checkpoints, to copy the table again; or set "
-                "'debezium.skipped.operations' = 't' to keep what was read of them",
+                f"table {tables[0]} was emptied by TRUNCATE: the WAL does not contain the deleted "
+                "rows",
+                hint="start the job without its checkpoints to take a new snapshot of the table; "
+                "or set 'debezium.skipped.operations' = 't' to keep the rows that were "
+                "already read",
             )
 
     # --------------------------------------------------------------------------------- opening
@@ -242,10 +244,10 @@ class PostgresLog(Log):
         if system != self._position.system:
             stream.close()
             raise InputLostError(
-                f"the {self._server.address} is not the server that the job has read so far",
-                detail=f"its identifier is {system}, and was {self._position.system}",
-                hint="its log has other positions: start the job without its checkpoints, to copy "
-                "the tables again",
+                f"the {self._server.address} is not the server that the job was reading",
+                detail=f"its system identifier is {system}, expected {self._position.system}",
+                hint="WAL positions differ between servers; start the job without its "
+                "checkpoints to take a new snapshot of the tables",
             )
         start_error = stream.start(self._slot.name, self._slot.publication, self._position.lsn)
         if start_error is None:
@@ -254,16 +256,16 @@ class PostgresLog(Log):
         stream.close()
         if "is active" not in start_error:
             raise InputError(
-                f"the replication slot {self._slot.name} cannot be read: {start_error}",
+                f"cannot read replication slot {self._slot.name}: {start_error}",
                 detail=f"database: {self._server.address}",
             )
         if time.monotonic() > self._taken_until_s:
             raise InputError(
-                f"the replication slot {self._slot.name} is read by somebody else: {start_error}",
-                hint="each job needs a 'slot.name' of its own",
+                f"replication slot {self._slot.name} is in use by another client: {start_error}",
+                hint="use a different 'slot.name' for each job",
             )
         # The server may not have noticed yet that the previous reader has died.
-        self._outage.warn("waiting for a replication slot reason=%s", start_error)
+        self._outage.warn("Waiting for the replication slot reason=%s", start_error)
         time.sleep(_WAIT_S)
         return None
 
@@ -283,7 +285,7 @@ class PostgresLog(Log):
                 (self._slot.name,),
             ).fetchone()
         loss_message = f"changes since {as_text(self._position.lsn)} are lost"
-        hint = "start the job without its checkpoints, to copy the tables again"
+        hint = "start the job without its checkpoints to take a new snapshot of the tables"
         if row is None:
             raise InputLostError(
                 f"{loss_message}: the replication slot {self._slot.name} was dropped",
@@ -293,17 +295,17 @@ class PostgresLog(Log):
         confirmed, status = row
         if status == "lost":
             raise InputLostError(
-                f"{loss_message}: the server has removed what the replication slot "
-                f"{self._slot.name} "
-                "had kept",
-                detail="its setting max_slot_wal_keep_size limits that",
-                hint=f"{hint}; drop the slot before",
+                f"{loss_message}: the server has removed WAL that replication slot "
+                f"{self._slot.name} had "
+                "retained",
+                detail="the server setting max_slot_wal_keep_size limits the retained WAL",
+                hint=f"{hint}; drop the slot first",
             )
         if confirmed is not None and int(confirmed) > self._position.lsn:
             raise InputLostError(
-                f"{loss_message}: the replication slot {self._slot.name} has gone on to "
+                f"{loss_message}: the replication slot {self._slot.name} has advanced to "
                 f"{as_text(int(confirmed))}",
-                detail="another job has read it, or this one from a later checkpoint",
+                detail="the slot was read by another job, or by this job up to a later checkpoint",
                 hint=hint,
             )
 
@@ -341,9 +343,9 @@ class _Relation:
         missing = [name for name in table.columns if name not in relation.columns]
         if missing:
             raise InputLostError(
-                f"the table {table.path} has no column {missing[0]!r} any more",
-                detail=f"it has {', '.join(relation.columns)}",
-                hint="declare the table without it, and start the job anew",
+                f"table {table.path} no longer has column {missing[0]!r}",
+                detail=f"available columns: {', '.join(relation.columns)}",
+                hint="remove the column from the table declaration, and restart the job",
             )
         self.table = table
         column_indexes = [relation.columns.index(name) for name in table.columns]
@@ -368,10 +370,10 @@ class _Relation:
         """
         if not change.is_whole:
             raise InputLostError(
-                f"the log does not have the old rows of the table {self.table.path} any more",
+                f"the WAL no longer contains the old rows of table {self.table.path}",
                 detail="its REPLICA IDENTITY was changed",
                 hint=f"ALTER TABLE {self.table.path} REPLICA IDENTITY FULL; then start the job "
-                "without its checkpoints, to copy the table again",
+                "without its checkpoints to take a new snapshot of the table",
             )
         before, after = change.before, change.after
         return (

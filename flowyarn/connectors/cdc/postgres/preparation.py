@@ -131,9 +131,9 @@ class Preparation:
         level = _value(connection, "SELECT current_setting('wal_level')")
         if level != "logical":
             raise ConfigurationError(
-                f"the {self._server.address} does not log what changes can be read from",
-                detail=f"its setting wal_level is {level}",
-                hint="ALTER SYSTEM SET wal_level = 'logical'; then start the server anew",
+                f"the {self._server.address} is not configured for logical replication",
+                detail=f"wal_level is {level}",
+                hint="ALTER SYSTEM SET wal_level = 'logical'; then restart the server",
             )
 
     # ---------------------------------------------------------------------------------- tables
@@ -149,17 +149,17 @@ class Preparation:
         for table in selected_tables:
             if table.relation_kind == "p":
                 raise ConfigurationError(
-                    f"the table {table.path} has partitions, and such are not followed yet",
-                    hint="'table-name' may be a pattern that the names of its partitions fit",
+                    f"table {table.path} is partitioned, which is not supported yet",
+                    hint="use a 'table-name' pattern that matches the names of its partitions",
                 )
             if not table.is_readable:
                 raise ConfigurationError(
-                    f"the user {self._server.user} may not read the table {table.path}",
+                    f"user {self._server.user} does not have permission to read table {table.path}",
                     hint=f"GRANT SELECT ON {table.path} TO {self._server.user}",
                 )
             if table.identity != "f":
                 raise ConfigurationError(
-                    f"the log does not have the old rows of the table {table.path}",
+                    f"the WAL does not contain the old rows of table {table.path}",
                     hint=f"ALTER TABLE {table.path} REPLICA IDENTITY FULL",
                 )
             children = connection.execute(
@@ -181,14 +181,15 @@ class Preparation:
         missing = [name for name in selected_columns if name not in types]
         if missing:
             raise ConfigurationError(
-                f"the log of the table {found.path} has no column {missing[0]!r}",
-                detail=f"it has {', '.join(types)}; generated columns are not logged",
+                f"table {found.path} has no replicated column {missing[0]!r}",
+                detail=f"available columns: {', '.join(types)}; generated columns are not "
+                "replicated",
             )
         key = self._key(connection, found, types)
         if "real" in [types[name] for name in key]:
             raise ConfigurationError(
-                f"the table {found.path} cannot be read by its key: it has the type real",
-                hint="'scan.incremental.snapshot.chunk.key-column' names another unique column",
+                f"cannot split table {found.path} into chunks: a key column has type real",
+                hint="set 'scan.incremental.snapshot.chunk.key-column' to another unique column",
             )
         columns = (*selected_columns, *[name for name in key if name not in selected_columns])
         return Table(found.schema, found.name, columns, tuple(map(columns.index, key)))
@@ -208,11 +209,11 @@ class Preparation:
         if keys:
             return list(keys[0])
         reason = (
-            "no primary key" if key_column is None else f"no unique index of {key_column!r} alone"
+            "no primary key" if key_column is None else f"no unique index on {key_column!r} alone"
         )
         raise ConfigurationError(
-            f"the table {found.path} has {reason}: its rows cannot be told apart",
-            hint="a unique index of columns that are NOT NULL will do",
+            f"table {found.path} has {reason}, so its rows cannot be uniquely identified",
+            hint="a unique index on NOT NULL columns is sufficient",
         )
 
     # --------------------------------------------------------------------- publication and slot
@@ -231,7 +232,7 @@ class Preparation:
             return
         if not row[1]:
             raise ConfigurationError(
-                f"the publication {name} does not have all changes",
+                f"publication {name} does not publish all inserts, updates and deletes",
                 hint=f"ALTER PUBLICATION {name} SET (publish = 'insert, update, delete, truncate')",
             )
         published_tables = published(connection, name)
@@ -239,10 +240,11 @@ class Preparation:
             published_table = published_tables.get((table.schema, table.name))
             if published_table is not None and published_table.condition is not None:
                 raise ConfigurationError(
-                    f"the publication {name} does not have all rows of the table {table.path}",
-                    detail=f"but those with {published_table.condition}",
-                    hint="a WHERE belongs into the query; 'debezium.publication.name' names "
-                    "another publication, which is made if it is not there",
+                    f"publication {name} does not include all rows of table {table.path}",
+                    detail=f"row filter: {published_table.condition}",
+                    hint="filter with WHERE in the query instead, and set "
+                    "'debezium.publication.name' to another publication, which is created "
+                    "if it does not exist",
                 )
         missing = [
             captured_table
@@ -261,7 +263,7 @@ class Preparation:
             connection.execute(sql.replace("%%", "%").encode())
         except InsufficientPrivilege as error:
             raise ConfigurationError(
-                f"the user {self._server.user} may not do what reading changes needs: "
+                f"user {self._server.user} lacks the privileges to set up change data capture: "
                 f"{str(error).strip()}",
                 detail=f"statement: {sql}",
                 hint="the user needs REPLICATION, and must own the tables; or have their owner "
@@ -274,8 +276,9 @@ class Preparation:
         self._await_free_slot(connection)
         if self._slot_column(connection, "slot_name") is None:
             raise ConfigurationError(
-                f"there is no replication slot {name} whose position could be gone on from",
-                hint="'scan.startup.mode' = 'initial' makes it, and copies the tables",
+                f"cannot resume from replication slot {name}: the slot does not exist",
+                hint="set 'scan.startup.mode' = 'initial' to create the slot and take a snapshot "
+                "of the tables",
             )
         self._publish(connection, tables)
 
@@ -315,7 +318,7 @@ class Preparation:
         plugin = self._slot_column(connection, "coalesce(plugin, 'physical')")
         if plugin not in (None, "pgoutput"):
             raise ConfigurationError(
-                f"the replication slot {name} is one of the plugin {plugin}, not of pgoutput",
+                f"replication slot {name} uses plugin {plugin}, expected pgoutput",
                 hint="choose another 'slot.name'",
             )
         if self._slot_column(connection, "database <> current_database()"):
@@ -327,9 +330,9 @@ class Preparation:
         while (reader := self._slot_column(connection, "active_pid")) is not None:
             if time.monotonic() > end_s:
                 raise ConfigurationError(
-                    f"the replication slot {name} is read by somebody else",
-                    detail=f"by the server's process {reader}",
-                    hint="each job needs a 'slot.name' of its own",
+                    f"replication slot {name} is in use by another client",
+                    detail=f"server process ID: {reader}",
+                    hint="use a different 'slot.name' for each job",
                 )
             self._pause(_PAUSE_S)
 
@@ -345,8 +348,7 @@ class Preparation:
         while _value(connection, "SELECT txid_snapshot_xmin(txid_current_snapshot())") < newest:
             if time.monotonic() > retry_until_s:
                 outage.warn(
-                    "waiting for transactions that began before this job to end; the server's "
-                    "processes=%s",
+                    "Waiting for transactions that began before this job to end processes=%s",
                     _value(connection, _WRITERS_SQL),
                 )
             self._pause(_PAUSE_S)

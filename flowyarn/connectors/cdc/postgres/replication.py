@@ -45,7 +45,7 @@ class ReplicationStream:
         self._conn: PGconn = pq.PGconn.connect(f"{conninfo} replication=database".encode())
         if self._conn.status != pq.ConnStatus.OK:
             reason = self._conn.error_message.decode(errors="replace").strip()
-            raise InputError(f"PostgreSQL's log cannot be read: {reason}")
+            raise InputError(f"cannot open a PostgreSQL replication connection: {reason}")
 
     def system_identifier(self) -> str:
         """Return the server's system identifier, which its replicas share."""
@@ -82,7 +82,7 @@ class ReplicationStream:
                 reason = b"" if result is None else result.error_message
                 reason = reason or self._conn.error_message
                 text = reason.decode(errors="replace").strip() or "the server closed it"
-                raise InputError(f"PostgreSQL's log broke off: {text}")
+                raise InputError(f"the PostgreSQL replication stream was interrupted: {text}")
             if data[0] == _DATA:
                 return bytes(data[_DATA_HEADER:])
             if data[0] == _KEEP_ALIVE:
@@ -97,7 +97,9 @@ class ReplicationStream:
         try:
             self._conn.consume_input()
         except OperationalError as error:
-            raise InputError(f"PostgreSQL's log broke off: {str(error).strip()}") from error
+            raise InputError(
+                f"the PostgreSQL replication stream was interrupted: {str(error).strip()}"
+            ) from error
         return True
 
     def confirm(self, lsn: int) -> None:

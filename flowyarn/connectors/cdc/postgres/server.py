@@ -97,13 +97,13 @@ class Server:
                 reason = str(error).strip()
                 if not refusal_may_pass(reason):
                     raise ConfigurationError(
-                        f"the {self.address} refuses the connection: {reason}",
-                        hint="see 'username', 'password' and 'database-name'",
+                        f"the {self.address} rejected the connection: {reason}",
+                        hint="check 'username', 'password' and 'database-name'",
                     ) from error
                 pause_s = next(pauses, None)
                 if pause_s is None or time.monotonic() > end:
-                    raise InputError(f"the {self.address} does not answer: {reason}") from error
-                outage.warn("waiting for the %s reason=%s", self.address, reason)
+                    raise InputError(f"cannot connect to the {self.address}: {reason}") from error
+                outage.warn("Waiting for the %s reason=%s", self.address, reason)
             sleep(pause_s)
 
     @contextmanager
@@ -169,7 +169,7 @@ def _loader(parse: Callable[[str], Any], kind: Any, zone: datetime.tzinfo | None
                 if text in infinities:
                     return infinities[text]
                 raise InputError(
-                    f"{text} is no date that Python has: these begin in year 1 and end in 9999"
+                    f"date {text} is outside the range that Python supports (years 1 to 9999)"
                 ) from None
 
     return TimeLoader

@@ -54,7 +54,9 @@ class Slot(NamedTuple):
             ConfigurationError: If the name is not valid in PostgreSQL.
         """
         if not re.fullmatch("[a-z0-9_]{1,63}", name):
-            raise ConfigurationError(f"a slot's name has small letters, digits and _, not {name!r}")
+            raise ConfigurationError(
+                f"slot name must be 1 to 63 lowercase letters, digits or underscores, got {name!r}"
+            )
         return cls(name, publication or _own_publication(name), replaces_existing)
 
     @property

@@ -78,8 +78,8 @@ class PostgresSourceBuilder(CdcSourceBuilder):
         """
         if name != "pgoutput":
             raise ConfigurationError(
-                f"the plugin {name!r} is not read here",
-                hint="'pgoutput' is a part of every PostgreSQL since 10, and the default",
+                f"decoding plugin {name!r} is not supported",
+                hint="use the default, 'pgoutput', which is included in PostgreSQL 10 and later",
             )
         return self
 

@@ -60,13 +60,14 @@ class PostgresCdc(CdcTable):
         plugin = table.options.get("decoding.plugin.name", "pgoutput")
         if plugin != "pgoutput":
             raise SqlError(
-                f"decoding.plugin.name = {plugin!r} is not read here",
-                hint="'pgoutput' is a part of every PostgreSQL since 10, and the default",
+                f"decoding.plugin.name = {plugin!r} is not supported",
+                hint="use the default, 'pgoutput', which is included in PostgreSQL 10 and later",
             )
         if table.options.get("changelog-mode", "all") != "all":
             raise SqlError(
-                "changelog-mode is 'all' here: rows are told with what was there before",
-                hint="ALTER TABLE ... REPLICA IDENTITY FULL has PostgreSQL log that",
+                "changelog-mode must be 'all': changes always include the previous row",
+                hint="run ALTER TABLE ... REPLICA IDENTITY FULL so that PostgreSQL logs the "
+                "previous row",
             )
 
     def confirmation_delay(self, table: TableDescriptor) -> int:

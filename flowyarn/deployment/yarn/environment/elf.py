@@ -119,7 +119,7 @@ def with_rpath(data: bytes, rpath: str) -> bytes:
     entries = list(_entries(data))
     values = {tag: value for _, tag, value in entries}
     if note is None or _DT_STRTAB not in values:
-        raise ValueError("no program header is free, or no string table there")
+        raise ValueError("the binary has no free program header or no string table")
     table = _file_offset(segments, values[_DT_STRTAB])
     strings = bytes(data[table : table + values[_DT_STRSZ]])
     slots = [position for position, tag, _ in entries if tag in (_DT_RPATH, _DT_RUNPATH)]

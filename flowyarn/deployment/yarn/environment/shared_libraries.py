@@ -56,7 +56,7 @@ class LibrarySearch:
             for name in dynamic.needed if dynamic is not None else ():
                 if name in libraries or is_of_the_node(name):
                     continue
-                assert dynamic is not None, "a binary without dynamic section needs nothing"
+                assert dynamic is not None, "a binary without a dynamic section has no dependencies"
                 path = self._find(name, binary, dynamic)
                 # A library that is missing on this machine, such as a plugin's dependency, is not
                 # needed on the nodes either.

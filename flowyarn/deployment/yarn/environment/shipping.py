@@ -92,8 +92,8 @@ def ship_environment(
     """
     if not sys.platform.startswith("linux"):
         raise ProgramError(
-            f"the Python of this machine cannot run on the cluster: it is {sys.platform}'s",
-            hint="submit from a Linux machine of the nodes' kind",
+            f"this machine's Python cannot run on the cluster: it is built for {sys.platform}",
+            hint="submit from a Linux machine that matches the cluster's nodes",
         )
     if platform.machine() != "x86_64":
         raise ProgramError(
@@ -217,9 +217,9 @@ def _pack(
         )
     except ValueError as error:
         raise ProgramError(
-            f"{what} cannot be packed: {sys.executable}",
+            f"cannot pack {what}: {sys.executable}",
             detail=str(error),
-            hint="name a Python that is on all nodes with -pyexec",
+            hint="use -pyexec to specify a Python interpreter that is installed on all nodes",
         ) from error
     report(
         f"packed {what}: {written.files} files, {written.size >> 20} MB "

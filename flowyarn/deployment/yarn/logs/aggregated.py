@@ -65,7 +65,7 @@ class AggregatedFile:
                 yield data
         except (TFileError, OSError, RuntimeError) as error:
             raise ClusterError(
-                f"the collected log {self.name} of {self.container} cannot be read",
+                f"the aggregated log {self.name} of {self.container} cannot be read",
                 detail=str(error),
             ) from error
 
@@ -149,7 +149,7 @@ class AggregatedLogs:
                     value.skip(size)
         except (TFileError, OSError, RuntimeError, ValueError) as error:
             raise UnknownFormatError(
-                f"the collected logs of {self._application_id} cannot be read",
+                f"the aggregated logs of {self._application_id} cannot be read",
                 detail=f"{path}: {error}",
             ) from error
 

@@ -198,7 +198,8 @@ class Containers:
                 allowed = max(1, _SEARCHES_MAX // len(nodes))
                 if len(missing) > allowed:
                     self._report(
-                        f"containers up to {missing[-allowed - 1]} are shown only if they run"
+                        f"containers up to {missing[-allowed - 1]} are shown only if they are "
+                        "running"
                     )
                 pairs = [(name, node) for name in missing[-allowed:] for node in nodes]
                 for (name, node), has_container in zip(

@@ -88,7 +88,7 @@ class NodeManager:
                 return _remote_files(payload)
             except (ValueError, KeyError, TypeError) as error:
                 raise ClusterError(
-                    f"{self.address} does not answer as a NodeManager does", detail=str(error)
+                    f"{self.address} did not return a valid NodeManager response", detail=str(error)
                 ) from error
 
     def read(self, container: str, name: str, offset: int, size: int) -> Iterator[bytes]:
@@ -122,7 +122,7 @@ class NodeManager:
             while size > 0:
                 data = answer.read(min(size, _READ_BYTES))
                 if not data:
-                    raise OSError("its answer was cut off")
+                    raise OSError("the response was truncated")
                 size -= len(data)
                 yield data[skip:]
                 skip = max(0, skip - len(data))
@@ -149,10 +149,10 @@ class NodeManager:
             connection.close()
 
     def _unreachable(self, error: Exception) -> ClusterUnreachableError:
-        reason = "no answer in time" if isinstance(error, TimeoutError) else str(error)
+        reason = "the request timed out" if isinstance(error, TimeoutError) else str(error)
         return ClusterUnreachableError(
-            f"the NodeManager at {self.address} does not answer",
-            detail=f"{reason or type(error).__name__}; logs of its containers are missing here",
+            f"the NodeManager at {self.address} is not responding",
+            detail=f"{reason or type(error).__name__}; the logs of its containers are not shown",
         )
 
     def _refused(self, status: int, body: bytes) -> ClusterError:
@@ -163,15 +163,17 @@ class NodeManager:
             pass
         text = text.strip().splitlines()[0] if text.strip() else f"HTTP status {status}"
         if status in (404, 503) or "NotFoundException" in text or "Cannot find this log" in text:
-            return ContainerUnknownError(f"{self.address} does not have it", detail=text)
+            return ContainerUnknownError(
+                f"container or log file not found on {self.address}", detail=text
+            )
         if status in (401, 403) or "is not allowed" in text or "not authorized" in text:
             return AuthenticationError(
-                f"the NodeManager at {self.address} does not let {self._user} read the logs",
+                f"the NodeManager at {self.address} does not allow {self._user} to read the logs",
                 detail=text,
-                hint="logs belong to the user who started the application; "
-                "HADOOP_USER_NAME names who one is",
+                hint="logs belong to the user who started the application; HADOOP_USER_NAME sets "
+                "your user name",
             )
-        return ClusterError(f"the NodeManager at {self.address} refused", detail=text)
+        return ClusterError(f"the NodeManager at {self.address} rejected the request", detail=text)
 
 
 def _asked(connection: http.client.HTTPConnection, path: str) -> http.client.HTTPResponse:

@@ -103,7 +103,7 @@ class YarnLogs:
         if state in ENDED:
             return self._after_the_end(app)
         if state in _WAITING:
-            self._report(f"{self._application_id} waits to be started")
+            self._report(f"{self._application_id} is waiting to start")
             return LogListing((), ended=False)
         if self._rest is not None and _is_hidden(app):
             self._of_job_manager = self._of_job_manager or RestLogs(
@@ -253,10 +253,11 @@ class YarnLogs:
         files = self._from_hdfs(self._hadoop.user, done=True)
         if not files:
             raise ClusterError(
-                f"YARN knows no {self._application_id}",
-                detail=f"asked: {self._resource_manager.url}; it forgets those that ended long "
-                f"ago, and no logs of {self._hadoop.user}'s are kept of it on HDFS",
-                hint="`yarn application -list -appStates ALL` shows those that it knows",
+                f"YARN has no record of {self._application_id}",
+                detail=f"queried {self._resource_manager.url}, which does not retain old "
+                "applications; HDFS has no logs of this application for user "
+                f"{self._hadoop.user}",
+                hint="list the known applications with `yarn application -list -appStates ALL`",
             )
         return LogListing(files, ended=True)
 
@@ -264,20 +265,19 @@ class YarnLogs:
         """Report why logs are missing, and raise `ClusterError` if there are none."""
         if status == "DISABLED":
             self._report(
-                "YARN does not collect logs here (yarn.log-aggregation-enable): what stands on the "
-                "nodes is shown as far as they still give it"
+                "YARN log aggregation is disabled (yarn.log-aggregation-enable); showing only "
+                "the logs that are still available on the nodes"
             )
         elif status not in _COLLECTED:
-            self._report(f"not all nodes have collected their logs yet ({status or 'unknown'})")
+            self._report(f"some nodes have not aggregated their logs yet ({status or 'unknown'})")
         elif status != "SUCCEEDED":
-            self._report(f"YARN could not collect all logs ({status})")
+            self._report(f"YARN could not aggregate all logs ({status})")
         if not files and self._collected is not None and not self._collected.files():
             where = " or ".join(self._collected.directories)
             raise ClusterError(
-                f"there are no logs of {self._application_id} any more",
-                detail=f"YARN says of their collection: {status or 'nothing'}; "
-                f"nothing is in {where}",
-                hint="yarn.log-aggregation.retain-seconds says how long they are kept",
+                f"the logs of {self._application_id} are no longer available",
+                detail=f"log aggregation status: {status or 'nothing'}; no logs found in {where}",
+                hint="yarn.log-aggregation.retain-seconds sets how long logs are retained",
             )
 
     # ------------------------------------------------------------------------------------ helpers

@@ -62,16 +62,16 @@ class TFile:
         tail = _Cursor(file, size - _TAIL.size).read(_TAIL.size)
         index, major, minor, magic = _TAIL.unpack(tail)
         if magic != MAGIC:
-            raise TFileError("the file does not end as a TFile does")
+            raise TFileError("the file does not end with the TFile magic number")
         if major != _MAJOR:
-            raise TFileError(f"version {major}.{minor} of the format is not known")
+            raise TFileError(f"unsupported format version {major}.{minor}")
         regions = {}
         cursor = _Cursor(file, index)
         for _ in range(cursor.vint()):
             name, compression = cursor.string(), cursor.string()
             regions[name] = compression, cursor.region()
         if _INDEX not in regions:
-            raise TFileError("the file has no index of blocks")
+            raise TFileError("the file has no block index")
         blocks = _Cursor(self._open(*regions[_INDEX]), 0)
         self.compression = blocks.string()
         self._blocks = [blocks.region() for _ in range(blocks.vint())]
@@ -97,7 +97,7 @@ class TFile:
         if compression == "none":
             return _Block(self._read_at, region.offset, region.size)
         if compression != "gz":
-            raise TFileError(f"its compression ({compression}) is not known")
+            raise TFileError(f"unsupported compression ({compression})")
         return _Block(self._inflated(region), 0, region.size)
 
     def _inflated(self, region: _Region) -> ReadAt:
@@ -112,7 +112,7 @@ class TFile:
                 size = min(_READ_BYTES, region.stored - done)
                 spool.write(inflate.decompress(self._read_at(region.offset + done, size)))
         except zlib.error as error:
-            raise TFileError(f"a block is damaged: {error}") from error
+            raise TFileError(f"a block is corrupt: {error}") from error
 
         def read_at(offset: int, size: int) -> bytes:
             with lock:
@@ -170,7 +170,7 @@ class Chunks:
         size = int.from_bytes(length, "big")
         data = self.read(size)
         if len(data) < size:
-            raise TFileError("a record ends within a string")
+            raise TFileError("a record ends in the middle of a string")
         return data.decode("utf-8", "replace")
 
     def end(self) -> int:
@@ -197,13 +197,13 @@ class _Block:
     def at(self, position: int, size: int) -> bytes:
         """Return exactly `size` bytes, starting at `position`."""
         if position + size > self._size:
-            raise TFileError("the file ends before it should")
+            raise TFileError("unexpected end of file")
         start, data = self._buffer
         if not start <= position <= position + size <= start + len(data):
             ahead = min(max(size, _BUFFER_BYTES), self._size - position)
             start, data = position, self._read_at(self._start + position, ahead)
             if len(data) < size:
-                raise TFileError("the file ends before it should")
+                raise TFileError("unexpected end of file")
             self._buffer = start, data
         return data[position - start : position - start + size]
 
@@ -237,7 +237,7 @@ class _Cursor:
     def string(self) -> str:
         size = self.vint()
         if not 0 <= size <= _NAME_BYTES_MAX:
-            raise TFileError("an index is damaged")
+            raise TFileError("an index is corrupt")
         return self.read(size).decode("utf-8", "replace")
 
     def region(self) -> _Region:

@@ -39,7 +39,7 @@ def logs_by_command(application_id: str, user: str, why: UnknownFormatError) -> 
         last_error_line = result.stderr.decode("utf-8", "replace").strip().splitlines()[-1:]
         failure = f"`yarn logs` failed: {' '.join(last_error_line)}" if result.returncode else ""
     except (OSError, subprocess.TimeoutExpired) as error:
-        failure = f"`yarn logs` could not be asked instead: {error}"
+        failure = f"could not fall back to `yarn logs`: {error}"
     if failure:
         output.close()
         raise ClusterError(why.message, detail=f"{why.detail}\n{failure}") from why

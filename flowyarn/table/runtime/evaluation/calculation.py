@@ -129,7 +129,9 @@ class Calculation:
         from flowyarn.records.arrow import arrow_schema
         from flowyarn.table.runtime.vectorized.expressions import full
 
-        assert self._on_columns is not None, "asked before"
+        assert self._on_columns is not None, (
+            "the caller must check that the calculation can be vectorized"
+        )
         test, columns = self._on_columns
         schema = arrow_schema(self.output_type)
         mask = None

@@ -86,7 +86,9 @@ class RowTimes(BatchTimestampExtractor):
         if not self._places:
             return [()] * len(batch)
         type_info = batch.type_info
-        assert isinstance(type_info, RowTypeInfo | TupleTypeInfo), "a source of a table has fields"
+        assert isinstance(type_info, RowTypeInfo | TupleTypeInfo), (
+            "a table source must produce rows or tuples"
+        )
         types = type_info.get_field_types()
         columns: pa.RecordBatch = batch.columns().select(self._places)
         return rows_from_columns(columns, Types.TUPLE([types[index] for index in self._places]))

@@ -65,7 +65,7 @@ class RowSource:
     @singledispatchmethod
     def value(self, expression: Expression) -> str:
         """Return the Python source that computes the expression's value."""
-        raise AssertionError(f"{expression} is no expression")
+        raise AssertionError(f"{expression} is not a supported expression")
 
     @value.register
     def _(self, expression: Reference) -> str:
@@ -203,7 +203,7 @@ def _told(convert: Callable[[Any], Any], wanted: DataType, safe: bool) -> Callab
                 return None
             raise SqlError(
                 f"{short(value)} cannot be cast to {wanted}",
-                hint="TRY_CAST gives NULL for such values",
+                hint="use TRY_CAST to get NULL for such values",
             ) from error
 
     return cast
@@ -245,7 +245,7 @@ def _with_columns(
     calls: list[UserCall] = []
     for node in [part for expression in expressions for part in walk(expression)]:
         if _takes_columns(node) and not any(map(_takes_columns, [*walk(node)][1:])):
-            assert isinstance(node, UserCall), "others are no functions of the user's"
+            assert isinstance(node, UserCall), "a vectorized call must be a UserCall"
             if node not in calls:
                 calls.append(node)
     if not calls:

@@ -268,7 +268,7 @@ class GroupAggregation(QueryFunction, KeyedProcessFunction):
     def on_timer(self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext) -> Any:
         """Emit the key's final row in BATCH mode."""
         state = self.groups.value()
-        assert state is not None, "the timer came with it"
+        assert state is not None, "a key with a timer must have state"
         group = state[0]
         if not group[0] and self._keys:
             return None

@@ -139,7 +139,7 @@ class RegularJoin(QueryFunction, KeyedCoProcessFunction):
         if not match_count and self._outer[side]:
             yield self._made(matching.pair(side, row, None), change)
         for entry in entries:
-            assert entry is not None, "it was there"
+            assert entry is not None, "a matching row must be in state"
             other, times, matches_before = entry
             after = matches_before + (-1 if removes else 1)
             other_rows.put(identity(other), (other, times, after))

@@ -63,7 +63,7 @@ def _ascii_only(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
 
     def apply(texts: Any) -> Any:
         if not pc.all(pc.string_is_ascii(texts), skip_nulls=True, min_count=0).as_py():
-            raise pa.ArrowInvalid("letters beyond ASCII")
+            raise pa.ArrowInvalid("string contains non-ASCII characters")
         return function(texts)
 
     return apply
@@ -137,7 +137,7 @@ def _(expression: Apply) -> Column:
     types = [argument.data_type for argument in arguments]
     if name in _COMPARISONS:
         common = comparable_type(*types)
-        assert common is not None, "the binder looked"
+        assert common is not None, "the binder has checked that the types are comparable"
         return _applied(_COMPARISONS[name], arguments, common)
     if name in _ARITHMETIC and expression.data_type.name in (*INTEGERS, "DOUBLE"):
         return _applied(_ARITHMETIC[name], arguments, expression.data_type)
@@ -173,7 +173,7 @@ def _moment(number: Expression, precision: Expression | None = None) -> Column:
         counts = numbers(batch)
         inside = pc.and_(pc.greater_equal(counts, first), pc.less_equal(counts, last))
         if not pc.all(inside, skip_nulls=True, min_count=0).as_py():
-            raise pa.ArrowInvalid("a time before the year 1 or after the year 9999")
+            raise pa.ArrowInvalid("timestamp is before the year 1 or after the year 9999")
         return counts.cast(pa.timestamp(unit))
 
     return convert

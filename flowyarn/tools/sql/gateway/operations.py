@@ -111,7 +111,9 @@ class Operation:
             if number == self._number:
                 return self._page
             if number != self._number + 1 or self._page.is_last:
-                raise SqlError(f"there is no page {number} of this result, or not any more")
+                raise SqlError(
+                    f"page {number} of this result does not exist or is no longer available"
+                )
             self._refuse_ended()
             if self._error is not None:
                 raise self._error
@@ -166,7 +168,7 @@ class Operation:
         except FlowyarnError as raised:
             error = raised
         except Exception as raised:  # user code may raise anything; report it to the client
-            logger.exception("a statement failed")
+            logger.exception("Statement execution failed")
             error = SqlError(f"the statement failed: {type(raised).__name__}: {raised}")
         if error is not None:  # the error may quote a URL or a line of the statement
             error.message = without_secrets(error.message)
@@ -187,7 +189,7 @@ class Operation:
         result.
         """
         if self._is_ended:
-            raise SqlError(f"the statement was {self._status.lower()} before its end")
+            raise SqlError(f"the statement was {self._status.lower()} before it completed")
 
     def _take(self, result: TableResult) -> None:
         """Buffer the statement's result, which is its rows, its job ID or "OK"."""

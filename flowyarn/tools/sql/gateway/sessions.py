@@ -80,7 +80,7 @@ class SqlSession:
         """
         nodes = list(parse_statements(statement))
         if len(nodes) != 1:
-            raise SqlError(f"one statement is executed at a time, not {len(nodes)}")
+            raise SqlError(f"expected exactly one statement, got {len(nodes)}")
         node, text = nodes[0], SqlText(statement)
         with self._order:
             if self._is_closed:
@@ -159,8 +159,8 @@ class SqlSessions(Gateway):
         self.close_idle()
         if self._most and len(self._sessions) >= self._most:
             raise SqlError(
-                f"there are {self._most} sessions already",
-                hint=f"close one, or set {options.GATEWAY_SESSIONS_MAX.key}",
+                f"the limit of {self._most} sessions has been reached",
+                hint=f"close a session, or increase {options.GATEWAY_SESSIONS_MAX.key}",
             )
         handle = str(uuid.uuid4())
         self._sessions[handle] = SqlSession(properties, self._cluster)
@@ -244,9 +244,10 @@ class SqlSessions(Gateway):
         session = self._sessions.get(handle)
         if session is None:
             raise SqlError(
-                f"there is no session {handle}",
-                detail="it was closed, or nothing was heard of its client",
-                hint=f"open a new one; {options.GATEWAY_IDLE_TIMEOUT.key} says how long one waits",
+                f"session {handle} does not exist",
+                detail="the session was closed or exceeded the idle timeout",
+                hint=f"open a new session; {options.GATEWAY_IDLE_TIMEOUT.key} sets the idle "
+                "timeout",
             )
         session.used_s = time.monotonic()
         return session
@@ -254,7 +255,7 @@ class SqlSessions(Gateway):
     def _operation(self, handle: str, operation: str) -> Operation:
         target = self._session(handle).operations.get(operation)
         if target is None:
-            raise SqlError(f"there is no operation {operation} in this session")
+            raise SqlError(f"operation {operation} does not exist in this session")
         return target
 
 

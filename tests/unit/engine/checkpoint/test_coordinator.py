@@ -114,7 +114,5 @@ def test_checkpoint_timeout_names_unacknowledged_tasks() -> None:
     coordinator.handle(msg.DirectoryCreated(1))
     coordinator.handle(msg.Acknowledged(1, "2", None, 15))
     failed = coordinator.handle(msg.TimerFired(20))[-2]
-    reason = (
-        "it was not complete after 10 ms: it waits for Map (1/5), Map (3/5), Map (4/5) and 1 more"
-    )
+    reason = "timed out after 10 ms waiting for Map (1/5), Map (3/5), Map (4/5) and 1 more"
     assert failed == msg.FailJob(f"checkpoint 1 failed: {reason}", ("1", "3", "4", "5"))

@@ -16,4 +16,6 @@ def test_oldest_leftover_directories_are_deleted_first(tmp_path: Path) -> None:
     limit_leftovers(tmp_path, 200, "new")
     assert {path.name for path in tmp_path.iterdir()} == {"lives", "new", "old"}
     limit_leftovers(tmp_path, 0, "new")
-    assert {path.name for path in tmp_path.iterdir()} == {"lives", "new"}, "the newest stays"
+    assert {path.name for path in tmp_path.iterdir()} == {"lives", "new"}, (
+        "the newest directory must be retained"
+    )

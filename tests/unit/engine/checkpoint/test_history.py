@@ -47,7 +47,7 @@ def test_failed_checkpoints_report_reason() -> None:
     job.hear(msg.TimerFired(1000), msg.Declined(1, "Map (1/2): disk full", 1200))
     job.hear(msg.TimerFired(2000), msg.TimerFired(2500))
     job.hear(msg.TimerFired(3000), msg.Stopped("ValueError in Map (2/2)", 3100))
-    missing = "it was not complete after 500 ms: it waits for the coordinators of Files"
+    missing = "timed out after 500 ms waiting for the coordinators of Files"
     assert told(job.history) == [
         (1, "FAILED", "Map (1/2): disk full"),
         (2, "FAILED", missing),

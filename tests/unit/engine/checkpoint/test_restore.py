@@ -52,15 +52,15 @@ def test_each_subtask_restores_its_own_state() -> None:
 def test_scale_down_assigns_state_of_several_subtasks() -> None:
     job = graph("source*1 -HASH-> sum*1")
     begins = Restore(checkpoint("sum"), "/chk-7", job).of(job.vertices[1], 0)
-    assert begins is not None and begins.watermark == 100, "the least"
+    assert begins is not None and begins.watermark == 100, "expected the minimum watermark"
     assert [share.section.file for share in begins.operators[0].shares] == ["sum-0", "sum-1"]
 
 
 def test_non_restored_state_is_named_in_error_unless_allowed() -> None:
     job = graph("source*1 -HASH-> total*1")
-    with pytest.raises(StateError, match="has state of sum, which") as error:
+    with pytest.raises(StateError, match="not in the program: sum(?m:$)") as error:
         Restore(checkpoint("sum"), "/chk-7", job)
-    assert error.value.detail == "the program has, and the checkpoint has not: source, total"
+    assert error.value.detail == "operators in the program but not in the checkpoint: source, total"
     job.allow_non_restored_state = True
     assert Restore(checkpoint("sum"), "/chk-7", job).of(job.vertices[1], 0) is None
 
@@ -68,7 +68,7 @@ def test_non_restored_state_is_named_in_error_unless_allowed() -> None:
 def test_state_is_not_restored_to_different_operator_kind() -> None:
     job = graph("source*1 -HASH-> sum*1")
     job.vertices[1].operators[0].kind = "ReduceSpec"
-    with pytest.raises(StateError, match="has state of sum, which"):
+    with pytest.raises(StateError, match="not in the program: sum(?m:$)"):
         Restore(checkpoint("sum"), "/chk-7", job)
     job.allow_non_restored_state = True
     assert Restore(checkpoint("sum"), "/chk-7", job).operators == {}

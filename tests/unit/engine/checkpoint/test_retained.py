@@ -65,4 +65,6 @@ def test_checkpoint_retention_depends_on_final_job_status(
 ) -> None:
     ends = {JobStatus.FINISHED, JobStatus.CANCELED, JobStatus.FAILED}
     assert {status for status in ends if kept_at_end(status, retention)} == kept
-    assert kept_at_end(JobStatus.SUSPENDED, retention), "nobody wanted the end of the job"
+    assert kept_at_end(JobStatus.SUSPENDED, retention), (
+        "a suspended job must retain its checkpoints"
+    )

@@ -40,7 +40,7 @@ def test_restored_task_reuses_files_of_base_checkpoint() -> None:
     stored = StoredFiles(0, 7, ["5.3-a-1", "7.0-b-1"])
     assert stored.take(8, 7, ["a-1", "b-1"]) == ({"a-1": "5.3-a-1", "b-1": "7.0-b-1"}, {})
     other = StoredFiles(0, 7, ["5.3-a-1"])
-    assert other.take(8, 0, ["a-1"]).new == {"a-1": "8.0-a-1"}, "nobody promises that it stays"
+    assert other.take(8, 0, ["a-1"]).new == {"a-1": "8.0-a-1"}, "the restored file may be deleted"
 
 
 def test_subtasks_store_same_file_under_distinct_names() -> None:
@@ -60,4 +60,4 @@ def test_deposed_leader_does_not_delete_shared_files(tmp_path: Path) -> None:
         first.sweep(1)
     assert new.exists()
     second.sweep(1)
-    assert not new.exists(), "nobody refers to it"
+    assert not new.exists(), "an unreferenced file must be deleted"

@@ -105,5 +105,5 @@ def test_cancelled_job_waits_for_commits_until_timeout(
         return reason
 
     reason = asyncio.run(cancel())
-    assert reason is not None and "did not end within 0 s" in reason.message
+    assert reason is not None and "did not stop within 0 s" in reason.message
     assert started[0].stopped

@@ -40,7 +40,9 @@ def sinks(_: pb.StartSlot) -> OutputSinks:
 
 
 def test_start_fails_without_temporary_directory(tmp_path: Path) -> None:
-    with pytest.raises(ClusterError, match="coordinator process cannot be started: No such file"):
+    with pytest.raises(
+        ClusterError, match="cannot start the job's coordinator process: No such file"
+    ):
         host(tmp_path / "gone", None)
 
 
@@ -108,7 +110,7 @@ def test_jobs_with_same_environment_share_process_unless_they_commit(tmp_path: P
         shared.on_message(done)
         assert ends == [("second", "")]
         shared.on_end("killed by SIGKILL")
-        assert ends[1:] == [("third", "the job's coordinator process ended: killed by SIGKILL")]
+        assert ends[1:] == [("third", "the job's coordinator process exited: killed by SIGKILL")]
         start("fourth")
         await asyncio.sleep(0)
         assert len(launcher.processes) == 4

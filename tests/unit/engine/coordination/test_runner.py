@@ -237,7 +237,7 @@ def test_events_after_snapshot_carry_checkpoint_id(start: Callable[..., Host]) -
     assert two.coordinator_snapshot == pb.CoordinatorSnapshot(checkpoint_id=7, operator_id="second")
     assert declined.checkpoint_declined.checkpoint_id == 13
     assert declined.checkpoint_declined.reason.message == "no state"
-    assert after.operator_event.after_checkpoint == 7, "nobody was cut for 13"
+    assert after.operator_event.after_checkpoint == 7, "checkpoint 13 took no snapshot"
 
 
 def test_commit_is_reported_after_all_coordinators_settle(start: Callable[..., Host]) -> None:

@@ -148,7 +148,7 @@ def test_returned_committables_are_retried_first(caplog):
     job.coordinator.commit(encoded("d"))
     job.world.gate.set()
     assert job.settle() == ["a", "b", "c", "d"]
-    assert "results are not committed yet count=2 operator=Writer" in caplog.text
+    assert "Results are not committed yet; retrying count=2 operator=Writer" in caplog.text
 
 
 def test_queued_checkpoints_are_committed_together():
@@ -200,7 +200,7 @@ def test_cancelled_job_commits_nothing():
     job.sends(0, "a")
     job.sends(1, "b")
     job.coordinator.end(finished=False)
-    assert job.settle() == [("job-01234567", [])], "what was prepared is removed"
+    assert job.settle() == [("job-01234567", [])], "prepared output must be removed"
 
 
 def test_bounded_sink_in_unbounded_job_commits_at_end_of_input():

@@ -71,7 +71,7 @@ def test_unix_socket_replaces_stale_file_and_is_removed_on_exit(tmp_path: Path) 
         client.connect(str(path))
     assert not path.exists()
     with (
-        pytest.raises(ClusterError, match="there can be no socket"),
+        pytest.raises(ClusterError, match="cannot create socket"),
         listening.unix_socket(tmp_path / "none" / "a.sock"),
     ):
         pytest.fail("there is no such directory")

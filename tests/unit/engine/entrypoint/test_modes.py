@@ -172,13 +172,13 @@ def test_program_receives_very_long_argument_list(
 
 def test_invalid_job_archive_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "job.zip").write_bytes(b"not a zip")
-    with pytest.raises(ClusterError, match="holds no job"):
+    with pytest.raises(ClusterError, match="cannot read a job from"):
         mode_of(Specification(mode="per-job"), tmp_path)
 
 
 def test_mode_of_accepts_session_and_rejects_unknown_mode(tmp_path: Path) -> None:
     assert isinstance(mode_of(Specification(mode="session"), tmp_path), Session)
-    with pytest.raises(ClusterError, match="'batch' is no mode"):
+    with pytest.raises(ClusterError, match="unknown cluster mode 'batch'"):
         mode_of(Specification(mode="batch"), tmp_path)
 
 

@@ -92,7 +92,9 @@ def test_process_exits_despite_hung_threads(tmp_path: Path, when: str) -> None:
         hung.terminate() if when == "told" else None
         said = hung.communicate(timeout=DEADLINE_S)[1]
     assert hung.returncode == 1
-    assert "threading.py" in said and "in wait" in said, "it says where it hangs"
+    assert "threading.py" in said and "in wait" in said, (
+        "stderr must show the stack of the hung thread"
+    )
 
 
 def test_invalid_command_line_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:
@@ -102,7 +104,7 @@ def test_invalid_command_line_is_rejected(capsys: pytest.CaptureFixture[str]) ->
     with pytest.raises(SystemExit) as ended:
         process.run_process("jobmanager", main, ["-D", "no-value"])
     assert ended.value.code == 2
-    assert "write key=value" in capsys.readouterr().err
+    assert "expected key=value" in capsys.readouterr().err
 
 
 def test_logging_uses_configured_file_and_level(
@@ -140,7 +142,9 @@ def test_invalid_logging_config_is_named_in_error(
 ) -> None:
     monkeypatch.setenv("FLOW_LOG_FILE", str(tmp_path / "x.log"))
     (tmp_path / "logging.yaml").write_text("version: 1\nhandlers: {file: {class: no.Handler}}\n")
-    with pytest.raises(ConfigurationError, match="logging.yaml does not say how to log") as raised:
+    with pytest.raises(
+        ConfigurationError, match="invalid logging configuration in .*logging.yaml"
+    ) as raised:
         process.configure_logging(Configuration(), "jobmanager", str(tmp_path))
     assert "No module named 'no'" in str(raised.value)
 

@@ -52,7 +52,7 @@ def test_check_classes_rejects_missing_class(module: str, tmp_path: Path) -> Non
     job = begins_with(tmp_path, pickled)
     with pytest.raises(StateError, match=f"does not have the class {module}.Visit") as caught:
         check_classes(job)
-    assert caught.value.detail == f"state 'visits' of Visits needs it, in {tmp_path}"
+    assert caught.value.detail == f"required by state 'visits' of Visits in {tmp_path}"
 
 
 def test_check_classes_defers_to_cluster_if_it_cannot_check_locally(tmp_path: Path) -> None:

@@ -42,5 +42,5 @@ def test_minimum_workers_satisfies_both_task_manager_and_slot_minimums(
 )
 def test_malformed_specification_is_rejected(tmp_path: Path, text: str) -> None:
     (tmp_path / "application.json").write_text(text)
-    with pytest.raises(ClusterError, match="cannot be understood"):
+    with pytest.raises(ClusterError, match="cannot read the application specification"):
         Specification.read(tmp_path)

@@ -142,6 +142,6 @@ def test_unknown_types_are_rejected_if_generic_types_are_disabled(g, parse):
         g.step("Map", known, output_type=Types.TUPLE([Types.PICKLED_BYTE_ARRAY()])),
         g.side("Map", g.step("Map", known, output_type=Types.INT())),
     ):
-        with pytest.raises(ProgramError, match='of "Map" is not known') as caught:
+        with pytest.raises(ProgramError, match='of "Map" is unknown') as caught:
             build(g.sink("out", unknown))
         assert "pipeline.generic-types" in str(caught.value)

@@ -109,7 +109,7 @@ def test_serialization_error_names_operator_and_captured_variable(g):
     with pytest.raises(SerializationError) as caught:
         build(g, g.sink("out", g.step("Guard", g.source("in"), spec=spec)))
     text = str(caught.value)
-    assert '"Guard"' in text and "lock" in text and "it is held as" in text
+    assert '"Guard"' in text and "lock" in text and "referenced through" in text
 
 
 def test_two_sinks_with_same_path_are_rejected(g, tmp_path):

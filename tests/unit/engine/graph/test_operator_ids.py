@@ -23,7 +23,7 @@ def test_ids_are_independent_of_parallelism_and_chaining(g):
 
     ids = found()
     assert len(set(ids.values())) == 5
-    assert found(parallelism=3) == ids, "b is chained to nothing"
+    assert found(parallelism=3) == ids, "b is not chained to another operator"
     assert found(pipeline_operator__chaining="false") == ids
     assert found(parallelism_default="2") == ids
 
@@ -78,7 +78,7 @@ def test_uids_are_required_when_auto_generation_is_disabled(g):
 
     source = g.source("in", uid="in")
     assert len(ids(g.sink("out", source, uid_hash="ab" * 16))) == 2
-    assert len(ids(g.step("Collect", source, spec=CollectSpec()))) == 2, "no program names it"
+    assert len(ids(g.step("Collect", source, spec=CollectSpec()))) == 2, "collect needs no uid"
     with pytest.raises(ProgramError, match='"Map" has no uid') as caught:
         ids(g.sink("out", g.step("Map", source)))
-    assert "without uid are: Map, Sink: out" in str(caught.value)
+    assert "these operators have no uid: Map, Sink: out" in str(caught.value)

@@ -66,7 +66,9 @@ def test_side_output_with_two_types_is_rejected(g):
     step = g.step("step", g.source("in"))
     sinks = [g.sink(str(kind), g.side("x", step, kind)) for kind in (Types.INT(), Types.STRING())]
     g.graph(sinks[0], g.sink("again", g.side("x", step, Types.INT())))
-    with pytest.raises(ProgramError, match='side output "x" of "step" is asked for as two types'):
+    with pytest.raises(
+        ProgramError, match='side output "x" of "step" is requested with two different types'
+    ):
         g.graph(*sinks)
 
 

@@ -326,7 +326,7 @@ def test_invalid_or_duplicate_submission_is_rejected() -> None:
         with pytest.raises(ClusterError, match="did not arrive"):
             await job_manager.submit(missing, {})
         await job_manager.submit(graph("source", JOB), {})
-        with pytest.raises(ClusterError, match="submitted before"):
+        with pytest.raises(ClusterError, match="already been submitted"):
             await job_manager.submit(graph("source", JOB), {})
 
     with_job_manager(test)
@@ -349,13 +349,13 @@ def test_profiling_samples_the_slots_of_a_job(monkeypatch: pytest.MonkeyPatch) -
         manager = TaskManager(job_manager, slots=3)
         await submit(job_manager, "source*1 -HASH-> sink*2@other")
         answers = await job_manager.profiles.take(JOB, 1000)
-        assert len({one.stacks[0].thread for one in answers}) == 3, "each slot has answered"
+        assert len({one.stacks[0].thread for one in answers}) == 3, "every slot responded"
         assert len(await job_manager.profiles.take(JOB, 1000, vertex_id("source"))) == 1
-        with pytest.raises(StateError, match="no task .* runs now"):
+        with pytest.raises(StateError, match="job .* has no running tasks"):
             await job_manager.profiles.take(JOB, 1000, "another")
         monkeypatch.setattr(profiles, "LATE_S", 0.0)
         monkeypatch.setattr(manager, "answer_profile", lambda asked: None)
-        with pytest.raises(ClusterError, match="no slot .* has told"):
+        with pytest.raises(ClusterError, match="no slot .* responded"):
             await job_manager.profiles.take(JOB, 1)
 
     with_job_manager(test)
@@ -378,7 +378,7 @@ def test_task_manager_exceeding_the_slot_limit_is_rejected() -> None:
         TaskManager(job_manager, slots=2)
         too_many = TaskManager(job_manager, slots=2, name="tm1")
         await asyncio.wait_for(too_many.serving, DEADLINE_S)
-        assert "3 slots at most" in too_many.refused
+        assert "limited to 3 slots" in too_many.refused
         assert [view.id for view in job_manager.task_managers()] == ["tm0"]
 
     with_job_manager(test, **{"slotmanager_number-of-slots_max": "3"})
@@ -389,7 +389,7 @@ def test_task_manager_with_duplicate_id_is_rejected_unless_it_reconnects() -> No
         TaskManager(job_manager, pid=1)
         twin = TaskManager(job_manager, pid=2)
         await asyncio.wait_for(twin.serving, DEADLINE_S)
-        assert "is there already (process 1 on host-tm0)" in twin.refused
+        assert "is already registered (process 1 on host-tm0)" in twin.refused
         again = TaskManager(job_manager, pid=1)  # The first process reconnects.
         await settle()
         assert again.refused == ""

@@ -38,7 +38,7 @@ def test_reactive_mode_with_autoscaler_is_rejected() -> None:
     async def test(job_manager: JobManager, _: list[CoordinatorHost]) -> None:
         job = graph("source*1", JOB)
         job.configuration["job.autoscaler.enabled"] = "true"
-        with pytest.raises(ConfigurationError, match="exclude each other"):
+        with pytest.raises(ConfigurationError, match="are mutually exclusive"):
             await job_manager.submit(job, {})
 
     with_job_manager(test, **REACTIVE)
@@ -48,7 +48,7 @@ def test_autoscaler_requires_checkpointing() -> None:
     async def test(job_manager: JobManager, _: list[CoordinatorHost]) -> None:
         job = graph("source*1", JOB)
         job.configuration["job.autoscaler.enabled"] = "true"
-        with pytest.raises(ConfigurationError, match="needs checkpoints") as caught:
+        with pytest.raises(ConfigurationError, match="requires checkpointing") as caught:
             await job_manager.submit(job, {})
         assert "execution.checkpointing.interval" in (caught.value.hint or "")
 

@@ -201,7 +201,7 @@ def test_key_grouper_cache_is_bounded(monkeypatch):
 def test_unhashable_key_raises_descriptive_error():
     with pytest.raises(TypeMismatchError, match="dict"):
         KeyGrouper(128, 2).subtasks([1, {2: 3}])
-    with pytest.raises(TypeMismatchError, match="something that can change"):
+    with pytest.raises(TypeMismatchError, match="contains a mutable value"):
         KeyGrouper(128, 2).subtasks([(1, Row([2]))])
 
 

@@ -47,7 +47,7 @@ def test_local_channel_capacity_follows_consumer_throughput(
 ) -> None:
     pace = BufferDebloater(1)
     channel = LocalChannel(1 << 20, pace, ignore)
-    assert not channel.send(Outgoing(batch(1), shared=False)), "nothing is known yet"
+    assert not channel.send(Outgoing(batch(1), shared=False)), "the throughput is not yet known"
     channel.take()
     pace.took(1, 0.01)
     sent = 1

@@ -123,7 +123,7 @@ def test_releasing_local_channel_unblocks_producer() -> None:
 
 
 def test_slot_process_requires_secret() -> None:
-    with pytest.raises(AuthenticationError, match="slot s was given no secret"):
+    with pytest.raises(AuthenticationError, match="slot s has no secret"):
         DataPlane(pb.StartSlot(slot_id="s", bind_host="127.0.0.1"), print)
 
 

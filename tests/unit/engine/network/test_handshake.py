@@ -143,5 +143,5 @@ def test_random_bytes_never_authenticate(garbage: bytes) -> None:
 
 
 def test_http_request_is_rejected_immediately() -> None:
-    with pytest.raises(ClusterError, match="no slot of flowyarn's"):
+    with pytest.raises(ClusterError, match="not a flowyarn slot"):
         pair()[1].receive(b"GET / HTTP/1.1\r\n")

@@ -88,7 +88,7 @@ def test_arrival_triggers_availability_callback() -> None:
     woken: list[int] = []
     one.put(Watermark(1))
     gate.on_available(lambda: woken.append(1))
-    assert woken == [1], "something is there already"
+    assert woken == [1], "an element is already available"
     one.put(Watermark(2))
     assert woken == [1, 1]
 

@@ -34,7 +34,7 @@ def spread(partitioner: Partitioner, *batches: RecordBatch) -> dict[int, list[An
     result: dict[int, list[Any]] = {}
     for batch in batches:
         for channel, share in partitioner.split(batch):
-            assert len(share), "a share is never empty"
+            assert len(share), "a channel's batch is never empty"
             result.setdefault(channel, []).extend(share.rows())
     return result
 

@@ -98,7 +98,7 @@ def test_full_row_batches_are_flushed_together() -> None:
         partition.emit(rows(*range(ROWS_FULL)))
         fixture.clock.advance(10)
     assert len(sink.sent) == ROWS_TOGETHER // ROWS_FULL - 1 and sink.written == 0
-    assert partition.next_flush_ms() == 1_000_100, "the first record waits no longer for it"
+    assert partition.next_flush_ms() == 1_000_100, "the first record sets the flush deadline"
     partition.emit(rows(*range(ROWS_FULL)))
     assert sink.written == len(sink.sent) == ROWS_TOGETHER // ROWS_FULL
     assert partition.next_flush_ms() is None
@@ -134,7 +134,7 @@ def test_idle_flushes_are_rate_limited() -> None:
     partition, clock = fixture.partition, fixture.clock
     partition.emit(rows(1))
     partition.flush()
-    assert fixture.sinks[0].records() == [[1]], "the first one leaves at once"
+    assert fixture.sinks[0].records() == [[1]], "the first flush is immediate"
     partition.emit(rows(2))
     partition.flush()
     assert fixture.sinks[0].records() == [[1]]
@@ -263,9 +263,9 @@ def test_slow_consumer_gets_small_batches_until_it_catches_up() -> None:
     assert partition.batch_rows() == ROWS_MAX
     slow.batch_rows = 3
     slow.on_unblocked()
-    assert partition.batch_rows() == 2 * 3, "three for each channel"
+    assert partition.batch_rows() == 2 * 3, "three rows per channel"
     fixture.clock.advance(10 * TOLD_MS)
-    assert partition.batch_rows() == 2 * 3, "nothing was emitted that could have held it up"
+    assert partition.batch_rows() == 2 * 3, "the limit stays while nothing is emitted"
     partition.emit(rows(*range(4)))
     assert slow.records() == []
     partition.emit(rows(*range(2)))

@@ -120,7 +120,7 @@ def test_chain_opens_in_reverse_order_and_closes_all_operators_despite_errors(
         made.close()
     assert log[3:] == ["close a", "close b", "close c"]
     made.close()
-    assert len(log) == 6, "closed once"
+    assert len(log) == 6, "each operator is closed only once"
 
 
 def test_unopened_operators_are_not_closed(log: list[str]) -> None:

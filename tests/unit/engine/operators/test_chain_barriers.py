@@ -97,7 +97,7 @@ def test_full_operator_blocks_input_but_not_barriers() -> None:
     assert not made.available()
     made.process_batch(RecordBatch.from_rows([1]))
     made.resume()
-    assert made.suspended and len(holds.held) < 3000, "who emits much sees that it is full"
+    assert made.suspended and len(holds.held) < 3000, "a full operator suspends its producer"
     prepare(made, [True])
     assert len(output.emitted) == 3000
     made.snapshot(FIRST)
@@ -123,7 +123,7 @@ def test_full_operator_accepts_remaining_records_on_finish() -> None:
     made.open()
     made.process_batch(RecordBatch.from_rows([1]))
     made.operators["2"].full = True
-    assert made.finish(), "nothing waits for it"
+    assert made.finish(), "a full operator does not delay finish()"
     assert len(output.emitted) == 3000
 
 

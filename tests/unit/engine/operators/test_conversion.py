@@ -85,7 +85,7 @@ def test_columns_are_cast_without_becoming_rows() -> None:
     words = pa.array(["a", "b", "a"]).dictionary_encode()
     converted = converter(PAIR).main(columns(words, pa.array([1, 2, 3], pa.int64())))
     assert not converted.has_rows
-    assert converted.columns().column(0).type == words.type, "dictionaries stay"
+    assert converted.columns().column(0).type == words.type, "dictionary encoding is preserved"
     assert converted.columns().column(1).type == pa.int32()
     assert converted.rows() == [("a", 1), ("b", 2), ("a", 3)]
 

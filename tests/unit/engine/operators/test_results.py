@@ -206,7 +206,7 @@ def test_harness_detects_mutation_under_object_reuse() -> None:
 
     for function, record, told in (
         (kept_list(), 1, "after it was emitted"),
-        (grow, [1], "after it was given to a function"),
+        (grow, [1], "after it was passed to a function"),
     ):
         harness = OperatorHarness(MapSpec(function=function), configuration=REUSE)
         with pytest.raises(AssertionError, match=told), harness:
@@ -216,7 +216,7 @@ def test_harness_detects_mutation_under_object_reuse() -> None:
 def test_flat_map_returning_non_iterable_raises_with_hint() -> None:
     for function in (lambda value: value, lambda value, more=1: value):
         with OperatorHarness(FlatMapSpec(function=function)) as harness:
-            with pytest.raises(ProgramError, match="5, which is no list") as failed:
+            with pytest.raises(ProgramError, match="5, which is not a list") as failed:
                 harness.process_elements(5)
             assert "yield" in str(failed.value.hint)
 
@@ -231,7 +231,7 @@ def test_window_function_returning_non_iterable_raises(trigger) -> None:
         assigner=TumblingEventTimeWindows.of(Time.seconds(1)), trigger=trigger, function=Total()
     )
     harness = OperatorHarness(spec, keys=(lambda value: 0,)).open()
-    with pytest.raises(ProgramError, match="5, which is no list"):
+    with pytest.raises(ProgramError, match="5, which is not a list"):
         harness.process_element(5, 0)
         harness.process_watermark(1000)
 

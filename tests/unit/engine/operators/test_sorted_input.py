@@ -78,7 +78,7 @@ def test_records_are_sorted_by_key_and_timestamp() -> None:
     with OperatorHarness.keyed_process(Told(), first, batch=True) as harness:
         harness.process_elements(("b", 1), ("a", 2), ("b", 3), timestamps=[30, 20, None])
         harness.process_elements(("a", 4), ("a", 5), timestamps=[10, 20])
-        assert harness.records == [], "nothing before all is there"
+        assert harness.records == [], "nothing is emitted before the end of input"
         harness.end_input()
     assert harness.records == [
         ("a", 4, 10, 1),
@@ -124,7 +124,7 @@ def test_timers_fire_and_state_is_cleared_before_next_key() -> None:
         harness.process_elements("b", "a", "a")
         harness.end_input()
         (table,) = harness.chain.operators["0" * 32].keyed_backend()._tables.values()
-        assert list(table.entries) == ["a", "b"], "what a piece of records had, and no more"
+        assert list(table.entries) == ["a", "b"], "only the current chunk's keys are retained"
     of_a = [("a", 10, "EVENT_TIME", "a"), ("a", 20, "EVENT_TIME", "a")]
     assert harness.records[:5] == [("a", None), ("a", "a"), *of_a, ("a", 5, "PROCESSING_TIME", "a")]
     assert harness.records[5:7] == [("b", None), ("b", 10, "EVENT_TIME", "b")]
@@ -256,7 +256,9 @@ def test_many_spilled_runs_are_merged() -> None:
 def test_unwritable_spill_directory_error_names_directory() -> None:
     options = {**NO_MEMORY, "io.tmp.dirs": "/nowhere,/tmp"}
     with (
-        pytest.raises(OutputError, match="'KeyedProcess' could not be kept in /nowhere"),
+        pytest.raises(
+            OutputError, match="cannot spill the records of operator 'KeyedProcess' to /nowhere"
+        ),
         OperatorHarness.keyed_process(Told(), first, batch=True, configuration=options) as harness,
     ):
         harness.process_elements(("a", 1))
@@ -420,7 +422,9 @@ def test_reduce_sorts_records_only_if_they_have_timestamps() -> None:
     assert sorted(harness.records) == [("a", 4, 3, 2), ("b", 1)]
     with in_batch_mode(spec) as harness:
         harness.process_elements(("b", 1), ("a", 2), ("a", 3))
-        assert not harness.chain.operators["0" * 32].sorted_input._count, "nothing to sort by"
+        assert not harness.chain.operators["0" * 32].sorted_input._count, (
+            "there are no timestamps to sort by"
+        )
         harness.end_input()
     assert harness.records == [("b", 1), ("a", 2, 3)]
 

@@ -51,7 +51,7 @@ def test_watermarks_are_periodic_and_trail_max_timestamp() -> None:
         h.advance_time(200)
         assert h.watermarks == [89]
         h.advance_time(1000)
-        assert h.watermarks == [89], "nothing new, nothing said"
+        assert h.watermarks == [89], "an unchanged watermark is not emitted again"
         h.process_element(("c", 200))
         h.advance_time(200)
         h.end_input()
@@ -175,7 +175,7 @@ def test_float_timestamps_are_truncated() -> None:
     with harness(BOUNDED) as h:
         h.process_elements(("a", 100.9), ("b", 50), ("c", -1.5))
         assert [e.timestamp for e in h.emitted] == [100, 50, -1]
-        with pytest.raises(ProgramError, match="returned nan, which is no time"):
+        with pytest.raises(ProgramError, match="returned nan, which is not a timestamp"):
             h.process_elements(("a", 100.9), ("b", float("nan")))
 
 

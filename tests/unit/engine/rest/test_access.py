@@ -129,14 +129,16 @@ def test_other_local_port_is_rejected_as_cross_origin() -> None:
     assert ask(("GET", "/jobs"), Host="localhost:8081", Origin="http://localhost:8081") == [200]
     assert ask(("GET", "/jobs"), Host="localhost:8081", Origin="http://localhost:3000") == [403]
     assert ask(("GET", "/jobs"), Origin="http://[") == [403]
-    assert ask(("PATCH", f"/jobs/{JOB}"), Origin="null") == [403], "a page in a sandbox"
+    assert ask(("PATCH", f"/jobs/{JOB}"), Origin="null") == [403], (
+        "the origin of a sandboxed page must be rejected"
+    )
 
 
 def test_non_loopback_server_requires_token_except_for_web_ui_assets() -> None:
     requests = [("GET", "/"), ("GET", "/web/app.js"), ("GET", "/jobs"), ("GET", "/overview%0a")]
     page, script, jobs, odd = ask(*requests, address="192.0.2.7")
     assert [page, script, jobs] == [200, 200, 401]
-    assert odd in (401, 404), "starlette from 1.11.2 on knows no such path"
+    assert odd in (401, 404), "starlette 1.11.2 and later do not match this path"
 
 
 @pytest.fixture(params=["127.0.0.1", "::1"])
@@ -159,7 +161,7 @@ def test_peer_user_returns_owner_of_client_socket(
     client, server = connection
     assert peer_user(server) == os.geteuid()
     client.close()
-    assert peer_user(server) is None, "nobody holds that end any more: it could have been anybody"
+    assert peer_user(server) is None, "the owner of a closed socket is unknown"
 
 
 def test_peer_user_is_not_confused_by_port_reuse() -> None:

@@ -36,7 +36,7 @@ def test_job_manager_metrics_use_flink_names() -> None:
     wanted = ("numRegisteredTaskManagers", "taskSlotsTotal", "taskSlotsAvailable", "numRunningJobs")
     assert [values[name] for name in wanted] == [2, 8, 3, 1]
     heap = [values[f"Status.JVM.Memory.Heap.{what}"] for what in ("Used", "Committed", "Max")]
-    assert heap == [1000, 1000, 4000], "dashboards divide by the last"
+    assert heap == [1000, 1000, 4000], "dashboards divide by Heap.Max"
 
 
 def test_last_checkpoint_metrics_describe_last_completed_checkpoint() -> None:

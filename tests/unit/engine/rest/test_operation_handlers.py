@@ -71,6 +71,6 @@ def test_failed_operation_reports_cause(tmp_path: Path) -> None:
             if told["status"]["id"] == "COMPLETED":
                 break
         cause = told["operation"]["failure-cause"]
-        assert cause["message"] == f"{tmp_path} is no savepoint"
+        assert cause["message"] == f"{tmp_path} is not a savepoint"
 
     serve(check)

@@ -19,7 +19,7 @@ def asked(query: str) -> Request:
 def test_list_parameter_accepts_commas_and_repetition() -> None:
     """Clients generated from Flink's OpenAPI specification repeat the parameter."""
     assert requests.wanted_metrics(asked("get=a,b&get=c")) == ["a", "b", "c"]
-    assert requests.wanted_metrics(asked("agg=sum")) is None, "names are asked for"
+    assert requests.wanted_metrics(asked("agg=sum")) is None, "None requests the metric names"
     assert requests.wanted_metrics(asked("get=")) == []
 
 

@@ -111,8 +111,8 @@ def test_job_details_match_flink_schema() -> None:
     assert set(vertex) == VERTEX_KEYS
     assert set(vertex["metrics"]) == IO_KEYS
     assert vertex["tasks"]["SCHEDULED"] == 2
-    assert vertex["metrics"]["read-records-complete"] is False, "nobody has counted yet"
-    assert "slot" in job["waiting"], "a wait has a reason"
+    assert vertex["metrics"]["read-records-complete"] is False, "no metrics are reported yet"
+    assert "slot" in job["waiting"], "a waiting job must report the reason"
 
 
 def test_vertex_details_match_flink_schema() -> None:
@@ -122,7 +122,7 @@ def test_vertex_details_match_flink_schema() -> None:
         subtask = get(f"/jobs/{JOB}/vertices/{VERTEX}/{path}")
         assert (subtask["subtask"], subtask["attempt"], subtask["status"]) == (1, 0, "SCHEDULED")
         where = {subtask[name] for name in ("host", "endpoint", "taskmanager-id")}
-        assert where == {"(unassigned)"}, "it waits for a slot"
+        assert where == {"(unassigned)"}, "the subtask is waiting for a slot"
 
 
 def test_metrics_can_be_listed_and_queried() -> None:
@@ -195,7 +195,7 @@ def test_submission_requires_token_and_valid_job_graph() -> None:
         assert (answer.status_code, answer.json()) == (202, {"jobUrl": f"/jobs/{JOB}"})
         again = await client.post("/jobs", files=parts, headers=PROVED)
         assert again.status_code == 400
-        assert "submitted before" in again.json()["errors"][0]
+        assert "already been submitted" in again.json()["errors"][0]
 
     serve(check, job=False)
 
@@ -259,7 +259,7 @@ def test_submission_returns_507_when_disk_is_full(monkeypatch: pytest.MonkeyPatc
         parts = {"jobgraph": ("jobgraph", job_graph().SerializeToString())}
         answer = await client.post("/jobs", files=parts, headers=PROVED)
         assert answer.status_code == 507
-        text = "The JobManager cannot take the job's files: No space left on device."
+        text = "The JobManager cannot store the job's files: No space left on device."
         assert answer.json() == {"errors": [text]}
 
     serve(check, job=False)

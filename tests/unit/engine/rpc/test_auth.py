@@ -54,7 +54,7 @@ def test_world_readable_secret_file_is_rejected(tmp_path: Path) -> None:
 def test_symlinked_secret_file_is_rejected(tmp_path: Path) -> None:
     auth.read_or_create_secret(tmp_path / "secret")
     (tmp_path / "link").symlink_to(tmp_path / "secret")
-    with pytest.raises(AuthenticationError, match="cannot be read"):
+    with pytest.raises(AuthenticationError, match="cannot read the cluster secret"):
         auth.read_or_create_secret(tmp_path / "link")
 
 

@@ -203,7 +203,7 @@ def test_custom_keystore_is_used_for_internal_and_rest_tls(tmp_path: Path, kind:
 def test_rest_server_can_require_client_certificates(tmp_path: Path) -> None:
     files = own_identity(tmp_path)
     values = {"security.ssl.rest.authentication-enabled": "true"}
-    with pytest.raises(ConfigurationError, match="needs to know whom to believe"):
+    with pytest.raises(ConfigurationError, match="requires a truststore"):
         rest_encryption(Configuration(values), SECRET, "0.0.0.0")
     values["security.ssl.rest.truststore"] = str(files["pem"])
     rest = rest_encryption(Configuration(values), SECRET, "0.0.0.0")
@@ -236,9 +236,9 @@ def test_tls_is_enabled_by_default_on_non_loopback_addresses(
     ("data", "says"),
     [
         (None, "cannot be read"),
-        (b"", "is of no use"),
-        (b"-----BEGIN NOTHING-----", "is of no use"),
-        (b"\xfe\xed\xfe\xed....", "Java's old format"),
+        (b"", "cannot be loaded"),
+        (b"-----BEGIN NOTHING-----", "cannot be loaded"),
+        (b"\xfe\xed\xfe\xed....", "unsupported JKS format"),
     ],
 )
 def test_invalid_keystore_raises_descriptive_error(

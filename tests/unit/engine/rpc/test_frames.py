@@ -37,11 +37,11 @@ def test_truncated_stream_leaves_pending_bytes() -> None:
 
 
 def test_decoder_rejects_oversized_frame_length() -> None:
-    with pytest.raises(ClusterError, match="announces"):
+    with pytest.raises(ClusterError, match="control frame length"):
         FrameDecoder(pb.ToSlot).feed(b"\xff\xff\xff\xff")
 
 
 def test_encode_rejects_oversized_message(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(frames, "FRAME_BYTES_MAX", 10)
-    with pytest.raises(ClusterError, match="longer than 10 bytes"):
+    with pytest.raises(ClusterError, match="exceeds the limit of 10 bytes"):
         encode(event(b"x" * 20))

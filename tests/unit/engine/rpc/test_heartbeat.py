@@ -26,7 +26,7 @@ def test_monitor_restarts_timeout_after_own_pause() -> None:
     monitor: HeartbeatMonitor[str] = HeartbeatMonitor(timeout_ms=50)
     monitor.handle(Joined("a", at_ms=0))
     assert monitor.handle(Tick(10)) == [Request("a", 1)]
-    assert monitor.handle(Tick(1_000)) == [Request("a", 2)], "suspended, and taken up again"
+    assert monitor.handle(Tick(1_000)) == [Request("a", 2)], "the monitor was suspended and resumed"
     assert monitor.handle(Tick(1_040)) == [Request("a", 3)]
     assert monitor.handle(Tick(1_051)) == [HeartbeatTimedOut("a", 51)]
 

@@ -267,7 +267,7 @@ def test_ttl_supports_refresh_on_read_and_returning_expired_values() -> None:
     for _ in range(3):
         clock.advance(8)
         assert reads.value() == 1
-    assert shows.value() == 2 and shows.value() is None, "shown once, then cleaned up"
+    assert shows.value() == 2 and shows.value() is None, "returned once, then cleaned up"
 
 
 def test_namespace_merge_skips_expired_values() -> None:
@@ -290,7 +290,9 @@ def test_namespace_merge_skips_expired_values() -> None:
         state.merge_namespaces("k", 3, [1, 2, 3])
     assert [state.get() for state in states] == [[3, 2], 5, 2.5]
     clock.advance(6)
-    assert [state.get() for state in states] == [[3], 5, 2.5], "values live from the merge on"
+    assert [state.get() for state in states] == [[3], 5, 2.5], (
+        "merging must restart the TTL of values"
+    )
 
 
 def test_ttl_can_be_enabled_on_restored_state() -> None:
@@ -375,7 +377,7 @@ def test_list_state_rejects_none_with_and_without_ttl() -> None:
     for descriptor in (expiring, ListStateDescriptor("l", LONG)):
         state = one.get_state(descriptor)
         for write in (state.add, lambda value, state=state: state.add_all([1, value])):
-            with pytest.raises(StateError, match="None was added"):
+            with pytest.raises(StateError, match="cannot add None"):
                 write(None)
         assert state.get() == []
 

@@ -45,7 +45,7 @@ def test_operator_state_rejects_incompatible_descriptor() -> None:
             again.get_broadcast_state(MapStateDescriptor("rules", Types.STRING(), Types.STRING()))
         with pytest.raises(StateError, match=r"as List<Long>, and is declared as List<String>"):
             again.get_list_state(ListStateDescriptor("offsets", Types.STRING()))
-        with pytest.raises(StateError, match="as list state and as union list state"):
+        with pytest.raises(StateError, match="as both list state and union list state"):
             again.get_union_list_state(OFFSETS)
         assert list(again.get_list_state(OFFSETS)) == [5]
 
@@ -56,5 +56,5 @@ def test_broadcast_state_view_is_read_only() -> None:
     view = ReadOnlyView(state)
     assert view["a"] == 1 and "a" in view and list(view) == ["a"] and view.values() == [1]
     assert not view.is_empty() and view.items() == [("a", 1)]
-    with pytest.raises(StateError, match="not broadcast"):
+    with pytest.raises(StateError, match="non-broadcast side"):
         view.clear()

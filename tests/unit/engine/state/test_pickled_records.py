@@ -65,7 +65,7 @@ def test_reading_does_not_execute_code(tmp_path: Path, name: str) -> None:
     assert not mark.exists()
     with suppress(Exception):
         pickle.loads(data)
-    assert mark.exists(), "it would have"
+    assert mark.exists(), "pickle.loads must execute the payload"
 
 
 def test_reading_does_not_import_modules() -> None:
@@ -79,7 +79,7 @@ def test_reading_does_not_modify_classes() -> None:
             list(records_in(change(module, name, "harmed")))
         assert not hasattr(getattr(sys.modules[module], name), "harmed")
     pickle.loads(change("collections", "Counter", "harmed"))
-    assert collections.Counter.harmed == 1, "it would have been"
+    assert collections.Counter.harmed == 1, "pickle.loads must modify the class"
     del collections.Counter.harmed
 
 
@@ -160,5 +160,5 @@ def test_objects_are_decoded_as_plain_values(value: Any, read: Any) -> None:
 
 
 def test_invalid_pickle_raises_state_error() -> None:
-    with pytest.raises(StateError, match="no pickle that can be read"):
+    with pytest.raises(StateError, match="not a readable pickle"):
         list(records_in(b"\x80\x05nonsense"))

@@ -62,7 +62,7 @@ def test_restored_objects_use_methods_of_restoring_program() -> None:
     new = cloudpickle_io.loads(program("new")[0])
     [values] = pickling.loads_all(data)
     assert [one.text() for one in values] == ["new 1", "new 2"]
-    assert type(values[0]) is type(new(3)), "isinstance holds"
+    assert type(values[0]) is type(new(3)), "isinstance checks must work on restored objects"
 
 
 def test_class_not_yet_loaded_is_fetched_from_job() -> None:
@@ -81,7 +81,7 @@ print(next(pickling.loads_all({data!r})).text())
 """
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.splitlines() == [
-        "state holds objects of __main__.Reading, which the program does not have",
+        "state contains objects of __main__.Reading, which the program does not define",
         "x 1",
     ]
 

@@ -22,7 +22,7 @@ def written() -> io.BytesIO:
     pieces = [Piece(COUNTS, 2, b"one"), Piece(COUNTS, 1, b"more"), items_piece("own", [1, "x"])]
     file = io.BytesIO()
     sizes = list(write_snapshot(file, {"a" * 32: pieces, "b" * 32: [], "c" * 32: pieces[:1]}))
-    assert len(sizes) == 6, "others have their turn after each piece, and before the first"
+    assert len(sizes) == 6, "the writer must yield before the first piece and after each piece"
     return file
 
 

@@ -37,7 +37,7 @@ def test_make_tmp_dir_creates_directory(tmp_path: Path) -> None:
     TaskManagerSettings(tmp_dir=str(directory)).make_tmp_dir()
     assert directory.is_dir()
     TaskManagerSettings(tmp_dir=None).make_tmp_dir()
-    with pytest.raises(ConfigurationError, match="temporary files cannot be written to /dev/null"):
+    with pytest.raises(ConfigurationError, match="cannot write temporary files to /dev/null"):
         TaskManagerSettings(tmp_dir=f"{os.devnull}/x").make_tmp_dir()
 
 
@@ -45,7 +45,7 @@ def test_make_tmp_dir_rejects_world_writable_parent_without_sticky_bit(tmp_path:
     old = os.umask(0)
     try:
         TaskManagerSettings(tmp_dir=str(tmp_path / "new")).make_tmp_dir()
-        with pytest.raises(ConfigurationError, match="can exchange files"):
+        with pytest.raises(ConfigurationError, match="can replace files"):
             TaskManagerSettings(tmp_dir=str(tmp_path / "open" / "new")).make_tmp_dir()
     finally:
         os.umask(old)

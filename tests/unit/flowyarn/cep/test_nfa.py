@@ -77,7 +77,7 @@ class TestTimeBetween:
 
     def test_window_time_longer_than_within_is_rejected(self):
         pattern = begin("a").times(1, 3, window_time=30).within(20)
-        with pytest.raises(ProgramError, match="from event to event of 'a' is longer"):
+        with pytest.raises(ProgramError, match="between events of 'a' exceeds"):
             NFA(pattern)
 
 
@@ -284,7 +284,7 @@ class TestGroups:
 
     def test_looping_group_that_can_match_no_events_is_rejected(self):
         loop = begin("c").next(begin("a").optional()).one_or_more()
-        with pytest.raises(ProgramError, match="no event at all .* several times") as refused:
+        with pytest.raises(ProgramError, match="zero events cannot be repeated") as refused:
             NFA(loop)
         assert "mandatory, such as 'a'" in str(refused.value)
 
@@ -385,7 +385,7 @@ class TestSkip:
         skip = AfterMatchSkipStrategy.skip_to_first("b").throw_exception_on_miss()
         pattern = begin("a", skip).next("b").where(like("b")).optional().next("c").where(like("c"))
         assert found(pattern, "a b c") == ["a b c"]
-        with pytest.raises(ProgramError, match="no event of 'b' behind its first"):
+        with pytest.raises(ProgramError, match="cannot skip to 'b'"):
             found(pattern, "a c")
 
     def test_skip_to_empty_stage_discards_nothing(self):
@@ -444,7 +444,7 @@ def test_nfa_of_long_pattern_can_be_pickled():
 def test_nfa_rejects_invalid_patterns():
     with pytest.raises(ProgramError, match="without within"):
         NFA(begin("a").not_followed_by("n"))
-    with pytest.raises(ProgramError, match="which the pattern has not"):
+    with pytest.raises(ProgramError, match="refers to unknown pattern"):
         NFA(begin("a", AfterMatchSkipStrategy.skip_to_last("z")))
 
 

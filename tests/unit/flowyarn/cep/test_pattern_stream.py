@@ -133,7 +133,7 @@ def test_comparator_orders_events_with_equal_timestamps() -> None:
         assert harness.records == []
         harness.advance_time(1)
         assert harness.records == [2, 3]
-    with pytest.raises(ArgumentTypeError, match="not a comparator"):
+    with pytest.raises(ArgumentTypeError, match="comparator must be callable"):
         CEP.pattern(keyed, pattern, "time")
 
 
@@ -175,7 +175,7 @@ def test_condition_context_exposes_timestamp_and_processing_time(tmp_path) -> No
 
 def test_event_without_timestamp_raises() -> None:
     harness = operator(lambda p: p.process(Report())).open()
-    with pytest.raises(ProgramError, match="without timestamp"):
+    with pytest.raises(ProgramError, match="without a timestamp"):
         harness.process_elements(("a", 1))
         harness.end_input()
 
@@ -259,7 +259,7 @@ def test_invalid_arguments_are_rejected() -> None:
         streamed(lambda p: p.process(len))
     with pytest.raises(ArgumentTypeError, match="callable"):
         streamed(lambda p: p.select(5))
-    with pytest.raises(ArgumentTypeError, match="go together"):
+    with pytest.raises(ArgumentTypeError, match="must be specified together"):
         streamed(lambda p: p.select(len, timeout_tag=CUT))
     with pytest.raises(ArgumentTypeError, match="OutputTag"):
         streamed(lambda p: p.side_output_late_data("late"))

@@ -171,7 +171,7 @@ def test_cluster_address_is_read_from_configuration(jobs, nothing_else, capsys):
 def test_commands_fail_without_cluster(capsys):
     assert flow(["list"]) == 1
     first, hint = capsys.readouterr().err.splitlines()
-    assert first == "error: no cluster is named, and none runs on this machine"
+    assert first == "error: no cluster is specified, and none is running on this machine"
     assert "flow cluster start" in hint
     assert flow(["cancel", A, "-t", "local"]) == 1
     assert "embedded jobs cannot be reached" in capsys.readouterr().err
@@ -182,7 +182,7 @@ def test_stale_address_is_ignored_with_warning(capsys):
     (installation_directory() / "flowyarn-1-standalone.json").write_text(json.dumps(dead))
     assert flow(["list"]) == 1
     warning, error, _ = capsys.readouterr().err.splitlines()
-    assert warning.startswith("warning: ") and "does not run any more" in warning
+    assert warning.startswith("warning: ") and "is no longer running" in warning
     assert error.startswith("error: no cluster")
 
 
@@ -200,14 +200,14 @@ def test_cancel_prints_location_of_retained_checkpoint(cluster, capsys, deleted,
     latest = {"completed": {"external_path": "/c/a/chk-7"}}
     cluster.answers["GET", f"/v1/jobs/{A}/checkpoints"] = 200, {"latest": latest}
     assert flow(["cancel", "-m", cluster.address, A]) == 0
-    assert re.findall("stays in (.*):", capsys.readouterr().out) == told
+    assert re.findall("is retained in (.*)[.] Restore", capsys.readouterr().out) == told
 
 
 def test_cancel_of_unknown_job_fails(cluster, capsys):
     assert flow(["cancel", "-m", cluster.address, A]) == 1
     found = capsys.readouterr()
     assert found.out == f"Cancelling job {A}.\n"
-    assert found.err.startswith(f"error: the cluster knows no job {A}\n")
+    assert found.err.startswith(f"error: job {A} not found on the cluster\n")
 
 
 def test_cancel_accepts_unique_job_id_prefix(cluster, capsys):
@@ -219,7 +219,7 @@ def test_cancel_accepts_unique_job_id_prefix(cluster, capsys):
     assert f"Cancelled job {A}." in capsys.readouterr().out
     for part, words in (("f" * 8, "2 jobs"), ("0123abcd", "no jobs")):
         assert flow(["cancel", "-m", cluster.address, part]) == 2
-        assert f"{words} of the cluster have an id that begins" in capsys.readouterr().err
+        assert f"{words} on the cluster have an ID that starts" in capsys.readouterr().err
 
 
 def test_cancel_rejects_missing_or_invalid_job_id(capsys):

@@ -74,18 +74,18 @@ def test_help_is_shown_without_command(capsys):
 @pytest.mark.parametrize(
     ("line", "message", "hint"),
     [
-        ("lits", "there is no command 'lits'", "did you mean `flow list`?"),
+        ("lits", "unknown command 'lits'", "did you mean `flow list`?"),
         (
             "x",
-            "there is no command 'x'",
-            "known: apply, cancel, checkpoint, cluster, debug, history-server, info",
+            "unknown command 'x'",
+            "available commands: apply, cancel, checkpoint, cluster, debug, history-server, info",
         ),
-        ("run -paralelism 3 x.py", "there is no option -paralelism", "did you mean --parallelism?"),
-        ("run --detach x.py", "there is no option --detach", "did you mean --detached?"),
-        ("list -al", "there is no option -al", "did you mean"),
+        ("run -paralelism 3 x.py", "unknown option -paralelism", "did you mean --parallelism?"),
+        ("run --detach x.py", "unknown option --detach", "did you mean --detached?"),
+        ("list -al", "unknown option -al", "did you mean"),
         ("run -p 0 x.py", "invalid value for '-p'", "flow run --help"),
         ("run -p", "requires an argument", "flow run --help"),
-        ("list -D nothing", "-D nothing: not a key and a value", "key=value"),
+        ("list -D nothing", "-D nothing: not a key-value pair", "key=value"),
         ("list more", "unexpected extra argument", "flow list --help"),
     ],
 )
@@ -101,9 +101,9 @@ def test_kubernetes_session_requires_valid_cluster_id_and_kubeconfig(capsys, mon
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "none"))
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     assert flow(["list", "-t", "kubernetes-session"]) == 1
-    assert "no cluster on Kubernetes is named" in said(capsys)[1]
+    assert "no Kubernetes cluster ID is configured" in said(capsys)[1]
     assert flow(["list", "-t", "kubernetes-session", "-Dkubernetes.cluster-id=x"]) == 1
-    assert "no Kubernetes cluster is configured here" in said(capsys)[1]
+    assert "no Kubernetes cluster is configured" in said(capsys)[1]
     assert kubernetes_session(["-Dkubernetes.cluster-id=Not_A_Name"]) == 1
     assert "'Not_A_Name' is not allowed" in said(capsys)[1]
 
@@ -112,7 +112,7 @@ def test_yarn_session(capsys):
     assert yarn_session(["--help"]) == 0
     assert "YARN" in said(capsys)[0]
     assert yarn_session(["-n", "2", "-jm", "1024"]) == 1
-    assert said(capsys)[1].startswith("error: no Hadoop cluster is configured here")
+    assert said(capsys)[1].startswith("error: no Hadoop cluster is configured:")
 
 
 def test_closed_stdout_pipe_prints_no_error():
@@ -126,9 +126,7 @@ def test_deleted_working_directory_is_reported(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(gone)
     gone.rmdir()
     assert flow(["run", "job.py"]) == 1
-    assert capsys.readouterr().err.startswith(
-        "error: the working directory does not exist any more"
-    )
+    assert capsys.readouterr().err.startswith("error: the working directory no longer exists")
 
 
 def test_full_disk_is_reported():

@@ -53,9 +53,9 @@ def test_output_option_writes_full_profile_to_file(profiled, tmp_path, capsys, n
 @pytest.mark.parametrize(
     ("options", "error"),
     [
-        (["-o", "p.png"], "does not say what to write"),
-        (["-o", "no/such/p.svg"], "there is no directory for"),
-        (["-o", "p.svg", "--json"], "take one"),
+        (["-o", "p.png"], "cannot infer the output format"),
+        (["-o", "no/such/p.svg"], "the parent directory of"),
+        (["-o", "p.svg", "--json"], "are mutually exclusive"),
         (["--seconds", "0"], "is not in the range"),
     ],
 )

@@ -101,9 +101,9 @@ def test_dispose(job, capsys):
     [
         ("savepoint", "Specify a JobID to trigger a savepoint"),
         ("stop -p /s", 'Cannot parse JobID from "/s"'),
-        (f"savepoint -type native {A}", "there are no savepoints of type 'native'"),
+        (f"savepoint -type native {A}", "unsupported savepoint type 'native'"),
         (f"savepoint {A} --state count", "are for `flow savepoint inspect PATH`"),
-        ("savepoint inspect", "which savepoint?"),
+        ("savepoint inspect", "the savepoint path is missing"),
     ],
 )
 def test_invalid_command_lines_are_rejected(job, capsys, line, message):

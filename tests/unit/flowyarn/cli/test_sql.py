@@ -47,7 +47,7 @@ def test_show_statements_and_stop_of_unknown_job(capsys: pytest.CaptureFixture[s
     assert json.loads(tables) == {"table name": "t"}
     assert json.loads(columns)["type"] == "INT"
     assert statement[0].startswith("CREATE TABLE")
-    with pytest.raises(SqlError, match="no job 'x' was started here"):
+    with pytest.raises(SqlError, match="job 'x' was not started by this shell"):
         shell().run("STOP JOB 'x'")
 
 
@@ -59,4 +59,4 @@ def test_failed_query_hints_at_running_insert(tmp_path: Path) -> None:
             INSERT INTO t SELECT 1;
             SELECT * FROM t;
         """)
-    assert "an INSERT still ran" in (raised.value.hint or "")
+    assert "an INSERT was still running" in (raised.value.hint or "")

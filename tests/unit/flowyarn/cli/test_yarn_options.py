@@ -80,21 +80,33 @@ def test_per_job_target_aliases(ran, line):
 @pytest.mark.parametrize(
     ("line", "code", "words"),
     [
-        ("run -m yarn-cluster -yz ns job.py", 2, "-yz: clusters on YARN keep nothing in ZooKeeper"),
-        ("run -m yarn-cluster -yn two job.py", 2, "-yn two: not a whole number"),
-        ("run -m yarn-cluster -ys 0 job.py", 2, "-ys 0: not a whole number of at least 1"),
-        ("run -m yarn-cluster -yjm lots job.py", 2, "-yjm lots: not a size of memory"),
-        ("run -m yarn-cluster -yjm 256 job.py", 2, "-yjm 256: such a container needs 512 MiB"),
-        ("run -yjm 1024 job.py", 2, "-yjm: there is no new cluster on YARN"),
-        ("run -yid application_1_0002 -yn 2 job.py", 2, "-yn: there is no new cluster on YARN"),
-        ("run -t yarn-session job.py", 1, "no session on YARN is named"),
+        ("run -m yarn-cluster -yz ns job.py", 2, "-yz: clusters on YARN do not use ZooKeeper"),
+        ("run -m yarn-cluster -yn two job.py", 2, "-yn two: expected an integer"),
+        ("run -m yarn-cluster -ys 0 job.py", 2, "-ys 0: expected an integer of at least 1"),
+        ("run -m yarn-cluster -yjm lots job.py", 2, "-yjm lots: invalid memory size"),
+        (
+            "run -m yarn-cluster -yjm 256 job.py",
+            2,
+            "-yjm 256: the container needs at least 512 MiB",
+        ),
+        ("run -yjm 1024 job.py", 2, "-yjm: only valid when starting a new YARN cluster"),
+        (
+            "run -yid application_1_0002 -yn 2 job.py",
+            2,
+            "-yn: only valid when starting a new YARN cluster",
+        ),
+        ("run -t yarn-session job.py", 1, "no YARN session is specified"),
         ("run-application -", 2, "a program that runs on the cluster must be a file"),
         ("run-application -d job.py", 1, "HADOOP_CONF_DIR is not set"),
-        ("list -t yarn-session", 1, "no session on YARN is named"),
-        ("list -yid nonsense", 2, "'nonsense' is not the id of an application"),
-        ("logs -yid nonsense", 2, "'nonsense' is not the id of an application"),
-        ("logs nonsense", 2, "'nonsense' is not the id of an application"),
-        ("logs application_1_0002 -yid application_1_0002", 2, "an application is named twice"),
+        ("list -t yarn-session", 1, "no YARN session is specified"),
+        ("list -yid nonsense", 2, "'nonsense' is not an application ID"),
+        ("logs -yid nonsense", 2, "'nonsense' is not an application ID"),
+        ("logs nonsense", 2, "'nonsense' is not an application ID"),
+        (
+            "logs application_1_0002 -yid application_1_0002",
+            2,
+            "the application is specified twice",
+        ),
     ],
 )
 def test_invalid_yarn_options_are_reported(ran, capsys, line, code, words):
@@ -106,9 +118,9 @@ def test_invalid_yarn_options_are_reported(ran, capsys, line, code, words):
     ("line", "code", "words"),
     [
         ("-z ns", 2, "-z: "),
-        ("-jm 256", 2, "-jm 256: such a container needs 512 MiB"),
-        ("-id application_1_0002 -n 2", 2, "-n describe a new cluster"),
-        ("-id nonsense", 2, "'nonsense' is not the id"),
+        ("-jm 256", 2, "-jm 256: the container needs at least 512 MiB"),
+        ("-id application_1_0002 -n 2", 2, "options for a new cluster (-n)"),
+        ("-id nonsense", 2, "'nonsense' is not an application ID"),
         ("-n 1 -s 1 -st -jm 1024 -tm 1024 -nm x -qu y", 1, "HADOOP_CONF_DIR is not set"),
         ("-q", 1, "HADOOP_CONF_DIR is not set"),
     ],
@@ -120,9 +132,9 @@ def test_invalid_yarn_session_options_are_reported(capsys, line, code, words):
 
 def test_empty_application_id_is_rejected(capsys):
     assert flow(["cancel", "-yid", "", "0" * 32]) == 2
-    assert "-yid has no application's id" in capsys.readouterr().err
+    assert "-yid requires an application ID" in capsys.readouterr().err
     assert yarn_session(["-id", ""]) == 2
-    assert "-id has no application's id" in capsys.readouterr().err
+    assert "-id requires an application ID" in capsys.readouterr().err
 
 
 def test_properties_file_selects_session_by_default(ran, capsys):
@@ -130,7 +142,7 @@ def test_properties_file_selects_session_by_default(ran, capsys):
     write_properties(path, LastSession("application_1_0009"))
     assert flow(["run", "job.py"]) == 1
     said = capsys.readouterr().err
-    assert "HADOOP_CONF_DIR is not set" in said and "leads to that cluster" in said
+    assert "HADOOP_CONF_DIR is not set" in said and "points to that cluster" in said
     assert "stale" not in said
     assert flow(["run", "-t", "local", "job.py"]) == 0
     assert flow(["run", "-m", "host:1", "job.py"]) == 0
@@ -152,12 +164,12 @@ def test_world_writable_or_symlinked_properties_file_is_rejected(ran, capsys):
     write_properties(path, LastSession("application_1_0009"))
     path.chmod(0o666)
     assert flow(["run", "job.py"]) == 1
-    assert "is not believed: others may write it" in capsys.readouterr().err
+    assert "is not trusted: it is writable by other users" in capsys.readouterr().err
     path.unlink()
     (path.parent / "elsewhere").write_text("applicationID=application_1_0009\n")
     path.symlink_to(path.parent / "elsewhere")
     assert flow(["run", "job.py"]) == 1
-    assert "is not believed" in capsys.readouterr().err
+    assert "is not trusted" in capsys.readouterr().err
 
 
 def test_memory_option_defaults_to_mebibytes():

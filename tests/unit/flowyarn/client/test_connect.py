@@ -105,7 +105,9 @@ def test_token_is_sent_only_to_cluster_with_same_secret(secret):
         connect(own).get("/jobs")
         assert server.tokens == [f"Bearer {rest_token(b'a' * 32)}"]
         for other in ({"security.internal.secret-file": secret("b")}, {"security.rest.token": "t"}):
-            with pytest.raises(AuthenticationError, match="does not prove to be the cluster"):
+            with pytest.raises(
+                AuthenticationError, match="cannot verify the identity of the server"
+            ):
                 connect({"rest.address": server.address} | other).get("/jobs")
         assert len(server.tokens) == 1
 
@@ -121,7 +123,7 @@ def test_plain_http_server_receives_no_token_or_program_by_default(secret):
         values["security.internal.secret-file"] = secret("a")
         client = connect(values)
         assert client.get("/jobs") == {}
-        with pytest.raises(AuthenticationError, match="may be anybody's"):
+        with pytest.raises(AuthenticationError, match="unauthenticated server"):
             client.submit(b"program", {})
         connect(values | {"security.ssl.rest.enabled": "false"}).get("/jobs")
         tokens = [headers.get("Authorization") for _, _, headers, _ in cluster.requests]
@@ -166,7 +168,7 @@ def test_rpc_server_cannot_redirect_client_to_another_host(directory, monkeypatc
                 client = connect({"rest.address": f"127.0.0.1:{port}"})
                 with pytest.raises(ClusterUnreachableError):
                     await asyncio.to_thread(client.get, "/jobs")
-                with pytest.raises(AuthenticationError, match="may be anybody's"):
+                with pytest.raises(AuthenticationError, match="unauthenticated server"):
                     await asyncio.to_thread(client.submit, b"program", {})
             finally:
                 await rpc.stop(0.1)

@@ -26,7 +26,7 @@ def test_relative_checkpoint_paths_are_made_absolute(tmp_path, monkeypatch):
 
 
 def test_empty_recovery_path_is_rejected():
-    with pytest.raises(ConfigurationError, match="names no checkpoint"):
+    with pytest.raises(ConfigurationError, match=r"\(`-s`\) is empty"):
         built(**{BEGIN: ""})
 
 

@@ -72,7 +72,7 @@ def test_job_failure_includes_user_traceback(cluster, job):
 def test_failure_without_message_shows_exception_class():
     cause = {"class": "AssertionError", "message": "", "stack-trace": "Traceback ..."}
     assert failed_job(JOB, cause).message == f"job {JOB} failed: AssertionError"
-    assert failed_job(JOB, {}).message == f"job {JOB} failed: no reason is known"
+    assert failed_job(JOB, {}).message == f"job {JOB} failed: unknown cause"
 
 
 def test_failure_cause_in_flink_format_is_parsed(cluster, job):
@@ -101,7 +101,7 @@ def test_unreachable_job_manager_is_retried_until_timeout():
     slept = []
     rest = RestClient("127.0.0.1:1")
     job = RestJobClient(rest, JOB, sleep=slept.append)
-    with pytest.raises(ClusterUnreachableError, match=f"lost while job {JOB}") as caught:
+    with pytest.raises(ClusterUnreachableError, match=f"while waiting for job {JOB}") as caught:
         job.get_job_execution_result().result()
     assert "127.0.0.1:1 cannot be reached" in caught.value.detail
     assert 5.0 <= sum(slept) < 6.0

@@ -97,15 +97,15 @@ def test_module_is_selected_by_name():
 @pytest.mark.parametrize(
     ("said", "kind", "reason"),
     [
-        ({"path": None}, UsageError, "no program was given"),
-        ({"path": ""}, UsageError, "no program was given"),
-        ({"path": "x.py", "module": "y"}, UsageError, "named twice"),
-        ({"path": "nope.py"}, ProgramError, "there is no program nope.py"),
-        ({"path": "app"}, ProgramError, "does not say where it begins"),
-        ({"path": "empty.zip"}, ProgramError, "does not say where it begins"),
+        ({"path": None}, UsageError, "no program specified"),
+        ({"path": ""}, UsageError, "no program specified"),
+        ({"path": "x.py", "module": "y"}, UsageError, "cannot specify both"),
+        ({"path": "nope.py"}, ProgramError, "program not found: nope.py"),
+        ({"path": "app"}, ProgramError, "has no entry point"),
+        ({"path": "empty.zip"}, ProgramError, "has no entry point"),
         ({"path": "fake.zip"}, ProgramError, "not a zip archive"),
         ({"path": "old.jar"}, ProgramError, "Java"),
-        ({"path": "text.txt", "entry": "main"}, ProgramError, "-c cannot look into"),
+        ({"path": "text.txt", "entry": "main"}, ProgramError, "cannot use -c with"),
     ],
 )
 def test_invalid_program_is_rejected(here, said, kind, reason):
@@ -190,16 +190,16 @@ def test_sigint_is_blocked_during_child_startup(here):
 
 def test_nonexistent_interpreter_is_reported(here):
     job = find_program(str(write(here / "job.py")))
-    with pytest.raises(ProgramError, match="/no/python cannot be started"):
+    with pytest.raises(ProgramError, match="cannot start the interpreter .*/no/python"):
         program.run_program(job, [], context_json="{}", interpreter="/no/python")
-    with pytest.raises(ProgramError, match="/no/python cannot be started"):
+    with pytest.raises(ProgramError, match="cannot start the interpreter .*/no/python"):
         program.check_interpreter("/no/python")
 
 
 def test_interpreter_without_flowyarn_is_reported(here):
     fake = write(here / "python", "#!/bin/sh\necho ModuleNotFoundError: nope >&2\nexit 1\n")
     fake.chmod(0o755)
-    with pytest.raises(ProgramError, match="has no flowyarn") as caught:
+    with pytest.raises(ProgramError, match="cannot import flowyarn") as caught:
         program.check_interpreter(str(fake))
     assert caught.value.detail == "ModuleNotFoundError: nope"
 

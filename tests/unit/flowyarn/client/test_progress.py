@@ -156,7 +156,7 @@ def test_failure_is_printed_immediately_if_restart_waits_for_slots(monkeypatch):
     later = replace(waiting, waiting="asked for 1 slot, 0 free; start some")
     assert told_of(monkeypatch, restarted(1, ("a", 6)), under_way, waiting, waiting, later) == [
         "restarted from checkpoint 6 (1st time): a",
-        "restarts when there are enough slots: b",
+        "will restart when enough slots are available: b",
         "waiting: asked for 1 slot, 0 free",
         "waiting: asked for 1 slot, 0 free; start some",
     ]
@@ -201,4 +201,4 @@ def test_unreachable_job_manager_is_reported_once(monkeypatch):
     for _ in range(20):
         assert job.asked.acquire(timeout=DEADLINE_S)
     line.close()
-    assert stream.getvalue() == "waiting: the JobManager does not answer\n"
+    assert stream.getvalue() == "waiting: the JobManager is not responding\n"

@@ -34,7 +34,7 @@ def test_parse_address_normalizes_to_url(said, meant):
 
 @pytest.mark.parametrize("said", ["", "host:port", "ftp://host", "http://host?x=1", "host:99999"])
 def test_invalid_address_raises_usage_error(said):
-    with pytest.raises(UsageError, match="not the address"):
+    with pytest.raises(UsageError, match="invalid JobManager address"):
         parse_address(said)
 
 
@@ -67,7 +67,7 @@ def test_program_is_not_sent_to_unauthenticated_server(cluster):
     client = RestClient(cluster.address)
     assert client.get("/jobs") == {"jobs": []}
     for send in (lambda: client.submit(b"", {}), lambda: client.post("/jobs/x/coordinators/y")):
-        with pytest.raises(AuthenticationError, match="may be anybody's"):
+        with pytest.raises(AuthenticationError, match="unauthenticated server"):
             send()
     assert [method for method, *_ in cluster.requests] == ["GET"]
 
@@ -75,7 +75,7 @@ def test_program_is_not_sent_to_unauthenticated_server(cluster):
 def test_http_error_statuses_map_to_flowyarn_errors(cluster):
     client = RestClient(cluster.address, socket_path=cluster.socket_path)
     cluster.answers["GET", "/v1/jobs/ff"] = 404, {"errors": ["Job ff not found"]}
-    with pytest.raises(JobNotFoundError, match="knows no job ff"):
+    with pytest.raises(JobNotFoundError, match="job ff.* not found on the cluster"):
         client.get("/jobs/ff")
     cluster.answers["GET", "/v1/x"] = 401, {"errors": ["who are you"]}
     with pytest.raises(AuthenticationError) as caught:
@@ -109,7 +109,7 @@ def test_unresponsive_server_times_out():
         client = RestClient(f"127.0.0.1:{silent.getsockname()[1]}", timeout_s=0.05)
         with pytest.raises(ClusterUnreachableError) as caught:
             client.get("/jobs")
-    assert "no answer" in caught.value.detail
+    assert "no response" in caught.value.detail
 
 
 def test_rest_port_is_discovered_through_rpc_port(cluster):
@@ -151,5 +151,5 @@ def test_client_imports_no_heavy_modules():
 @pytest.mark.parametrize("answer", [{"hello": "world"}, b"<html>"])
 def test_response_from_other_service_raises_cluster_error(cluster, answer):
     cluster.answers["GET", "/v1/jobs/overview"] = 200, answer
-    with pytest.raises(ClusterError, match="is no JobManager of flowyarn"):
+    with pytest.raises(ClusterError, match="is not a flowyarn JobManager"):
         RestClient(cluster.address).get("/jobs/overview")["jobs"]

@@ -10,7 +10,7 @@ def test_future_completes_once_with_result():
     future = CompletableFuture()
     assert not future.done()
     assert future.complete(5)
-    assert not future.complete(6), "the first wins"
+    assert not future.complete(6), "the first result must win"
     assert (future.done(), future.result(), future.exception()) == (True, 5, None)
     assert CompletableFuture.completed("x").result() == "x"
 

@@ -32,7 +32,9 @@ def test_wrong_type_error_includes_key_and_value():
 
 def test_configuration_gets_and_sets_by_option():
     conf = Configuration({"execution.buffer-timeout": "5 ms"})
-    assert conf.get(options.BUFFER_TIMEOUT) == Duration.of_millis(5), "an old spelling"
+    assert conf.get(options.BUFFER_TIMEOUT) == Duration.of_millis(5), (
+        "the deprecated key must be read"
+    )
     assert conf.get(options.PARALLELISM_DEFAULT) == 1
     assert conf.get(options.PARALLELISM_DEFAULT, 7) == 7
     assert conf.set(options.PARALLELISM_DEFAULT, 3).get(options.PARALLELISM_DEFAULT, 7) == 3

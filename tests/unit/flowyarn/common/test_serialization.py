@@ -83,7 +83,7 @@ def test_row_field_extractor_returns_bytes_field():
     assert schema == RowFieldExtractorSchema(1) != RowFieldExtractorSchema(0)
     assert schema.serialize(Row("a", b"key")) == schema.serialize(("a", b"key")) == b"key"
     assert schema.serialize(None) == schema.serialize(Row("a", None)) == b""
-    with pytest.raises(TypeError, match="field 1 .* holds no bytes"):
+    with pytest.raises(TypeError, match="field 1 .* is not bytes"):
         schema.serialize(Row("a", "key"))
     with pytest.raises(ValueError, match="must be non-negative, got: -1"):
         RowFieldExtractorSchema(-1)

@@ -58,7 +58,9 @@ def test_row_type_exposes_field_names_and_types():
     assert row_type.get_field_index("b") == 1
     assert row_type.get_field_index("c") == -1
     assert RowTypeInfo([Types.INT()]).get_field_names() == ["f0"]
-    assert row_type == Types.ROW([Types.STRING(), Types.INT()]), "names do not count, as in Flink"
+    assert row_type == Types.ROW([Types.STRING(), Types.INT()]), (
+        "equality must ignore field names, as in Flink"
+    )
     with pytest.raises(ValueError):
         RowTypeInfo([Types.INT()], ["a", "b"])
 

@@ -93,7 +93,7 @@ def test_row_maker_creates_independent_rows():
     rows = row_maker(["a", "b"])([(1, 2), [3, 4]])
     assert rows == [Row(a=1, b=2), Row(a=3, b=4)]
     rows[0].set_field_names(["x", "y"])
-    assert rows[1].a == 3, "the names of the others stay"
+    assert rows[1].a == 3, "other rows must keep their field names"
     assert row_maker(None)([(1,)]) == [Row(1)]
 
 

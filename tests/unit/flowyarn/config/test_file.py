@@ -63,7 +63,7 @@ def test_command_line_overrides_deprecated_key_in_file(write):
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("a: b: c\n", ["line 1", "not YAML"]),
+        ("a: b: c\n", ["line 1", "invalid YAML"]),
         ("rest.port: 1\n  x: [\n", ["line 2"]),
         ("rest.port:1\n", ["line 1", "key: value"]),
         ("- a\n", ["line 1"]),
@@ -111,7 +111,7 @@ def test_unreadable_file_error_includes_file_name(tmp_path):
 def test_explicit_directory_without_config_file_causes_warning(tmp_path):
     told = []
     assert not load_configuration(tmp_path, warn=told.append).to_dict()
-    assert told == [f"there is no flow-conf.yaml in {tmp_path}: options have their defaults"]
+    assert told == [f"flow-conf.yaml not found in {tmp_path}; using default values"]
 
 
 def test_empty_file_is_accepted(write):

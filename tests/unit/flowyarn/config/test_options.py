@@ -60,7 +60,7 @@ def test_every_option_is_used_or_marked_as_no_effect(option, read_options):
     # An option whose key contains a user-defined name is read by prefix. See
     # test_application_options.py.
     read = "<name>" in option.key or {name, f'"{option.key}"'} & read_options
-    assert read, f"{option.key}: nobody acts on it, so it must be refused"
+    assert read, f"{option.key}: the option is never read, so it must be rejected"
 
 
 def test_all_unsupported_flink_options_are_rejected():

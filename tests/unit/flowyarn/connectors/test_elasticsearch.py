@@ -106,7 +106,7 @@ def test_emitter_converts_dicts_and_rows_to_documents(record: Any) -> None:
 
 
 def test_emitter_rejects_non_document_record() -> None:
-    with pytest.raises(OutputError, match="a document is a dict or a Row with field names, not 5"):
+    with pytest.raises(OutputError, match="must be a dict or a Row with field names, got 5"):
         NUMBERS.emit(5, WriteContext())
 
 
@@ -122,11 +122,11 @@ def test_builder_rejects_invalid_configuration() -> None:
     assert "call set_emitter()" in message(lambda one: one.build())
     assert "call set_hosts()" in message(lambda one: one.set_emitter(NUMBERS).build())
     for host in ("ftp://a:1", "a:b", "http://a/path", ":9200"):
-        assert "is no host" in message(lambda one, host=host: one.set_hosts(host))
+        assert "is not a valid host" in message(lambda one, host=host: one.set_hosts(host))
     assert "hush" not in message(lambda one: one.set_hosts("http://me:hush@a:1"))
     exactly = DeliveryGuarantee.EXACTLY_ONCE
-    assert "give documents ids" in message(lambda one: one.set_delivery_guarantee(exactly))
-    assert "makes no sense" in message(lambda one: one.set_bulk_flush_max_actions(0))
+    assert "with document IDs" in message(lambda one: one.set_delivery_guarantee(exactly))
+    assert "must be positive" in message(lambda one: one.set_bulk_flush_max_actions(0))
 
 
 def test_sink_repr_hides_credentials() -> None:
@@ -276,7 +276,7 @@ def test_only_operations_rejected_by_overloaded_server_are_retried(server: Serve
 @pytest.mark.parametrize("answer", [503, [429, 429]])
 def test_write_fails_after_max_retries(server: Server, answer: Any) -> None:
     server.answers = [answer] * 3
-    with pytest.raises(OutputError, match=f"{server.address} takes no documents now"):
+    with pytest.raises(OutputError, match=f"{server.address} is temporarily rejecting documents"):
         write(builder(server), range(2))
     assert len(server.bulks) == 3
 
@@ -285,7 +285,7 @@ def test_rejected_document_fails_job(server: Server) -> None:
     server.answers = [[200, 400]]
     with pytest.raises(OutputError) as raised:
         write(builder(server), range(2))
-    assert "refuses to index a document in numbers" in str(raised.value)
+    assert "rejected the request to index a document in numbers" in str(raised.value)
     assert 't: it failed; u: no number\ndocument: {"n": 1}' in str(raised.value)
 
 
@@ -337,7 +337,7 @@ def test_async_error_is_raised_without_new_records(server: Server) -> None:
     server.answers = [[400]]
     writer = builder(server).set_bulk_flush_max_actions(1).build().create_writer(context)
     writer.write({"n": 1}, WriteContext())
-    with pytest.raises(OutputError, match="refuses to index"):
+    with pytest.raises(OutputError, match="rejected the request to index"):
         while True:
             context.fire()
     writer.close()
@@ -399,7 +399,7 @@ def test_request_includes_credentials_headers_path_prefix_and_type(server: Serve
 
 @pytest.mark.parametrize(
     ("status", "message"),
-    [(401, "refuses the user me"), (403, "refuses the user me"), (413, "max_size_mb")],
+    [(401, "rejected the user me"), (403, "rejected the user me"), (413, "max_size_mb")],
 )
 def test_rejected_request_error_explains_cause(server: Server, status: int, message: str) -> None:
     server.answers = [status]

@@ -157,7 +157,9 @@ def test_restore_from_any_checkpoint_emits_each_record_exactly_once(tmp_path, pa
         found = job.records + restored.records
         assert sorted(found) == expected
         order = [record[0] for record in found]
-        assert order == sorted(order), "no source begins before the one before has ended"
+        assert order == sorted(order), (
+            "a source must not start before the previous source has finished"
+        )
         if ended:
             break
         steps += 1
@@ -166,9 +168,9 @@ def test_restore_from_any_checkpoint_emits_each_record_exactly_once(tmp_path, pa
 
 def test_builder_validates_sources_and_derives_boundedness_and_type(tmp_path):
     watched = text(tmp_path).monitor_continuously(Duration.of_seconds(1)).build()
-    with pytest.raises(ConfigurationError, match="nothing can follow .*: it has no end"):
+    with pytest.raises(ConfigurationError, match="cannot add a source after the unbounded source"):
         HybridSource.builder(watched).add_source(text(tmp_path).build())
-    with pytest.raises(ConfigurationError, match="made of sources"):
+    with pytest.raises(ConfigurationError, match="must be a Source"):
         HybridSource.builder(text(tmp_path))
     source = HybridSource.builder(text(tmp_path).build()).add_source(watched).build()
     assert source.boundedness is Boundedness.CONTINUOUS_UNBOUNDED

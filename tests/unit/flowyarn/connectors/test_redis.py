@@ -20,9 +20,9 @@ from flowyarn.errors import ConfigurationError
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ((RedisCommand.HSET,), "HSET needs an additional key"),
-        ((RedisCommand.SETEX,), "SETEX needs a time to live"),
-        ((RedisCommand.ZADD, "name", 5), "ZADD takes no additional TTL"),
+        ((RedisCommand.HSET,), "HSET requires an additional key"),
+        ((RedisCommand.SETEX,), "SETEX requires a time to live"),
+        ((RedisCommand.ZADD, "name", 5), "ZADD does not support an additional TTL"),
     ],
 )
 def test_command_description_validates_arguments(arguments: tuple[Any, ...], message: str) -> None:
@@ -31,7 +31,7 @@ def test_command_description_validates_arguments(arguments: tuple[Any, ...], mes
 
 
 def test_pool_config_requires_host_and_hides_password() -> None:
-    with pytest.raises(ConfigurationError, match="needs a host"):
+    with pytest.raises(ConfigurationError, match="requires a host"):
         FlinkJedisPoolConfig.Builder().build()
     made = FlinkJedisPoolConfig.Builder().set_host("a").set_password("hush").build()
     assert "hush" not in repr(made)
@@ -52,7 +52,7 @@ def test_sink_constructor_reports_invalid_mapper_and_missing_dependency(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     config = FlinkJedisPoolConfig.Builder().set_host("a").build()
-    with pytest.raises(ConfigurationError, match="returns no RedisCommandDescription"):
+    with pytest.raises(ConfigurationError, match="must return a RedisCommandDescription"):
         RedisSink(config, Nothing())
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
     with pytest.raises(ConfigurationError, match=r"pip install 'flowyarn\[redis\]'"):

@@ -66,7 +66,7 @@ def test_invalid_arguments_are_rejected(env) -> None:
         AsyncDataStream.unordered_wait([1], Twice(), 5)
     with pytest.raises(ArgumentTypeError, match="AsyncRetryStrategy"):
         AsyncDataStream.unordered_wait_with_retry(numbers, Twice(), 5, None)
-    with pytest.raises(ArgumentValueError, match="timeout above 0"):
+    with pytest.raises(ArgumentValueError, match="timeout greater than 0"):
         AsyncDataStream.unordered_wait_with_retry(numbers, Twice(), 0, RETRY)
     with pytest.raises(ArgumentValueError, match="capacity"):
         AsyncDataStream.unordered_wait(numbers, Twice(), 5, 0)

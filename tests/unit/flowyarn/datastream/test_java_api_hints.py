@@ -26,18 +26,22 @@ def stream():
 @pytest.mark.parametrize(
     ("cls", "name", "words"),
     [
-        (KeyedProcessFunction.OnTimerContext, "get_state", "in open(), by runtime_context.get_st"),
+        (KeyedProcessFunction.OnTimerContext, "get_state", "get_state(descriptor) in open()"),
         (KeyedProcessFunction.OnTimerContext, "getMapState", "runtime_context.get_map_state(desc"),
-        (KeyedProcessFunction.OnTimerContext, "getCurrentKey", "its name is get_current_key()"),
-        (KeyedProcessFunction.OnTimerContext, "timerService", "its name is timer_service()"),
+        (
+            KeyedProcessFunction.OnTimerContext,
+            "getCurrentKey",
+            "the Python name is get_current_key()",
+        ),
+        (KeyedProcessFunction.OnTimerContext, "timerService", "the Python name is timer_service()"),
         (KeyedProcessFunction.OnTimerContext, "output", "yield tag, value"),
-        (KeyedProcessFunction.OnTimerContext, "collect", "yield what is to be emitted"),
+        (KeyedProcessFunction.OnTimerContext, "collect", "yield the records to emit"),
         (KeyedBroadcastProcessFunction.Context, "getBroadcastState", "get_broadcast_state()"),
         (KeyedBroadcastProcessFunction.OnTimerContext, "get_state", "in open()"),
         (ProcessWindowFunction.Context, "get_state", "context.global_state().get_state("),
-        (RuntimeContext, "getState", "its name is get_state()"),
-        (TimerService, "registerEventTimeTimer", "its name is register_event_time_timer()"),
-        (RichMapFunction, "getRuntimeContext", "its name is get_runtime_context()"),
+        (RuntimeContext, "getState", "the Python name is get_state()"),
+        (TimerService, "registerEventTimeTimer", "the Python name is register_event_time_timer()"),
+        (RichMapFunction, "getRuntimeContext", "the Python name is get_runtime_context()"),
     ],
 )
 def test_missing_java_attribute_error_suggests_python_equivalent(cls, name, words):
@@ -45,9 +49,9 @@ def test_missing_java_attribute_error_suggests_python_equivalent(cls, name, word
     known.__abstractmethods__ = frozenset()
     with pytest.raises(AttributeError) as caught:
         getattr(known(), name)
-    assert str(caught.value).startswith(f"there is no {name}() here: ") and words in str(
-        caught.value
-    )
+    assert str(caught.value).startswith(
+        f"{name}() does not exist in the Python API: "
+    ) and words in str(caught.value)
     assert not hasattr(cls, name)
 
 
@@ -95,7 +99,7 @@ class Late(KeyedProcessFunction):
     ],
 )
 def test_collector_parameter_is_rejected(stream, use, words):
-    with pytest.raises(ArgumentTypeError, match="yield what is to be emitted") as caught:
+    with pytest.raises(ArgumentTypeError, match="yield the records to emit") as caught:
         use(stream)
     assert words in str(caught.value)
 
@@ -110,7 +114,7 @@ def test_method_with_java_name_is_rejected(stream):
         ArgumentTypeError, match=r"Late.onTimer\(\) would never be called"
     ) as caught:
         stream.key_by(len).process(Late())
-    assert "its name is on_timer()" in str(caught.value)
+    assert "the Python name is on_timer()" in str(caught.value)
 
 
 def test_compatible_signatures_are_accepted(stream):

@@ -69,7 +69,7 @@ def test_sum_requires_field_position_or_name(keyed, field):
 def test_aggregate_accepts_multiple_aggregates(keyed):
     made = step(keyed.aggregate([("sum", 1), "count"]))
     assert [(one.kind, one.field) for one in made.spec.aggregates] == [("sum", 1), ("count", None)]
-    with pytest.raises(ValueError, match="no aggregate"):
+    with pytest.raises(ValueError, match="unknown aggregate"):
         keyed.aggregate([("median", 1)])
     with pytest.raises(ValueError, match="at least one"):
         keyed.aggregate([])

@@ -84,7 +84,7 @@ class TestCheckpointConfig:
     def test_invalid_values_are_rejected(self, config):
         with pytest.raises(ValueError, match="larger than or equal to 10"):
             config.set_checkpoint_interval(5)
-        with pytest.raises(TypeError, match="whole number"):
+        with pytest.raises(TypeError, match="must be an integer"):
             config.set_checkpoint_timeout("1 s")
         with pytest.raises(TypeError, match="CheckpointingMode"):
             config.set_checkpointing_mode("EXACTLY_ONCE")
@@ -125,7 +125,7 @@ class TestBackends:
         assert (storage.get_min_file_size_threshold(), storage.get_write_buffer_size()) == (0, 4096)
         with pytest.raises(ValueError, match="threshold"):
             FileSystemCheckpointStorage("file:///a", 2 << 20)
-        with pytest.raises(ValueError, match="path of checkpoints is empty"):
+        with pytest.raises(ValueError, match="checkpoint path is empty"):
             CheckpointConfig(Configuration()).set_checkpoint_storage_dir("")
         assert JobManagerCheckpointStorage().get_max_state_size() == 5 << 20
         configuration = Configuration()

@@ -117,9 +117,9 @@ def test_function_without_return_is_rejected(stream):
             return None
         value == 0  # noqa: B015
 
-    with pytest.raises(TypeError, match="a `return` is missing"):
+    with pytest.raises(TypeError, match="add the missing `return` statement"):
         stream.key_by(lambda value: value).reduce(adds)
-    with pytest.raises(TypeError, match="a `return` is missing"):
+    with pytest.raises(TypeError, match="add the missing `return` statement"):
         stream.filter(is_even)
     stream.map(lambda value: print(value))  # Allowed: this lambda emits None on purpose.
     stream.filter(lambda value: None if value else True)

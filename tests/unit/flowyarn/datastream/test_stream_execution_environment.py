@@ -246,7 +246,7 @@ class TestOptions:
     def test_job_without_sink_logs_warning(self, env, executor, caplog):
         stream = env.from_collection([1, 2]).map(lambda number: number + 1)
         env.execute()
-        assert "no stream of this job ends in a sink" in caplog.text
+        assert "The job has no sink" in caplog.text
         caplog.clear()
         stream.print()
         env.execute()
@@ -256,16 +256,20 @@ class TestOptions:
         env.configure(Configuration().set_string("execution.checkpointing.max-async", "1"))
         options = self.options(env, executor)
         assert "execution.checkpointing.max-async" not in options
-        assert "checkpoints have no such options yet" in caplog.text
+        assert "these checkpointing options are not supported yet" in caplog.text
         caplog.clear()
         self.options(env, executor)
-        assert caplog.text == "", "the second job says it again"
+        assert caplog.text == "", "the warning was repeated for the second job"
 
     @pytest.mark.parametrize(
         ("key", "value", "reason"),
         [
-            ("state.backend", "filesystem", "state lives in memory"),
-            ("state.backend.changelog.enabled", "true", "state backends have no such options"),
+            ("state.backend", "filesystem", "state is stored in memory"),
+            (
+                "state.backend.changelog.enabled",
+                "true",
+                "these state backend options are not supported",
+            ),
         ],
     )
     def test_unsupported_state_option_is_dropped_with_reason(
@@ -341,7 +345,7 @@ class TestOptions:
         env.add_classpaths("file:///kafka.jar")
         options = self.options(env, executor)
         assert options["pipeline.jars"] == "file:///kafka.jar;file:///jdbc.jar;file:///json.jar"
-        assert "pipeline.jars has no effect: there is no JVM" in caplog.text
+        assert "pipeline.jars has no effect: flowyarn has no JVM" in caplog.text
         assert "pipeline.classpaths has no effect" in caplog.text
 
     def test_java_type_registrations_are_stored_in_config(self, env):

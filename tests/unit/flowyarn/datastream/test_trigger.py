@@ -207,7 +207,7 @@ def test_continuous_processing_time_trigger_fires_once_for_past_window():
     assert ctx.processing == {99}
     ctx.processing.clear()
     assert trigger.on_processing_time(99, WINDOW, ctx) is FIRE
-    assert ctx.processing == set(), "it would fire forever"
+    assert ctx.processing == set(), "a new timer would make the trigger fire indefinitely"
 
 
 def test_trigger_result_reports_fire_and_purge():

@@ -153,7 +153,7 @@ def test_invalid_arguments_are_rejected(stream):
         keyed.window(EventTimeSessionWindows.with_gap(Time.seconds(1))).trigger(NeverTrigger())
     with pytest.raises(ValueError, match="negative"):
         keyed.window(SECOND).allowed_lateness(-1)
-    with pytest.raises(TypeError, match="amount of time"):
+    with pytest.raises(TypeError, match="expected a duration"):
         milliseconds("1 s")
 
 

@@ -98,7 +98,7 @@ def test_stripes_are_distributed_across_splits(readings, drive, monkeypatch):
 def test_reader_rejects_missing_column_wrong_type_and_truncated_file(readings, read_all):
     with pytest.raises(InputError, match="a.orc has no column ID"):
         read_all(source(readings, Types.ROW_NAMED(["ID"], [Types.STRING()])))
-    with pytest.raises(InputError, match="column temperature of .*a.orc does not hold"):
+    with pytest.raises(InputError, match="cannot read column temperature of .*a.orc as type"):
         read_all(source(readings, Types.ROW_NAMED(["temperature"], [Types.SQL_DATE()])))
     readings.write_bytes(readings.read_bytes()[:-100])
     with pytest.raises(InputError, match="a.orc cannot be read as ORC"):

@@ -98,7 +98,7 @@ def test_file_readers_reject_pickled_columns(kind):
         lambda: OrcColumnarRowInputFormat(row),
         lambda: CsvReaderFormat.for_schema(CsvSchema.builder().add_column("a", kind).build()),
     ):
-        with pytest.raises(ConfigurationError, match="the column a cannot be read from files"):
+        with pytest.raises(ConfigurationError, match="cannot read column a from files"):
             make()
     # Writing is allowed because it only pickles the user's own objects.
     ParquetBulkWriters.for_row_type(row).create(io.BytesIO(), row)

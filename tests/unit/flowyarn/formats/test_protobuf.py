@@ -22,7 +22,7 @@ def test_generated_class_messages_round_trip():
     schema = ProtobufDeserializationSchema(Reading)
     assert schema.deserialize_all(messages) == READINGS
     assert schema.deserialize(messages[1]) == READINGS[1]
-    with pytest.raises(InputError, match="no readings.Reading"):
+    with pytest.raises(InputError, match="cannot parse a message as readings.Reading"):
         schema.deserialize_all([*messages, b"\xff"])
 
 
@@ -43,13 +43,13 @@ def test_registry_header_with_message_indexes_is_skipped(indexes):
 def test_missing_or_truncated_registry_header_is_rejected():
     schema = ConfluentRegistryProtobufDeserializationSchema(Reading)
     for message in (READINGS[1].SerializeToString(), b"", b"\0\0\0"):
-        with pytest.raises(InputError, match="does not say which schema"):
+        with pytest.raises(InputError, match="has no schema registry header"):
             schema.deserialize(message)
-    with pytest.raises(InputError, match="ends within its head"):
+    with pytest.raises(InputError, match="message header is truncated"):
         schema.deserialize(b"\0\0\0\0\x07\x02\x80")
 
 
 def test_schema_requires_generated_class():
     for wrong in ("Reading", Sensor(id="a").id, int):
-        with pytest.raises(ConfigurationError, match="no class of Protocol Buffers"):
+        with pytest.raises(ConfigurationError, match="not a Protocol Buffers message class"):
             ProtobufDeserializationSchema(wrong)

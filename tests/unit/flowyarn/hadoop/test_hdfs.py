@@ -85,7 +85,7 @@ def test_url_requires_namenode_without_hadoop_configuration(
 ) -> None:
     for name in ("HADOOP_CONF_DIR", "HADOOP_HOME"):
         monkeypatch.delenv(name, raising=False)
-    with pytest.raises(ConfigurationError, match="which HDFS is meant by hdfs:///"):
+    with pytest.raises(ConfigurationError, match="which HDFS cluster hdfs:/// refers to"):
         filesystem("hdfs:///x")
 
 
@@ -150,7 +150,7 @@ def test_operation_waits_for_safe_mode_until_timeout(
     assert mkdir(NameNode(), "/x") == "/x"
     assert pauses == [1, 1]
     assert capsys.readouterr().err.count("HDFS is in safe mode: waiting") == 1
-    with pytest.raises(SafeModeError, match="hdfs://h/never was to be changed"):
+    with pytest.raises(SafeModeError, match="cannot modify hdfs://h/never because"):
         mkdir(NameNode(), "/never")
     assert sum(pauses) == 2 + hdfs.SAFE_MODE_TIMEOUT_S
 

@@ -138,5 +138,5 @@ def test_builder_options(tmp_path, drive):
         builder(tmp_path).monitor_continuously(Duration.of_millis(0))
     with pytest.raises(ConfigurationError, match="at least one path"):
         FileSource.for_record_stream_format(StreamFormat.text_line_format())
-    with pytest.raises(ConfigurationError, match="no empty one"):
+    with pytest.raises(ConfigurationError, match="paths must not be empty"):
         builder("")

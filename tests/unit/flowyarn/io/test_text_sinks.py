@@ -96,7 +96,7 @@ def test_restart_preserves_file_not_written_by_earlier_attempt(
     (tmp_path / "out").write_text("old")
     context = writer_context(bounded=False, checkpointed=checkpointed)
     context.attempt_number = 1  # attempt 0 failed before processing records
-    with pytest.raises(OutputError, match="out exists already"):
+    with pytest.raises(OutputError, match="out already exists"):
         TextFileSink(tmp_path / "out").create_writer(context)
     assert (tmp_path / "out").read_text() == "old"
 
@@ -126,17 +126,17 @@ def test_an_empty_stream_writes_an_empty_file(tmp_path, writer_context):
 
 def test_existing_file_requires_overwrite(tmp_path, writer_context):
     (tmp_path / "out").write_text("old")
-    with pytest.raises(OutputError, match="out exists already") as raised:
+    with pytest.raises(OutputError, match="out already exists") as raised:
         write(TextFileSink(tmp_path / "out"), writer_context(), "a")
     assert "overwrite=True" in raised.value.hint
     assert (tmp_path / "out").read_text() == "old"
     write(TextFileSink(tmp_path / "out", overwrite=True), writer_context(), "a")
     assert (tmp_path / "out").read_text() == "a\n"
-    with pytest.raises(OutputError, match="exists already"):
+    with pytest.raises(OutputError, match="already exists"):
         write(TextFileSink(tmp_path / "out"), writer_context(0, 2), "a")
     write(TextFileSink(tmp_path / "out", overwrite=True), writer_context(0, 2), "a")
     assert visible(tmp_path / "out") == ["1"]
-    with pytest.raises(OutputError, match="a directory has that name"):
+    with pytest.raises(OutputError, match="a directory with that name exists"):
         write(TextFileSink(tmp_path / "out", overwrite=True), writer_context(), "a")
 
 
@@ -169,7 +169,7 @@ def test_commit_preserves_file_created_concurrently(
     writer.flush(True)
     results = writer.prepare_commit()
     fs.write_anew(path, lambda file: file.write(b"theirs"))
-    with pytest.raises(OutputError, match="made by somebody else") as raised:
+    with pytest.raises(OutputError, match="created by another writer") as raised:
         sink.create_committer().commit(results)
     assert raised.value.suppresses_restarts
     writer.close()
@@ -183,7 +183,7 @@ def test_commit_preserves_file_created_concurrently(
 def test_writer_preserves_file_created_before_first_record(tmp_path, writer_context):
     writer = TextFileSink(tmp_path / "out").create_writer(writer_context(bounded=False))
     (tmp_path / "out").write_text("theirs")
-    with pytest.raises(OutputError, match="exists already"):
+    with pytest.raises(OutputError, match="already exists"):
         writer.write_batch(RecordBatch.from_rows(["ours"]), 0)
     writer.close()
     assert (tmp_path / "out").read_text() == "theirs"
@@ -323,7 +323,7 @@ def test_restore_fails_job_if_in_progress_file_is_missing(tmp_path, writer_conte
     known = first.state
     first.checkpoint(end=True)  # renames the file to its final name
     with pytest.raises(
-        StateError, match=r"the checkpoint has in .*inprogress.* are gone"
+        StateError, match=r"output file .*inprogress.* refers to no longer exists"
     ) as raised:
         start_from(known, tmp_path / "second", writer_context)
     assert raised.value.suppresses_restarts
@@ -388,7 +388,7 @@ def test_jobs_restored_from_savepoint_write_separate_files(tmp_path, writer_cont
 def test_checkpointed_unbounded_output_requires_durable_files(writer_context):
     context = writer_context(bounded=False, checkpointed=True)
     writer = TextFileSink(f"memory://{uuid.uuid4()}/out").create_writer(context)
-    with pytest.raises(OutputError, match="a stream without an end cannot be written to memory:"):
+    with pytest.raises(OutputError, match="an unbounded stream cannot be written to memory:"):
         writer.flush(False)
     writer.close()
 

@@ -64,7 +64,7 @@ def test_values_are_converted_to_declared_type(type_info, given_value, expected)
         ([None, given_value, None], [None, expected, None]),
     ):
         result = convert(records)
-        assert repr(result) == repr(wanted), "types too"
+        assert repr(result) == repr(wanted), "values and types must match"
     assert convert([]) == []
     assert convert([None]) == [None]
 

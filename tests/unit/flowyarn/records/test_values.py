@@ -44,7 +44,7 @@ def test_immutable_values_are_detected() -> None:
     deep: tuple = ()
     for _ in range(10):
         deep = (deep,)
-    assert not is_immutable(deep), "not looked into so deep"
+    assert not is_immutable(deep), "nesting beyond the depth limit must count as mutable"
 
 
 @pytest.mark.parametrize("value", [1, "a", (1, ("a", None)), Colour.RED, len, np.float64(1)])

@@ -133,7 +133,9 @@ def test_reader_reads_operator_state(tmp_path: Path) -> None:
     savepoint = write(tmp_path, *written)
     assert rows(savepoint.state(name="rest")) == [{"value": 0}, {"value": 1}]
     assert rows(savepoint.state(name="all", kind="union")) == [{"value": 0}, {"value": 1}]
-    assert rows(savepoint.state(name="rules")) == [{"key": 1, "value": 2}], "all have the same"
+    assert rows(savepoint.state(name="rules")) == [{"key": 1, "value": 2}], (
+        "broadcast state is read once"
+    )
 
 
 def test_state_is_exported_to_parquet_csv_and_json(
@@ -150,9 +152,9 @@ def test_state_is_exported_to_parquet_csv_and_json(
     assert json.loads((tmp_path / "s.json").read_text()) == expected
     header, row = csv.reader((tmp_path / "s.csv").read_text().splitlines())
     assert header == ["key", "value"] and json.loads(row[1]) == expected["value"]
-    with pytest.raises(UsageError, match="in which format"):
+    with pytest.raises(UsageError, match="cannot determine the output format"):
         found.write(str(tmp_path / "s.xls"))
-    assert pa.table(found).to_pylist() == [expected], "it has an Arrow stream"
+    assert pa.table(found).to_pylist() == [expected], "state must expose an Arrow stream"
 
 
 def test_unknown_or_ambiguous_state_is_reported(tmp_path: Path, backend: KeyedStateBackend) -> None:
@@ -164,10 +166,13 @@ def test_unknown_or_ambiguous_state_is_reported(tmp_path: Path, backend: KeyedSt
     with pytest.raises(StateError, match="no operator 'cuonts'") as error:
         savepoint.state("cuonts")
     assert error.value.hint == "did you mean counts?"
-    with pytest.raises(StateError, match="no state 'cnt' of counts") as error:
+    with pytest.raises(StateError, match="no state 'cnt' in operator counts") as error:
         savepoint.state("counts", "cnt")
-    assert (error.value.detail, error.value.hint) == ("it has count, total", "did you mean count?")
-    with pytest.raises(StateError, match="2 states of .* could be meant") as error:
+    assert (error.value.detail, error.value.hint) == (
+        "available: count, total",
+        "did you mean count?",
+    )
+    with pytest.raises(StateError, match="2 states in .* match") as error:
         savepoint.state("counts")
     assert error.value.detail == "count (keyed) of counts\ntotal (keyed) of counts"
 
@@ -186,14 +191,14 @@ def test_truncated_or_missing_state_file_is_reported(
         found.to_table()
     assert str(file) in str(error.value) and "copy" in str(error.value.hint)
     file.unlink()
-    with pytest.raises(FlowyarnError, match="is not whole"):
+    with pytest.raises(FlowyarnError, match="is incomplete"):
         SavepointReader.read(str(tmp_path))
 
 
 def test_native_rocksdb_checkpoint_is_rejected(tmp_path: Path) -> None:
     info = StateInfo("rocksdb", content="rocksdb")
     savepoint = write(tmp_path, [Piece(info, 1, b"N.")])
-    message = "is a checkpoint with files of rocksdb"
+    message = "is a checkpoint with rocksdb files"
     with pytest.raises(StateError, match=message):
         savepoint.state("counts", "count")
     with pytest.raises(StateError, match=message):
@@ -209,7 +214,9 @@ def test_values_unsupported_by_arrow_are_readable_as_json(
     backend.key = "a"
     state.put(None, 1)
     found = write(tmp_path, backend.snapshot()).state()
-    with pytest.raises(StateError, match="has values that Arrow does not take") as error:
+    with pytest.raises(
+        StateError, match="contains values that cannot be converted to Arrow"
+    ) as error:
         found.to_table()
     assert "JSON" in str(error.value.hint)
     assert list(found.rows()) == [{"key": "a", "value": {"null": 1}}]
@@ -222,7 +229,7 @@ def test_cyclic_values_are_reported(tmp_path: Path, backend: KeyedStateBackend) 
     state.update(node)
     found = write(tmp_path, backend.snapshot()).state()
     for read in (found.to_table, lambda: list(found.rows())):
-        with pytest.raises(StateError, match="hold themselves"):
+        with pytest.raises(StateError, match="circular references"):
             read()
 
 
@@ -255,4 +262,4 @@ def test_reading_untrusted_savepoint_executes_no_code(tmp_path: Path, kind: Any,
     SavepointWriter.from_existing_savepoint(str(tmp_path)).write(str(tmp_path / "copy"))
     assert not mark.exists()
     pickle.loads(entries)
-    assert mark.exists(), "it would have been"
+    assert mark.exists(), "regular unpickling must execute the payload"

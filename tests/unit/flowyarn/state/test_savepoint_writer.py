@@ -139,7 +139,7 @@ def test_writer_writes_operator_state(tmp_path: Path) -> None:
     parts = [restore(path, OperatorStateBackend(), subtask, 2) for subtask in range(2)]
     assert [part.get_broadcast_state(rules).items() for part in parts] == [[("a", 1), ("b", 2)]] * 2
     assert [part.get_list_state(rest).get() for part in parts] == [[1], [2]]
-    with pytest.raises(StateError, match="no union state of a MapStateDescriptor"):
+    with pytest.raises(StateError, match="union state is not supported for a MapStateDescriptor"):
         writer.with_state("counts", rules, table, kind="union")
 
 
@@ -166,7 +166,7 @@ def test_modifying_savepoint_preserves_other_state(tmp_path: Path) -> None:
     assert entries(new, "total") == entries(old, "count") == {"a": 1, "b": 2}
     assert len(SavepointReader.read(new).states()) == 2
     states = sorted(path.name for path in (tmp_path / "new").glob("*.state"))
-    assert len(states) == 2, "what nobody needs is not copied"
+    assert len(states) == 2, "unreferenced state files must not be copied"
     writer = SavepointWriter.from_existing_savepoint(new)
     moved = writer.change_operator_identifier("counts", "sums").write(str(tmp_path / "moved"))
     assert SavepointReader.read(moved).state("sums", "total").entries == 2
@@ -178,19 +178,19 @@ def test_writer_rejects_invalid_tables_and_arguments(tmp_path: Path) -> None:
     writer = SavepointWriter.new_savepoint()
     with pytest.raises(StateError, match="state 'count' has no column 'key'") as error:
         writer.with_state("counts", COUNT, table).write(path)
-    assert error.value.detail == "it has user, clicks, value"
+    assert error.value.detail == "available columns: user, clicks, value"
     with pytest.raises(TypeMismatchError, match="state 'count': 'x' .* not of type Long"):
         writer.with_state("counts", COUNT, table, key="user").write(path)
-    with pytest.raises(StateError, match="cannot be made of a dict"):
+    with pytest.raises(StateError, match="cannot create state .* from a dict"):
         writer.with_state("counts", COUNT, {}).write(path)
-    assert not Path(path).exists(), "nothing is left"
+    assert not Path(path).exists(), "a failed write must leave no files"
     writer.with_state("counts", COUNT, table, key="user", value="clicks").write(path)
-    with pytest.raises(FlowyarnError, match="something in .* already"):
+    with pytest.raises(FlowyarnError, match="directory .* is not empty"):
         writer.write(path)
     with pytest.raises(StateError, match="no operator 'count'") as error:
         writer.remove_operator("count")
     assert error.value.hint == "did you mean counts?"
-    with pytest.raises(StateError, match="not 0"):
+    with pytest.raises(StateError, match="got 0"):
         SavepointWriter.new_savepoint(0)
 
 

@@ -109,7 +109,7 @@ def test_unknown_connector_or_format_error_lists_available_names(tables: TableEn
         return caught.value
 
     unknown = error("'cassandra'")
-    assert unknown.message.startswith("there is no table connector 'cassandra'")
+    assert unknown.message.startswith("unknown table connector 'cassandra'")
     assert "kafka, letters, mysql-cdc, old-csv" in str(unknown.detail)
     assert "writing-a-connector.md" in str(unknown.hint)
     assert "kafka" in str(error("'kafak'").hint)

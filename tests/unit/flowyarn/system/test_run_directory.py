@@ -47,14 +47,14 @@ def test_environment_variable_overrides_run_directory(home, monkeypatch):
 def test_symlinked_run_directory_is_rejected(home, tmp_path):
     (home / ".flowyarn" / "run").mkdir(parents=True)
     (home / ".flowyarn" / "run" / socket.gethostname()).symlink_to("/tmp")
-    with pytest.raises(ClusterError, match="is not a directory of this user's"):
+    with pytest.raises(ClusterError, match="is not a directory owned by the current user"):
         run_directory.run_directory()
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_run_directory_of_another_user_is_rejected(home):
     os.chown(run_directory.run_directory(), 65534, 65534)
-    with pytest.raises(ClusterError, match="is not a directory of this user's"):
+    with pytest.raises(ClusterError, match="is not a directory owned by the current user"):
         run_directory.run_directory()
 
 

@@ -18,7 +18,7 @@ def test_program_cleans_up_and_reraises_termination_signal(monkeypatch):
         assert signal.getsignal(signal.SIGTERM) is signal.SIG_DFL
         signal.signal(signal.SIGTERM, print)
         with ending_in_order():
-            assert signal.getsignal(signal.SIGTERM) is print, "the program's own business"
+            assert signal.getsignal(signal.SIGTERM) is print, "a custom handler must be preserved"
     finally:
         signal.signal(signal.SIGTERM, before)
 

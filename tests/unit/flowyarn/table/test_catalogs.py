@@ -33,7 +33,7 @@ def test_file_catalog_store_persists_catalog_definitions(tmp_path: Path) -> None
     assert later.get_current_database() == "1"
     later.use_catalog("mine")
     assert (later.list_databases(), later.list_tables()) == (["day: 1"], [])
-    with pytest.raises(FlowyarnError, match="there is a catalog 'flinks' already"):
+    with pytest.raises(FlowyarnError, match="catalog 'flinks' already exists"):
         later.execute_sql("CREATE CATALOG flinks WITH ('type' = 'generic_in_memory')")
     with pytest.raises(FlowyarnError, match="the catalog 'mine' is in use"):
         later.execute_sql("DROP CATALOG mine")
@@ -50,8 +50,8 @@ def test_catalog_store_requires_existing_directory(tmp_path: Path) -> None:
     ("options", "message"),
     [
         ("'type' = 'glue'", "a catalog of type 'glue' is not supported"),
-        ("'type' = 'hive'", "nothing says where the Hive Metastore is"),
-        ("'type' = 'hive', 'warehouse' = '/'", "a catalog of type hive has no option 'warehouse'"),
+        ("'type' = 'hive'", "the Hive Metastore address is not configured"),
+        ("'type' = 'hive', 'warehouse' = '/'", "unknown option 'warehouse' for a hive catalog"),
         ("'type' = 'jdbc'", "needs the option 'base-url'"),
         (
             "'type' = 'jdbc', 'base-url' = 'jdbc:postgresql://host/db', "
@@ -83,11 +83,11 @@ def test_view_resolves_against_current_table_definitions(visits: TableEnvironmen
     assert [str(one) for one in schema.get_field_data_types()] == ["INT"]
     visits.execute_sql("USE default_database")
     visits.execute_sql("DROP TABLE visits")
-    with pytest.raises(FlowyarnError, match="there is no table 'visits'"):
+    with pytest.raises(FlowyarnError, match="table 'visits' does not exist"):
         visits.from_path("later")
     visits.execute_sql("CREATE VIEW ones AS SELECT 1 AS n")
     visits.execute_sql("ALTER VIEW ones AS SELECT n + 1 AS n FROM ones")
-    with pytest.raises(FlowyarnError, match="the view 'ones' is made of itself"):
+    with pytest.raises(FlowyarnError, match="view 'ones' references itself"):
         visits.from_path("ones")
 
 

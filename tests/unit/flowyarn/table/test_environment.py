@@ -167,10 +167,10 @@ def test_datagen_applies_field_options_to_nested_string_and_time_types():
     ("descriptor", "message"),
     [
         (datagen({"n": DataTypes.INT()}, fields__m__min=1), "unknown option.*fields.m.min"),
-        (datagen({"n": DataTypes.INT()}, fields__n__kind="all"), "random or sequence, not all"),
+        (datagen({"n": DataTypes.INT()}, fields__n__kind="all"), "random or sequence, got all"),
         (datagen({"n": DataTypes.INT()}, fields__n__kind="sequence"), "needs fields.n.start"),
-        (datagen({"n": DataTypes.INT()}, rows_per_second="many"), "a number above 0, not many"),
-        (datagen({"n": DataTypes.INTERVAL(DataTypes.DAY())}), "no values of type INTERVAL"),
+        (datagen({"n": DataTypes.INT()}, rows_per_second="many"), "positive integer, got many"),
+        (datagen({"n": DataTypes.INTERVAL(DataTypes.DAY())}), "not support type INTERVAL"),
     ],
 )
 def test_datagen_rejects_invalid_options_at_table_creation(descriptor, message):
@@ -202,41 +202,41 @@ def matching(pattern: str, order: str = "t") -> str:
 @pytest.mark.parametrize(
     ("statement", "message"),
     [
-        ("SELECT * FROM letters", "there is no table 'letters'"),
+        ("SELECT * FROM letters", "table 'letters' does not exist"),
         ("SELECT * FROM sink", "'sink' cannot be read: print is a sink"),
         ("CREATE TABLE t (a BLOB) WITH ('connector'='x')", "(line 1, column 19)"),
-        ("CREATE TABLE t (a INT) WITH ('connector'='x')", "there is no table connector 'x'"),
+        ("CREATE TABLE t (a INT) WITH ('connector'='x')", "unknown table connector 'x'"),
         ("CREATE TABLE t (a INT) WITH (connector=x)", "expected a 'string'"),
         ("CREATE TABLE t (a INT) WITH ('connector'='filesystem')", "path"),
         ("CREATE TABLE t (a INT) WITH ('connector'='print', 'x'='1')", "print has no option 'x'"),
         ("INSERT INTO source SELECT 1", "cannot be written to: datagen is a source"),
-        ("INSERT OVERWRITE sink SELECT 1", "INSERT OVERWRITE of 'sink' needs batch mode"),
+        ("INSERT OVERWRITE sink SELECT 1", "INSERT OVERWRITE of 'sink' requires batch mode"),
         (
             "SELECT /*+ LOOKUP('table'='x', 'retry-predicate'='lookup_miss') */ 1",
-            "the hint LOOKUP needs 'table', and to ask again 'fixed-delay', 'max-attempts'",
+            "the LOOKUP hint requires 'table' and the options 'fixed-delay', 'max-attempts'",
         ),
-        ("SELECT 'a' + 1", "+ does not go with CHAR(1) NOT NULL and INT NOT NULL"),
-        ("SELECT -'a'", "NEGATE does not go with CHAR(1) NOT NULL"),
+        ("SELECT 'a' + 1", "+ cannot be applied to CHAR(1) NOT NULL and INT NOT NULL"),
+        ("SELECT -'a'", "NEGATE cannot be applied to CHAR(1) NOT NULL"),
         (
             "SELECT a FROM source WHERE EXISTS (SELECT a FROM source WHERE b = 1 GROUP BY a)",
             "there is no column 'b'",
         ),
         (
             "SELECT s.a FROM source AS s, LATERAL (SELECT a FROM source WHERE a > s.a) AS x",
-            "a query depends on the row around it by what is equal only",
+            "can only refer to the outer query in equality conditions",
         ),
         (matching("PATTERN (x | y)"), "'|' in a pattern is not supported"),
-        (matching("PATTERN (x y+)"), "the last variable of a pattern would never know"),
-        (matching("PATTERN (x*)"), "the pattern would match no rows at all"),
+        (matching("PATTERN (x y+)"), "last variable of a pattern cannot have a greedy quantifier"),
+        (matching("PATTERN (x*)"), "the pattern must not allow an empty match"),
         (matching("AFTER MATCH SKIP TO LAST z PATTERN (x y)"), "the pattern has no variable 'z'"),
         (
             matching("PATTERN (x y) DEFINE y AS COUNT(x.a) FILTER (WHERE x.a > 1) > 1"),
             "FILTER is not supported for COUNT in MATCH_RECOGNIZE",
         ),
         (matching("PATTERN (x y) DEFINE y AS PREV(y.a) > 1"), "PREV is not supported"),
-        (matching("PATTERN (x y) DEFINE y AS y.a"), "DEFINE needs a condition"),
-        (matching("PATTERN (x y) DEFINE y AS SUM(x.a + y.a) > 1"), "of the rows of one variable"),
-        (matching("PATTERN (x y)", "a"), "windows need a time attribute"),
+        (matching("PATTERN (x y) DEFINE y AS y.a"), "DEFINE requires a BOOLEAN condition"),
+        (matching("PATTERN (x y) DEFINE y AS SUM(x.a + y.a) > 1"), "a single pattern variable"),
+        (matching("PATTERN (x y)", "a"), "windows require a time attribute"),
     ],
 )
 def test_invalid_statement_raises_descriptive_error(statement, message):
@@ -352,7 +352,7 @@ def test_timestamp_ltz_uses_session_time_zone(expression, shown):
 
 
 def test_constant_division_by_zero_raises_sql_error():
-    with pytest.raises(SqlError, match="this cannot be computed: .* by zero"):
+    with pytest.raises(SqlError, match="cannot evaluate the query: .* by zero"):
         StreamTableEnvironment.create().execute_sql("SELECT 1 / 0")
 
 
@@ -441,7 +441,7 @@ def test_elasticsearch_bulk_flush_options_configure_builder():
     assert builder._actions_max == math.inf
     assert builder._interval_ms == 1000
     assert builder._pauses == (1, 2, 4, 8, 16, 32, 60, 60)
-    with pytest.raises(SqlError, match="whole megabytes"):
+    with pytest.raises(SqlError, match="whole number of megabytes"):
         set_flushing(builder, elasticsearch(**{"max-size": "1000"}))
 
 
@@ -465,9 +465,9 @@ def test_dynamic_index_name_is_built_from_row_fields(text, expected):
 @pytest.mark.parametrize(
     ("index", "message"),
     [
-        ("{x}", "names the column 'x'"),
-        ("{name|yyyy}", "in a form of times"),
-        ("{now()}", "needs a form"),
+        ("{x}", "refers to unknown column 'x'"),
+        ("{name|yyyy}", "which is not a date or time column"),
+        ("{now()}", "needs a time format"),
         ("{at_|QQQ}", "'Q' in the time pattern"),
     ],
 )
@@ -577,7 +577,9 @@ def test_state_ttl_hint_overrides_global_ttl():
     assert joined["RegularJoin"]._ttls_ms == (1000, 7000)
     grouped = functions("SELECT /*+ STATE_TTL('b'='2s') */ k, SUM(v) FROM b WHERE v > 1 GROUP BY k")
     assert grouped["GroupAggregation"]._changes.ttl_ms == 2000
-    with pytest.raises(SqlError, match="STATE_TTL names 'a', which FROM has not"):
+    with pytest.raises(
+        SqlError, match="STATE_TTL hint refers to 'a', which is not in the FROM clause"
+    ):
         tables.sql_query("SELECT /*+ STATE_TTL('a' = '1 s') */ x.v FROM a AS x")
 
 
@@ -609,5 +611,5 @@ def test_long_or_chain_is_supported_and_deep_nesting_is_rejected() -> None:
     query = f"SELECT x FROM (VALUES (7), (1007)) AS t (x) WHERE {any_of}"
     with tables.sql_query(query).execute().collect() as rows:
         assert [row[0] for row in rows] == [7]
-    with pytest.raises(SqlError, match="too many parentheses"):
+    with pytest.raises(SqlError, match="nested too deeply"):
         tables.sql_query(f"SELECT {'(' * 3000}1{')' * 3000}")

@@ -121,4 +121,4 @@ def test_streaming_preview_waits_until_job_is_running(monkeypatch: pytest.Monkey
     client: Any = Client()
     html = look(TableResult(FIELDS, rows(), client, with_kinds=True))
     assert "<td>a</td>" in html and next(asked, None) is None
-    assert "the job fails, and is started again: a disk is full" in html
+    assert "the job failed and is being restarted: a disk is full" in html

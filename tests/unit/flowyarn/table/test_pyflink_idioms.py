@@ -29,7 +29,7 @@ def test_map_view_iterator_removes_entries(view, second):
     entries = getattr(counts, view)()
     assert len(entries) == 3 and second in entries
     iterator = iter(entries)
-    with pytest.raises(ProgramError, match="needs an entry"):
+    with pytest.raises(ProgramError, match="before the iterator returned an entry"):
         iterator.remove()
     for entry in iterator:
         if entry == second:
@@ -63,7 +63,7 @@ def test_row_type_supports_add_indexing_and_slicing():
     row = DataTypes.ROW().add("a", DataTypes.INT()).add("b", DataTypes.DATE())
     assert row["b"] == row[1] == DataTypes.FIELD("b", DataTypes.DATE())
     assert row[:1].names == ["a"]
-    with pytest.raises(ValueError, match="the type of 'c' is missing"):
+    with pytest.raises(ValueError, match="missing data type for field 'c'"):
         row.add("c")
 
 

@@ -113,12 +113,12 @@ def test_over_window_accepts_string_expressions() -> None:
     ("text", "message"),
     [
         ("a +", r"expected an expression.*column 4\)\na \+\n"),
-        ("a b", "expected the end of the text, not 'b'"),
-        ("a.cast(NUMBER)", r"there is no type NUMBER \(line 1, column 8\)"),
+        ("a b", "expected the end of the text, got 'b'"),
+        ("a.cast(NUMBER)", r"unknown type NUMBER \(line 1, column 8\)"),
         ("s + a.between(1)", r"between does not take 1 arguments \(line 1, column 7\)"),
         ("a.isNotNull(1)", "is_not_null does not take 1 arguments"),
         ("a.minutes", "only whole numbers become an interval"),
-        ("a.unknown()", "there is no function UNKNOWN"),
+        ("a.unknown()", "unknown function UNKNOWN"),
     ],
 )
 def test_invalid_string_expression_raises_sql_error(

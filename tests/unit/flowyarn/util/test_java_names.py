@@ -43,5 +43,5 @@ def test_socket_text_stream_is_available_through_java_environment(env):
     ],
 )
 def test_java_only_feature_raises_error_with_its_name(env, ask, named):
-    with pytest.raises(NoJvmError, match=rf"{named}.* is not possible: there is no JVM"):
+    with pytest.raises(NoJvmError, match=rf"{named}.* is not supported: there is no JVM"):
         ask(env)

@@ -157,11 +157,17 @@ def test_token_fetch_error_lists_reason_for_each_name_node() -> None:
         thread = threading.Thread(target=answer)
         thread.start()
         three = FileSystem("ha-hdfs:ns", (f"127.0.0.1:{server.getsockname()[1]}",) * 3)
-        with pytest.raises(ClusterError, match="ha-hdfs:ns gives no token") as caught:
+        with pytest.raises(
+            ClusterError, match="cannot obtain a delegation token from ha-hdfs:ns"
+        ) as caught:
             TokenSource(None, "alice", [three], {}).fetch()
         thread.join()
     reasons = [one.partition(": ")[2] for one in str(caught.value.detail).split("; ")]
-    assert reasons == ["Standby: no", "it is no NameNode", "it has closed the connection"]
+    assert reasons == [
+        "Standby: no",
+        "the server is not a NameNode",
+        "the server closed the connection",
+    ]
 
 
 def test_shipped_keytab_requires_keytab_file(container: Path) -> None:

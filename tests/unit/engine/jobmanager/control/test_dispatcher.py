@@ -36,7 +36,7 @@ def test_duplicate_submission_is_rejected() -> None:
     dispatcher.add(JobMaster(job, "e1", NoRestart(), 0))
     [refusal] = dispatcher.handle(Submit(job))
     assert isinstance(refusal, Refuse)
-    assert "submitted before" in refusal.reason.message
+    assert "already been submitted" in refusal.reason.message
 
 
 def spoil(change: Callable[[graph_pb.JobGraph], None]) -> graph_pb.JobGraph:
@@ -108,5 +108,5 @@ def test_manifest_entry_has_at_most_one_running_job() -> None:
     dispatcher.add(JobMaster(applied("1" * 32, "a"), "e1", NoRestart(), 0))
     [refusal] = dispatcher.handle(Submit(applied("2" * 32, "a")))
     assert isinstance(refusal, Refuse)
-    assert f"job {'1' * 32} runs for it" in refusal.reason.message
+    assert f"job {'1' * 32} is already running for this entry" in refusal.reason.message
     assert isinstance(dispatcher.handle(Submit(applied("3" * 32, "b")))[0], Accept)

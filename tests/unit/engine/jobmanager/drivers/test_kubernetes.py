@@ -135,7 +135,7 @@ def test_unschedulable_pod_message_is_reported_as_the_waiting_reason() -> None:
             why = "0/3 nodes are available: 3 Insufficient memory. preemption: none"
             pending = pod_at("tm-1", conditions=[{**unscheduled, "message": why}])
             it.api.events.put(("MODIFIED", pending))
-            short = "no node for the pod: 0/3 nodes are available: 3 Insufficient memory"
+            short = "cannot schedule the pod: 0/3 nodes are available: 3 Insufficient memory"
             await it.listener.hears("waits", short)
             it.api.events.put(("MODIFIED", pod_at("tm-1", "n1")))
             await it.listener.hears("waits", "")
@@ -186,6 +186,6 @@ def test_pod_deleted_between_watches_is_detected() -> None:
             await until(lambda: it.driver._workers["tm-1"].exists)
             del it.api.pods["tm-1"]
             it.api.events.put(None)  # End this watch, so the driver starts another.
-            await it.listener.hears("ended", "tm-1", "the pod is gone")
+            await it.listener.hears("ended", "tm-1", "the pod no longer exists")
 
     asyncio.run(run())

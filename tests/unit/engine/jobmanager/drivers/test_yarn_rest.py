@@ -47,10 +47,15 @@ def queue(name: str, used: int, most: int) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("name", "free", "emptiest", "reason"),
     [
-        ("small", 8192, 4096, "queue small is full: asked 512 MiB, 204 free"),
-        ("root.small", 100, 100, "queue small is full: asked 512 MiB, 100 free"),
-        ("default", 400, 400, "the cluster is full: asked 512 MiB, 400 free"),
-        ("default", 900, 450, "no node has room: asked 512 MiB, 450 free on the emptiest"),
+        ("small", 8192, 4096, "queue small is full: requested 512 MiB, 204 free"),
+        ("root.small", 100, 100, "queue small is full: requested 512 MiB, 100 free"),
+        ("default", 400, 400, "the cluster is full: requested 512 MiB, 400 free"),
+        (
+            "default",
+            900,
+            450,
+            "no node has enough memory: requested 512 MiB, at most 450 free per node",
+        ),
         ("default", 8192, 4096, ""),
         ("unknown", 8192, 4096, ""),
     ],

@@ -98,6 +98,6 @@ def test_restartable_batch_job_takes_a_checkpoint_before_committing() -> None:
 
     assert of("source -HASH-> commit!")
     assert of("source -HASH-> commit!", Configuration(), kept=True)
-    assert not of("source -HASH-> commit!", Configuration()), "it never begins again"
-    assert not of("source -HASH-> sink"), "it shows its results at once"
-    assert not of("source -HASH-> collect"), "its client has some already"
+    assert not of("source -HASH-> commit!", Configuration()), "the job never restarts"
+    assert not of("source -HASH-> sink"), "the sink writes immediately"
+    assert not of("source -HASH-> collect"), "the client already has partial results"

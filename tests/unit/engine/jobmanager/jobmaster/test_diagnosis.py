@@ -63,7 +63,7 @@ def test_stalled_event_time_names_the_silent_source() -> None:
     [found] = findings(joined(source(900, 0), source(500, 6, records_since_ms=ago(6))))
     assert found.rule == "event-time"
     assert found.sentence == (
-        "Event time stands still for 6 min: it waits for south, which gives no records"
+        "Event time has stalled for 6 min: waiting for south, which emits no records"
     )
     assert "with_idleness" in found.advice
     assert found.since_ms == ago(6)
@@ -71,10 +71,10 @@ def test_stalled_event_time_names_the_silent_source() -> None:
 
 def test_stalled_event_time_names_the_source_without_watermarks() -> None:
     [found] = findings(joined(source(900, 0), source(None, 6, records_since_ms=ago(6))))
-    assert found.sentence.endswith("for 6 min: it waits for south, which gives no records")
+    assert found.sentence.endswith("for 6 min: waiting for south, which emits no records")
     [found] = findings(joined(source(900, 0), source(None, 6, records_since_ms=ago(0))))
-    assert found.sentence.endswith("south, which gives records and no watermarks")
-    assert "give it a WatermarkStrategy" in found.advice
+    assert found.sentence.endswith("south, which emits records but no watermarks")
+    assert "assign a WatermarkStrategy" in found.advice
 
 
 def test_stalled_event_time_names_a_downstream_watermark_assigner() -> None:
@@ -82,7 +82,7 @@ def test_stalled_event_time_names_a_downstream_watermark_assigner() -> None:
     north, south, between, window = job.vertices
     stamped = replace(between, subtasks=(source(500, 6),))
     [found] = findings(replace(job, vertices=(north, south, stamped, window)))
-    assert "it waits for map, " in found.sentence
+    assert "waiting for map, " in found.sentence
 
 
 def counted(*subtasks: SubtaskStats) -> JobStats:
@@ -94,12 +94,12 @@ def counted(*subtasks: SubtaskStats) -> JobStats:
 def test_stalled_event_time_can_be_caused_by_part_of_a_source() -> None:
     still = source(500, 6, records_since_ms=ago(0))
     [found] = findings(joined(source(900, 0), still))
-    assert "south, whose records bring no later time" in found.sentence
+    assert "south, whose records do not advance the watermark" in found.sentence
     [found] = findings(counted(source(900, 0), still, source(950, 0)))
-    assert "it waits for events (2/3), whose records" in found.sentence
+    assert "waiting for events (2/3), whose records" in found.sentence
     [found] = findings(counted(still))
-    assert "a part of it may give none" in found.sentence, "a partition of its topic"
-    assert not rules(counted(replace(still, watermark_since_ms=ago(4)))), "files are not in order"
+    assert "a split may be idle" in found.sentence, "such as a topic partition"
+    assert not rules(counted(replace(still, watermark_since_ms=ago(4)))), "files may be unordered"
 
 
 def test_stalled_event_time_is_not_reported_across_a_direct_edge() -> None:
@@ -149,7 +149,9 @@ SLOW = SubtaskStats(busy=0.98, records=50)
 def test_bottleneck_is_the_first_vertex_without_backpressure() -> None:
     [found] = findings(line(WAITS, SLOW))
     assert found.rule == "bottleneck"
-    assert found.sentence == "score holds up all before it for 7 min: subtask 1/1 is 98% busy"
+    assert (
+        found.sentence == "score has been causing backpressure for 7 min: subtask 1/1 is 98% busy"
+    )
     assert "flow rescale" in found.advice
     assert found.since_ms == ago(7)
 
@@ -158,7 +160,7 @@ def test_skew_finding_names_the_busiest_subtask_and_its_share() -> None:
     rest = SubtaskStats(busy=0.01, records=1)
     [found] = findings(line(WAITS, rest, SLOW, rest, keyed=True))
     assert found.sentence.endswith(
-        "subtask 2/3 is 98% busy and gets 96% of the records: most have one key, or few"
+        "subtask 2/3 is 98% busy and receives 96% of the records: a few keys dominate"
     )
     [found] = findings(line(WAITS, rest, SLOW, rest))
     assert "rebalance" in found.advice
@@ -197,7 +199,7 @@ def test_repeated_error_finding_reports_whether_the_record_is_the_same() -> None
     assert found.sentence == (
         f"Restarted 3 times for the same error: {PRICE}, with the same record each time"
     )
-    assert "1000" not in found.sentence + found.advice, "records are their owner's"
+    assert "1000" not in found.sentence + found.advice, "record contents are private"
     [found] = findings(failed(("KeyError", "", 4), *same, restarts=20))
     assert found.sentence.startswith("Restarted 20 times, 3 of the last 4 for the same error")
     [found] = findings(failed(*same[:2], (PRICE, "order=7", 1)))
@@ -213,7 +215,11 @@ def test_few_different_or_old_errors_are_not_reported() -> None:
 @pytest.mark.parametrize(
     ("runs", "figures", "end"),
     [
-        (60, CheckpointStats(5000, ago(2), "Sink (1/1)"), "2 min: the next waits for Sink (1/1)"),
+        (
+            60,
+            CheckpointStats(5000, ago(2), "Sink (1/1)"),
+            "2 min: the pending checkpoint is waiting for Sink (1/1)",
+        ),
         (60, CheckpointStats(5000, ago(2), failed=True), "2 min: the last one failed"),
         (3, CheckpointStats(5000), "3 min"),
         (60, CheckpointStats(5000, ago(1.2), "Sink (1/1)"), None),  # a normal delay under load
@@ -226,7 +232,7 @@ def test_overdue_checkpoint_is_reported(
     runs: float, figures: CheckpointStats | None, end: str | None
 ) -> None:
     found = findings(JobStats(NOW, ago(runs), checkpoints=figures))
-    told = [f"No checkpoint was complete for {end}"] if end else []
+    told = [f"No checkpoint has completed for {end}"] if end else []
     assert [one.sentence for one in found] == told
 
 
@@ -245,7 +251,7 @@ def reading(pending: float, least: float, since: float, records: float = 100) ->
 def test_growing_source_backlog_is_reported() -> None:
     [found] = findings(reading(90_000, 30_000, since=20))
     assert found.rule == "falls-behind" and found.since_ms == ago(20)
-    told = "orders falls behind for 20 min: 90,000 records wait, 60,000 more than then"
+    told = "orders has been falling behind for 20 min: 90,000 records are pending, an increase of 60,000"
     assert found.sentence == told
 
 
@@ -269,7 +275,7 @@ def grown(*mebibytes: int) -> JobStats:
 def test_state_growing_for_a_day_is_reported() -> None:
     [found] = findings(grown(*range(1000, 2800, 200)))
     assert found.rule == "state-grows"
-    assert found.sentence == ("State has grown for 1 d without a break, from 1,000 to 2,600 MiB")
+    assert found.sentence == ("State has grown continuously for 1 d, from 1,000 to 2,600 MiB")
 
 
 @pytest.mark.parametrize(
@@ -295,4 +301,4 @@ def test_metrics_are_ignored_until_the_job_runs() -> None:
 def test_dead_letter_count_is_reported() -> None:
     assert diagnose(JobStats(NOW)) == ()
     (finding,) = diagnose(JobStats(NOW, dead_letter=1204))
-    assert finding.sentence == "1,204 records are put aside: a function fails on them"
+    assert finding.sentence == "1,204 records were dead-lettered because a function failed"

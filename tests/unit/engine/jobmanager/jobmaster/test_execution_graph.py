@@ -89,7 +89,7 @@ def test_attempt_records_whether_a_prior_attempt_ran() -> None:
     subtask = first(executions)
     executions.report(subtask.current.attempt.id, FAILED, None, 3)
     executions.reset([subtask], subtask.current.attempt.attempt_number + 1, 4)
-    assert not subtask.current.attempt.has_run, "it has failed while it was opened"
+    assert not subtask.current.attempt.has_run, "the task failed while opening"
     subtask.current.enter(ExecutionState.SCHEDULED, 5)
     subtask.current.enter(ExecutionState.DEPLOYING, 5)
     executions.cancel([subtask], 5)

@@ -75,13 +75,13 @@ def test_backpressure_duration_is_measured_from_its_start() -> None:
     job.report("clicks/0", WAITS)
     assert job.looks(5) == [[]] * 5
     assert job.look() == [
-        "count holds up all before it for 5 min: subtask 2/2 is 98% busy and gets 100% of the "
-        "records: most have one key, or few"
+        "count has been causing backpressure for 5 min: subtask 2/2 is 98% busy and receives "
+        "100% of the records: a few keys dominate"
     ]
     job.report("clicks/0")
     assert job.look() == []
     job.report("clicks/0", WAITS)
-    assert job.looks(5) == [[]] * 5, "it begins anew"
+    assert job.looks(5) == [[]] * 5, "the duration is reset"
 
 
 def test_metric_history_records_the_worst_subtask_of_each_vertex() -> None:
@@ -103,7 +103,7 @@ def test_bottleneck_is_not_reported_while_the_backlog_shrinks() -> None:
         assert job.look() == []
     job.report("clicks/0", {**WAITS, "Source__clicks.pendingRecords": 91})
     [found] = job.look()
-    assert found.startswith("count holds up all before it for 10 min")
+    assert found.startswith("count has been causing backpressure for 10 min")
 
 
 def test_source_lag_duration_is_measured_from_the_smallest_backlog() -> None:
@@ -114,7 +114,7 @@ def test_source_lag_duration_is_measured_from_the_smallest_backlog() -> None:
         job.report("clicks/0", values)
         [found] = job.look() or [""]
         assert bool(found) is (minute >= 25), minute
-    assert found.startswith("clicks falls behind for 29 min: 15,000 records wait")
+    assert found.startswith("clicks has been falling behind for 29 min: 15,000 records are pending")
 
 
 def test_state_size_is_sampled_every_three_hours() -> None:
@@ -153,7 +153,7 @@ def test_stalled_watermark_is_reported_while_other_subtasks_advance() -> None:
     for minute in range(1, 4):
         job.report("clicks/0", output_watermark=minute, records_out=minute)
         found.append(job.look())
-    told = "Event time stands still for {} min: it waits for clicks (2/2), which gives no records"
+    told = "Event time has stalled for {} min: waiting for clicks (2/2), which emits no records"
     assert found == [[], [told.format(1)], [told.format(2)]]
     job.report("clicks/1", output_idle=True)
     job.report("clicks/0", output_watermark=9, records_out=9)
@@ -166,7 +166,7 @@ def test_restart_resets_findings() -> None:
     job.report("clicks/0", WAITS)
     assert job.looks(6)[-1]
     job.tell("FAILED ValueError: bad", "count/1")
-    assert job.look() == [], "not all run"
+    assert job.look() == [], "not all tasks are running"
     job.tell("CANCELED", "clicks/0", "count/0")
     job.driver.run("due")
     job.begin()
@@ -192,7 +192,9 @@ def test_repeated_error_finding_omits_record_contents() -> None:
         "Restarted 3 times for the same error: ValueError (job.py, line 12), with the same record "
         "each time"
     )
-    assert restarted(Watched(), [pb.Failure(error_class=RESCALING)] * 3) == [], "as it was told to"
+    assert restarted(Watched(), [pb.Failure(error_class=RESCALING)] * 3) == [], (
+        "rescaling is not a failure"
+    )
 
 
 def test_overdue_checkpoint_finding_names_the_pending_subtask() -> None:
@@ -201,7 +203,10 @@ def test_overdue_checkpoint_finding_names_the_pending_subtask() -> None:
         job.driver.run(line)
     assert job.look() == []
     [told] = job.look()
-    assert told == "No checkpoint was complete for 1 min: the next waits for count (1/1)"
+    assert (
+        told
+        == "No checkpoint has completed for 1 min: the pending checkpoint is waiting for count (1/1)"
+    )
 
 
 def test_finished_job_has_no_findings() -> None:
@@ -221,13 +226,13 @@ def test_late_records_are_reported_while_they_keep_arriving() -> None:
         return job.look()
 
     assert report(0, 1_000_000) == []
-    assert report(50, 1_001_000) == [], "some at one moment are no reason"
+    assert report(50, 1_001_000) == [], "a single burst is not reported"
     assert report(100, 1_002_000) == [
-        "count drops records that come late: 100 in 1 min, 5.0% of its input"
+        "count is dropping late records: 100 in 1 min, 5.0% of its input"
     ]
     assert all(job.looks(10))
-    assert job.look() == [], "none came for ten minutes"
-    assert report(101, 1_100_000) == report(102, 1_200_000) == [], "they are very few"
+    assert job.look() == [], "no late records for ten minutes"
+    assert report(101, 1_100_000) == report(102, 1_200_000) == [], "the share is negligible"
 
 
 def test_memory_usage_is_reported_when_it_stays_near_the_limit() -> None:
@@ -239,7 +244,7 @@ def test_memory_usage_is_reported_when_it_stays_near_the_limit() -> None:
 
     assert report(440) == report(440) == report(460) == report(440) == report(460) == []
     assert report(470) == [
-        "Memory is near its limit: the slot of subtask 2 occupies 470 of 500 MiB, and is killed "
-        "above it"
+        "Memory is near its limit: the slot of subtask 2 uses 470 of 500 MiB, and is killed "
+        "if it exceeds the limit"
     ]
     assert report(300) == []

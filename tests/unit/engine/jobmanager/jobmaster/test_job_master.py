@@ -81,7 +81,7 @@ def test_checkpoint_timeout_shows_the_traceback_of_the_blocking_function() -> No
         told.state.failure.CopyFrom(pb.Failure(traceback=where, detail="in operator Sum"))
         master.handle(told)
     shown = master.failures.root.failure
-    assert shown.message.endswith("it waits for sum (2/2)")
+    assert shown.message.endswith("waiting for sum (2/2)")
     assert shown.traceback == 'Traceback:\n  File "job.py", line 1\n'
     assert shown.detail == "sum (2/2) was busy in operator Sum"
 

@@ -33,8 +33,8 @@ def test_explicit_parallelism_propagates_along_forward_edges() -> None:
     ("given", "parallelism", "message"),
     [
         (("source", "sum"), 3, "the program sets the parallelism of all its operators"),
-        ((), 2, "the job has parallelism 2 already"),
-        ((), 129, "source has 128 key groups, and so 128 subtasks at most"),
+        ((), 2, "the job already has parallelism 2"),
+        ((), 129, "source has 128 key groups, which allow at most 128 subtasks"),
     ],
 )
 def test_invalid_rescaling_is_rejected(

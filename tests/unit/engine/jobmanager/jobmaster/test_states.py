@@ -31,5 +31,5 @@ def test_execution_states_include_all_protobuf_states() -> None:
 
 def test_illegal_transition_is_rejected() -> None:
     assert not may_move(JobStatus.FAILED, JobStatus.RUNNING)
-    with pytest.raises(AssertionError, match="FINISHED does not become RUNNING"):
+    with pytest.raises(AssertionError, match="illegal state transition from FINISHED to RUNNING"):
         move(ExecutionState.FINISHED, ExecutionState.RUNNING)

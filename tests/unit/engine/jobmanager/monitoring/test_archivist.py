@@ -58,7 +58,7 @@ def test_published_archives_are_discovered_and_read_once(tmp_path: Path) -> None
 
 @pytest.mark.parametrize("text", ["", "[]", '{"archive": []}', '{"archive": [{"path": "/"}]}'])
 def test_malformed_archive_is_rejected(text: str) -> None:
-    with pytest.raises(StateError, match="no archive"):
+    with pytest.raises(StateError, match="not a valid job archive"):
         archive.read(text)
 
 

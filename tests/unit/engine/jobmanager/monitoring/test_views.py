@@ -74,7 +74,7 @@ def test_job_view_has_timestamps_and_metrics() -> None:
     assert not current.complete
     [vertex] = job_responses.job_details(view)["vertices"]
     assert vertex["metrics"]["write-records"] == 7
-    assert vertex["metrics"]["write-records-complete"], "Flink's dashboard waits for this"
+    assert vertex["metrics"]["write-records-complete"], "Flink's web UI requires this flag"
 
 
 def _calls_to_list_a_job(parallelism: int) -> int:

@@ -150,8 +150,8 @@ def test_scaling_decision_includes_its_reason() -> None:
     job.work(lambda _: 1_500, 25 * MINUTE)
     [(at_ms, step)] = job.steps
     assert at_ms == 20 * MINUTE + SAMPLE_MS
-    assert step.reason.startswith("Sink was busy 100% of 15 min, sources waited for it 50%, ")
-    assert step.reason.endswith(" records wait")
+    assert step.reason.startswith("Sink was busy 100% of 15 min, sources were backpressured 50%, ")
+    assert step.reason.endswith(" records pending")
 
 
 def test_unavailable_slots_are_requested_infrequently() -> None:
@@ -162,4 +162,4 @@ def test_unavailable_slots_are_requested_infrequently() -> None:
     assert 5 <= len(job.steps) <= 10
     job.slots = 8
     job.work(lambda _: 1.5 * SPEED, 12 * HOUR)
-    assert job.parallelism > 1, "and then they are there"
+    assert job.parallelism > 1, "the job scales up once slots are available"

@@ -9,7 +9,7 @@ def test_job_scales_up_once_the_slot_count_is_stable() -> None:
     reactive = Reactive(INTERVAL_MS)
     assert reactive.handle(0, 2, 2, waits=False) is None
     assert reactive.handle(500, 2, 4, waits=False) is None
-    assert reactive.handle(1_000, 2, 3, waits=False) is None, "one has gone again"
+    assert reactive.handle(1_000, 2, 3, waits=False) is None, "one slot was lost"
     step = reactive.handle(1_000 + SETTLED_MS, 2, 3, waits=False)
     assert step is not None and step.parallelism == 3
     assert step.reason == "there are slots for 3"
@@ -27,7 +27,7 @@ def test_job_waiting_for_slots_scales_down_to_the_available_slots() -> None:
     reactive = Reactive(INTERVAL_MS)
     reactive.handle(0, 1, 4, waits=False)
     assert reactive.handle(SETTLED_MS, 1, 4, waits=False)
-    assert reactive.handle(2_000, 4, 0, waits=True) is None, "there are none"
+    assert reactive.handle(2_000, 4, 0, waits=True) is None, "no slots are available"
     reactive.handle(2_500, 4, 2, waits=True)
     step = reactive.handle(2_500 + SETTLED_MS, 4, 2, waits=True)
     assert step is not None and step.parallelism == 2

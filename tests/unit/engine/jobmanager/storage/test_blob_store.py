@@ -52,7 +52,7 @@ def test_digest_cannot_be_used_for_path_traversal(tmp_path: Path) -> None:
 def test_job_is_rejected_if_its_blobs_cannot_be_stored(tmp_path: Path) -> None:
     store = BlobStore(tmp_path / "gone")
     blobs = named(b"a")
-    with pytest.raises(ClusterError, match="files cannot be kept: No such file") as caught:
+    with pytest.raises(ClusterError, match="files cannot be stored: No such file") as caught:
         store.add("job", blobs, blobs)
     assert str(tmp_path) in (caught.value.detail or "")
     (tmp_path / "gone").mkdir()

@@ -91,7 +91,7 @@ def test_job_resumes_from_its_latest_completed_checkpoint(
     assert isinstance(opened, StorageOpened) and opened.state is not None
     assert opened.state.metadata.checkpoint_id == 2 and opened.state.committed
     assert opened.state.directory == str(tmp_path / "all" / "job" / "chk-2")
-    assert opened.next_id == 4, "3 was used, if only for a directory"
+    assert opened.next_id == 4, "ID 3 is taken by an incomplete checkpoint"
 
 
 def test_sweep_deletes_old_checkpoints_and_close_deletes_all(
@@ -178,10 +178,10 @@ def test_incomplete_savepoint_or_its_parent_directory_is_rejected(
     (directory / "_metadata").write_bytes(metadata.write(content))
     refused = open_storage(savepoint=str(directory)).ask(OpenStorage(1, first=True))
     assert isinstance(refused, StorageRefused)
-    assert refused.reason.detail == "files that are missing: a.state"
+    assert refused.reason.detail == "missing files: a.state"
     refused = open_storage(savepoint=str(directory.parent)).ask(OpenStorage(1, first=True))
     assert isinstance(refused, StorageRefused)
-    assert refused.reason.hint == "there are savepoints in it: savepoint-1"
+    assert refused.reason.hint == "the directory contains savepoints: savepoint-1"
 
 
 def test_unwritable_savepoint_is_declined_and_cleaned_up(
@@ -208,7 +208,7 @@ def test_path_without_a_checkpoint_is_rejected(
 ) -> None:
     refused = open_storage(savepoint=str(tmp_path)).ask(OpenStorage(1, first=True))
     assert isinstance(refused, StorageRefused)
-    assert refused.reason.message == f"{tmp_path} is no checkpoint or savepoint"
+    assert refused.reason.message == f"{tmp_path} is not a checkpoint or savepoint"
 
 
 def test_directory_creation_error_names_the_directory(

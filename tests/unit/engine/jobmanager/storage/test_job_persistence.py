@@ -252,7 +252,7 @@ def test_job_rejected_after_being_persisted_is_not_recovered(tmp_path: Path) -> 
         submitted = (first.submit(job, {}) for job in jobs)
         outcomes = await asyncio.gather(*submitted, return_exceptions=True)
         [refusal] = [answer for answer in outcomes if isinstance(answer, ClusterError)]
-        assert "runs for it already" in str(refusal)
+        assert "is already running for this entry" in str(refusal)
         await leave(first)
         second, _ = await next_leader(tmp_path)
         assert len(second.jobs()) == 1

@@ -78,9 +78,9 @@ def test_deposed_leader_cannot_modify_store(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "content", "why"),
     [
-        ("graph-0", b"", "this version of flowyarn cannot read its graph"),
-        ("graph-0", None, "its graph is not what it was"),
-        ("end", b"{}", "how it ended cannot be read: 'failure'"),
+        ("graph-0", b"", "this version of flowyarn cannot read the job graph"),
+        ("graph-0", None, "the job graph does not match its checksum"),
+        ("end", b"{}", "cannot parse the job result: 'failure'"),
     ],
 )
 def test_corrupt_job_error_reports_path_and_reason(
@@ -101,7 +101,7 @@ def test_reading_directory_without_job_raises_state_error(tmp_path: Path) -> Non
     (tmp_path / "jobs" / "something").mkdir()
     with pytest.raises(StateError, match="something cannot be read") as caught:
         store.read("something")
-    assert caught.value.detail == "no job is in it"
+    assert caught.value.detail == "the directory contains no job graph"
 
 
 def test_corrupt_blobs_raise_state_error(tmp_path: Path) -> None:

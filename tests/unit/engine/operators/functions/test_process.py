@@ -154,7 +154,7 @@ def test_batch_mode_fires_all_timers_at_end_and_ignores_new_timers() -> None:
     with OperatorHarness.keyed_process(Again(), lambda r: r, batch=True) as harness:
         harness.process_element("a")
         harness.advance_time(100)
-        assert harness.records == [], "time stands until then"
+        assert harness.records == [], "timers must not fire before the end of input"
         harness.end_input()
         assert harness.records == [(20, "EVENT_TIME"), (10, "PROCESSING_TIME")]
 
@@ -361,5 +361,5 @@ def test_timer_beyond_max_timestamp_is_rejected() -> None:
 
     harness = OperatorHarness.keyed_process(Never(), key=lambda value: 0).open()
     harness.process_elements(2**63 - 1)
-    with pytest.raises(ProgramError, match="beyond the end of time"):
+    with pytest.raises(ProgramError, match="exceeds the maximum timestamp"):
         harness.process_elements(2**63)

@@ -120,7 +120,7 @@ def test_infinite_generator_suspends_under_backpressure() -> None:
     first = len(harness.records)
     assert harness.chain.suspended and 0 < first <= 1024
     harness.chain.resume()
-    assert len(harness.records) == first, "nothing is emitted without room"
+    assert len(harness.records) == first, "no records must be emitted under backpressure"
 
 
 def _batch(rows):

@@ -111,8 +111,8 @@ def test_committables_stay_in_snapshots_until_checkpoint_completes():
     harness.process_elements("c")
     harness.advance_time(1000)
     harness.notify_complete()
-    assert names(committables_of(harness.snapshot())) == (["c"], []), "only what is not complete"
-    assert world == [], "the coordinator commits"
+    assert names(committables_of(harness.snapshot())) == (["c"], []), "only pending committables"
+    assert world == [], "only the coordinator may commit"
 
 
 def test_writer_state_is_restored():
@@ -134,7 +134,7 @@ def test_final_committables_wait_for_checkpoint_after_end_of_input():
     assert harness.events == []
     snapshot = harness.snapshot()
     assert names(committables_of(snapshot)) == (["a"], [])
-    assert [one.state.name for one in snapshot["0" * 32]] == [COMMITTABLES_STATE], "no state"
+    assert [one.state.name for one in snapshot["0" * 32]] == [COMMITTABLES_STATE], "no writer state"
     harness.notify_complete()
     assert not committables_of(harness.snapshot())
 
@@ -177,7 +177,7 @@ def test_unbounded_stream_commits_periodically_and_on_request():
     harness = endless(configuration={"sink.commit-interval": "2500 ms"})
     harness.process_elements("a")
     harness.advance_time(2000)
-    assert world == [], "nobody asked, and the interval is not over"
+    assert world == [], "no commit was requested and the interval has not elapsed"
     harness.advance_time(1000)
     assert world == ["a"]
     harness.process_elements("b", "full")
@@ -214,7 +214,7 @@ def test_cancel_commits_pending_records_only_for_unbounded_stream():
     assert not harness.chain.completes
     harness.process_elements("b")
     harness.chain.close()
-    assert world == ["a", "closed", "closed"], "an input that ends is shown as a whole, or not"
+    assert world == ["a", "closed", "closed"], "bounded input must be committed all or nothing"
 
 
 def test_pending_records_of_failed_writer_are_not_committed():

@@ -148,13 +148,13 @@ def test_collect_snapshots_chunks_until_checkpoint_completes():
         harness.process_elements(1, 2)
         assert chunks_of(harness.snapshot()) == [[1, 2]]
         harness.process_elements(3)
-        assert chunks_of(harness.snapshot()) == [[1, 2], [3]], "the first was not complete"
+        assert chunks_of(harness.snapshot()) == [[1, 2], [3]], "checkpoint 1 is not complete"
         harness.process_elements(4)
         harness.notify_complete()
         snapshot = harness.snapshot()
         assert chunks_of(snapshot) == [[4]]
         harness.restore(snapshot)
-        assert chunks_of(harness.snapshot()) == [], "a complete checkpoint's are the client's"
+        assert chunks_of(harness.snapshot()) == [], "restored chunks belong to the client"
         assert harness.events == []
 
 
@@ -169,7 +169,7 @@ def test_checkpointed_collect_is_backpressured_by_checkpoints_and_client(monkeyp
         assert [payload for _, payload in harness.events] == [b"full"]
         harness.snapshot()
         harness.notify_complete()
-        assert operator.full and not operator.awaits_checkpoint, "nobody has fetched it"
+        assert operator.full and not operator.awaits_checkpoint, "the client has not fetched yet"
         assert len(harness.events) == 1, "another checkpoint would not help"
         harness.chain.handle_event("0" * 32, b"ack")
         assert not operator.full and harness.run_mail() == 1
@@ -179,7 +179,7 @@ def test_checkpointed_collect_is_backpressured_by_checkpoints_and_client(monkeyp
         harness.notify_complete()
         assert len(harness.events) == 1, "the client has something to fetch"
         harness.chain.handle_event("0" * 32, b"ack")
-        assert len(harness.events) == 2, "the rest came after the barrier"
+        assert len(harness.events) == 2, "the remaining records arrived after the barrier"
         with pytest.raises(OutputError, match="too large to be collected"):
             harness.process_elements("z" * 200)
 

@@ -159,7 +159,7 @@ def test_barrier_falls_between_checkpoint_lock_blocks(monkeypatch):
         for number in (50, 51):
             operator.prepare_barrier(CheckpointRequest(number, 0))
             operator.snapshot(CheckpointRequest(number, 0))
-        assert operator.spec.function.position == position, "it holds still for good"
+        assert operator.spec.function.position == position, "a stopped source must not advance"
 
 
 class Locked(RichSourceFunction):

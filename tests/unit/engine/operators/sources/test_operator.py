@@ -362,7 +362,7 @@ def test_aligned_sources_wait_for_slowest_in_group():
         let_time_pass(fast, slow)
         assert poll_all(fast) != PollStatus.END or slow.records[-1] >= 930
         ahead = fast.records[-1] - slow.records[-1]
-        assert ahead == min(60, 990 - slow.records[-1]), "the drift, and the record that met it"
+        assert ahead == min(60, 990 - slow.records[-1]), "expected the drift plus one record"
         status = slow.poll(rows=1)
     assert slow.records == fast.records == list(times)
 
@@ -382,7 +382,9 @@ def test_alignment_ignores_finished_and_idle_sources():
     let_time_pass(ahead, ends, rests)
     assert poll_all(ahead) == PollStatus.NOTHING and ahead.records == [1, 500]
     let_time_pass(ahead, ends, rests, by_ms=1000)
-    assert poll_all(ahead) == PollStatus.NOTHING and ahead.records == [1, 500, 900], "its own drift"
+    assert poll_all(ahead) == PollStatus.NOTHING and ahead.records == [1, 500, 900], (
+        "own drift limit"
+    )
     let_time_pass(ahead, ends, rests)
     assert poll_all(ahead) == PollStatus.END and ahead.records == [1, 500, 900, 950]
 
@@ -397,7 +399,7 @@ def test_splits_of_one_reader_are_aligned():
     while status != PollStatus.END:
         let_time_pass(job)
         harness = job.subtasks[0]
-        assert not [one for one in harness.emitted if one.kind == "status"], "a pause is no rest"
+        assert not [one for one in harness.emitted if one.kind == "status"], "paused is not idle"
         for _ in range(4):
             status = job.poll(rows=1)
     records = job.records
@@ -416,7 +418,7 @@ def test_alignment_fails_if_reader_cannot_pause_splits(monkeypatch):
     job.poll()
     job.poll()
     let_time_pass(job)
-    with pytest.raises(ConfigurationError, match="cannot pause single splits"):
+    with pytest.raises(ConfigurationError, match="cannot pause individual splits"):
         job.poll()
 
 

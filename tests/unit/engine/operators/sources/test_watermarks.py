@@ -85,7 +85,9 @@ def test_records_ordered_within_split_are_never_late(
             source.wait()
     if not each_record:
         source.wait()
-    assert source.watermark == min(times[-1] for times in splits), "the slowest split says it"
+    assert source.watermark == min(times[-1] for times in splits), (
+        "expected the slowest split's time"
+    )
 
 
 @pytest.mark.parametrize("each_record", [False, True])
@@ -94,8 +96,8 @@ def test_empty_and_inactive_splits_are_ignored_after_idle_timeout(each_record: b
     source.read(0, 100)
     source.read(1, 50, None)
     source.wait()
-    assert source.watermark == NO_TIMESTAMP, "nobody knows what is in the third"
+    assert source.watermark == NO_TIMESTAMP, "the third split is not idle yet"
     for time_ms in range(200, 1400, 100):
         source.read(0, time_ms)
         source.wait()
-    assert source.watermark == 1300, "only the first one still has records"
+    assert source.watermark == 1300, "only the first split is still active"

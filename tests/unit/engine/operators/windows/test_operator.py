@@ -662,7 +662,7 @@ def test_windows_cannot_become_late_by_merging() -> None:
     with windows(Shrinking(10), trigger=CountTrigger.of(9), allowed_lateness_ms=5) as harness:
         harness.process_element(("a", 1), 0)
         harness.process_watermark(13)
-        with pytest.raises(ProgramError, match="Shrinking merged windows into one that is over"):
+        with pytest.raises(ProgramError, match="Shrinking merged windows into an expired window"):
             harness.process_element(("a", 1), -1)
 
 
@@ -759,7 +759,9 @@ def test_rescaling_merges_fired_and_unfired_parts_of_window(again: bool) -> None
         assert harness.records[2:] == [("a", 11), ("b", 22)]
         harness.process_watermark(20)
         backend = next(iter(harness.chain.operators.values())).keyed_backend()
-        assert not any(isinstance(name, tuple) for name in backend._tables), "nothing is left"
+        assert not any(isinstance(name, tuple) for name in backend._tables), (
+            "all window state must be cleared"
+        )
 
 
 TUMBLING = TumblingEventTimeWindows.of(Time.milliseconds(10))
@@ -784,7 +786,7 @@ PURGING = PurgingTrigger.of(EventTimeTrigger.create())
         (
             {"assigner": SESSIONS},
             {"assigner": SESSIONS, "evictor": CountEvictor.of(5)},
-            "other windows than",
+            "incompatible with the restored windows",
         ),
         ({"assigner": TUMBLING, "trigger": PURGING}, {"assigner": TUMBLING}, ""),
         ({"assigner": SESSIONS, "trigger": PURGING}, {"assigner": SESSIONS}, ""),
@@ -796,13 +798,13 @@ PURGING = PurgingTrigger.of(EventTimeTrigger.create())
         (
             {"assigner": TUMBLING, "evictor": CountEvictor.of(5), "aggregation": None},
             {"assigner": TUMBLING, "aggregation": None},
-            "other windows than",
+            "incompatible with the restored windows",
         ),
-        ({"assigner": SESSIONS}, {"assigner": TUMBLING}, "other windows than"),
+        ({"assigner": SESSIONS}, {"assigner": TUMBLING}, "incompatible with the restored windows"),
         (
             {"assigner": COUNTS},
             {"assigner": COUNTS, "trigger": PurgingTrigger.of(CountTrigger.of(10))},
-            "other windows than",
+            "incompatible with the restored windows",
         ),
         (
             {"assigner": TUMBLING},

@@ -147,7 +147,7 @@ def test_large_map_lookup_does_not_scan_map(
     items = iter(state.items())
     assert [next(items) for _ in range(3)] == [(0, 0), (1, -1), (2, -2)]
     state.clear()
-    assert state.is_empty() and next(items) == (3, -3), "what iterates sees what was there"
+    assert state.is_empty() and next(items) == (3, -3), "an open iterator must not see the clear"
 
 
 def test_expired_map_and_list_entries_are_cleaned_up_without_reads(tmp_path: Path) -> None:

@@ -87,7 +87,7 @@ def test_both_backends_restore_from_file_snapshot(tmp_path: Path, other: Any) ->
     assert two.content() == expected
     for again in (two, restored(rocks(tmp_path), list(two.backend.snapshot(as_files=True)))):
         again.change(random.Random(2), 1_000)
-    assert again.content() == two.content(), "lists go on behind what they had"
+    assert again.content() == two.content(), "new elements must be appended after restored elements"
     assert sorted(again.timers.due(10_000)) == sorted(two.timers.due(10_000))
     for states in (one, two, again):
         states.backend.close()
@@ -115,7 +115,7 @@ def test_rescaling_redistributes_key_groups(tmp_path: Path) -> None:
     assert joined(thirds) == expected
     assert sum(len(part.value.table.keys()) for part in thirds.values()) == len(
         whole.value.table.keys()
-    ), "nobody has keys of others"
+    ), "each key must be in exactly one part"
     first, second, third = (list(part.backend.snapshot(as_files=True)) for part in thirds.values())
     halves = {
         range(0, 64): restored(rocks(tmp_path, range(0, 64)), first, second),
@@ -163,7 +163,9 @@ def test_files_with_newer_format_are_rejected(tmp_path: Path, monkeypatch: Any) 
     monkeypatch.setattr("flowyarn_engine.state.rocks.files.FORMAT_VERSION", 3)
     piece = next(iter(one.backend.snapshot(as_files=True)))
     monkeypatch.undo()
-    with pytest.raises(StateError, match="of format 3, 2 is understood"):
+    with pytest.raises(
+        StateError, match="format version 3, but only versions up to 2 are supported"
+    ):
         database_of(piece)
     one.backend.close()
 
@@ -184,7 +186,7 @@ def test_windows_are_restored_when_short_table_numbers_are_exhausted(
     windows, content = windows_of(one), states.content()
     files, entries = list(one.snapshot(as_files=True)), list(one.snapshot())
     one.drop_namespace("w", 8)
-    assert not one.namespace("w", 8).keys(), "a number that is used again"
+    assert not one.namespace("w", 8).keys(), "a reused number must not expose old entries"
     halves = [rocks(tmp_path, range(64)), rocks(tmp_path, range(64, GROUPS))]
     parts = [
         piece for half in halves for piece in restored(half, files).backend.snapshot(as_files=True)

@@ -55,7 +55,7 @@ def test_state_is_correct_with_more_keys_than_cache_capacity(tmp_path: Path) -> 
     assert sorted(table.keys()) == sorted(model)
     assert {k for chunk in table.key_chunks(100) for k in chunk} == set(model)
     one.close()
-    assert not list(tmp_path.iterdir()), "the directory goes with the backend"
+    assert not list(tmp_path.iterdir()), "close() must delete the database directory"
 
 
 def test_snapshot_is_isolated_from_later_updates(tmp_path: Path) -> None:
@@ -80,7 +80,9 @@ def test_snapshot_is_isolated_from_later_updates(tmp_path: Path) -> None:
         again.key = key
         assert restored.value() == key
     del pieces
-    assert not [path for path in tmp_path.rglob("view-*")], "the files of a snapshot go with it"
+    assert not [path for path in tmp_path.rglob("view-*")], (
+        "releasing a snapshot must delete its files"
+    )
     one.close()
 
 
@@ -109,7 +111,9 @@ def test_rocksdb_restores_hashmap_backend_snapshot(tmp_path: Path) -> None:
     two = rocks(tmp_path)
     for piece in one.snapshot():
         two.restore(piece)
-    assert two.table("m", "map", False).keys() == [True], "the key itself, not its encoding"
+    assert two.table("m", "map", False).keys() == [True], (
+        "must return the original key, not its encoding"
+    )
     two.key = 1
     cursor.key = (1, TimeWindow(0, 10))
     assert two.get_state(descriptor, cursor).items() == [(1, 2)]
@@ -146,7 +150,7 @@ def test_encode_namespace_distinguishes_all_window_types() -> None:
     assert encode_namespace(TimeWindow(0, 10)) == encode_namespace(TimeWindow(0, 10))
     strange = Mine(0, 1)
     strange.lock = object()
-    with pytest.raises(TypeMismatchError, match="cannot be kept in RocksDB"):
+    with pytest.raises(TypeMismatchError, match="cannot be stored in RocksDB"):
         encode_namespace(strange)
 
 
@@ -174,7 +178,7 @@ def test_invalid_local_directory_is_named_in_error(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(OutputError, match="file/below"):
         in_directories(str(tmp_path / "file" / "below"))
-    with pytest.raises(ConfigurationError, match="hdfs:///state is no local directory"):
+    with pytest.raises(ConfigurationError, match="hdfs:///state is not a local directory"):
         in_directories(f"{tmp_path},hdfs:///state")
 
 

@@ -11,5 +11,5 @@ def test_thread_dump_reports_thread_stacks() -> None:
     assert chunk.request_id == "7"
     by_name = {one["threadName"]: one for one in json.loads(chunk.data)}
     stack = by_name["MainThread"]["stringifiedThreadInfo"]
-    assert "test_the_stacks_of_all_threads_are_told" in stack
-    assert stack.startswith('"MainThread"\n') and stack.endswith("\n\n"), "clients join them"
+    assert "test_thread_dump_reports_thread_stacks" in stack
+    assert stack.startswith('"MainThread"\n') and stack.endswith("\n\n"), "clients join the stacks"

@@ -41,7 +41,7 @@ def test_none_record_hints_at_missing_return() -> None:
     error = raised(first, None)
     assert error.__traceback__ is not None
     error.__traceback__ = error.__traceback__.tb_next  # skip the frame of `raised`
-    assert "is a `return` missing" in failure_of(error, operator="Map").hint
+    assert "is missing a `return`" in failure_of(error, operator="Map").hint
     error = raised(first, 1)
     assert failure_of(error, operator="Map").hint == ""
 
@@ -135,7 +135,7 @@ def test_failure_handles_unprintable_and_oversized_messages() -> None:
         def __str__(self) -> str:
             raise RuntimeError("no")
 
-    assert "its text cannot be had" in failure_of(BrokenError()).message
+    assert "cannot convert the exception to a string" in failure_of(BrokenError()).message
     assert len(failure_of(ValueError("x" * TEXT_MAX * 2)).message) < TEXT_MAX + 100
 
 
@@ -157,13 +157,13 @@ def test_traceback_of_internal_error_ends_at_user_frame() -> None:
     error = raised(users)
     text = user_traceback(error)
     assert 'list_files("/nothing/of/that/name")' in text
-    assert text.endswith(f"InputError: {error.message}\n"), "hint and detail are told beside it"
+    assert text.endswith(f"InputError: {error.message}\n"), "hint and detail are separate fields"
     assert "filesystems.py" not in text
 
 
 def test_module_that_was_not_shipped_gets_hint() -> None:
     failure = failure_of(raised(importlib.import_module, "nothing_of_that_name"))
-    assert failure.hint.startswith("the tasks must have nothing_of_that_name too")
+    assert failure.hint.startswith("the tasks also need nothing_of_that_name")
 
 
 @pytest.mark.parametrize(
@@ -172,7 +172,7 @@ def test_module_that_was_not_shipped_gets_hint() -> None:
         (b"cflowyarn.datastream.gone\nSpec\n.", "flowyarn has changed since"),
         (b"cflowyarn.version\nGone\n.", "flowyarn has changed since"),
         (b"ctextwrap\ngone\n.", "if that module has changed since"),
-        (b"c__main__\ngone\n.", "put it into a module that the program imports"),
+        (b"c__main__\ngone\n.", "move it to a module that the program imports"),
     ],
 )
 def test_missing_name_during_unpickling_suppresses_restarts(pickled: bytes, hint: str) -> None:
@@ -194,4 +194,4 @@ def test_failure_handles_system_exit_from_str() -> None:
         def __str__(self) -> str:
             raise SystemExit(4)
 
-    assert failure_of(Odd()).message == "<its text cannot be had: SystemExit(4)>"
+    assert failure_of(Odd()).message == "<cannot convert the exception to a string: SystemExit(4)>"

@@ -42,4 +42,4 @@ def test_allocator_retains_freed_blocks(how: str) -> None:
     tuned = "from flowyarn_engine.taskmanager import allocator\nallocator.tune()\n" + CHURN
     kept = faults(CHURN, allocator.variables()) if how == "variables" else faults(tuned, {})
     pages = 4 * (1 << 20) // resource.getpagesize()
-    assert kept < 2 * pages, "freed blocks went back to the kernel"
+    assert kept < 2 * pages, "freed blocks were returned to the kernel"

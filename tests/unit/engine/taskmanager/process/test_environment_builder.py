@@ -133,10 +133,10 @@ def test_tar_cannot_write_through_symlink(tmp_path: Path) -> None:
 def test_missing_or_modified_stored_archive_is_rejected(tmp_path: Path) -> None:
     one = source(tmp_path, "a.zip", zipped(x="x"), "data", stored=True)
     (tmp_path / one["sha256"]).write_bytes(zipped(x="y"))
-    with pytest.raises(ClusterError, match="not what its name says"):
+    with pytest.raises(ClusterError, match="does not match the checksum in its name"):
         build(instructions(tmp_path / "made", one))
     (tmp_path / one["sha256"]).unlink()
-    with pytest.raises(ClusterError, match="is gone"):
+    with pytest.raises(ClusterError, match="no longer exists"):
         build(instructions(tmp_path / "made", one))
     assert list(tmp_path.iterdir()) == []
 

@@ -117,8 +117,8 @@ def test_failed_build_is_retried(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 @pytest.mark.parametrize(
     ("python", "link", "reason"),
     [
-        ("data/python", "/no/such/python", "a link to what is not on this node"),
-        ("data/other", "/bin/sh", "have no interpreter data/other"),
+        ("data/python", "/no/such/python", "a link whose target does not exist on this node"),
+        ("data/other", "/bin/sh", "do not contain the interpreter data/other"),
     ],
 )
 def test_missing_interpreter_is_rejected(

@@ -243,7 +243,7 @@ def test_restore_from_any_point_matches_uninterrupted_run(case: str) -> None:
         first.run(rng)
         restore = restore_of(first.acknowledged())
         out = first.partition.out
-        assert records(out) == expected, f"seed {seed}: it goes on as if nothing were"
+        assert records(out) == expected, f"seed {seed}: the checkpoint must not change the output"
 
         second = Played(spec, gate := Gate(0), restore=restore, **options)
         gate.elements.extend((0, element) for element in elements[cut:])
@@ -252,7 +252,7 @@ def test_restore_from_any_point_matches_uninterrupted_run(case: str) -> None:
         if case == "windows":  # a firing window emits its keys in any order
             again.sort()
             expected.sort()
-        assert again == expected, f"seed {seed}, cut at {cut}"
+        assert again == expected, f"seed {seed}, snapshot at {cut}"
         for played in (unbroken, first, second):
             played.task.abandon()
 
@@ -286,7 +286,7 @@ def test_barrier_alignment_blocks_fast_input() -> None:
         gate.elements += [(side, one) for side in (0, 1) for one in sides[side][cuts[side] :]]
         gate.elements += end
         second.run(rng)
-        assert sorted(records(second.partition.out)) == expected, f"seed {seed}, cut at {cuts}"
+        assert sorted(records(second.partition.out)) == expected, f"seed {seed}, snapshot at {cuts}"
 
 
 def test_at_least_once_mode_does_not_block_inputs() -> None:
@@ -353,7 +353,7 @@ def test_checkpoint_is_declined_if_shared_files_cannot_be_stored(tmp_path: Path)
     assert played.declined().message == f"{tmp_path}/shared does not exist"
     gate.elements.append((0, timed((2, 2))))
     played.run()
-    assert records(played.partition.out)[-1] == (2, 2, [2]), "the task goes on"
+    assert records(played.partition.out)[-1] == (2, 2, [2]), "the task must keep running"
     played.task.abandon()
 
 
@@ -440,7 +440,7 @@ def test_abort_cancels_snapshot_waiting_for_operator() -> None:
     operator.notify_checkpoint = lambda *_: setattr(operator, "suspended", False)
     gate.elements += [(0, BARRIER), (0, timed((1, 1)))]
     played.run()
-    assert not played.task.quiescent(), "no timer fires between its operators' steps"
+    assert not played.task.quiescent(), "timers must not fire while a snapshot is in progress"
     assert not played.partition.out
     played.checkpoints.notify(1, False)
     played.run()
@@ -544,7 +544,7 @@ def test_unpicklable_operator_state_declines_checkpoint() -> None:
     gate.elements += [(0, BARRIER), (0, timed((1, 1)))]
     played.run()
     assert played.declined().message.startswith("state 'own' cannot be written: <unlocked")
-    assert flat(played.partition.out) == [BARRIER, 1], "the barrier holds up nobody"
+    assert flat(played.partition.out) == [BARRIER, 1], "the barrier must still be forwarded"
 
 
 def test_error_in_snapshot_state_fails_task() -> None:
@@ -622,7 +622,7 @@ def test_missing_state_file_is_named_and_suppresses_restarts(tmp_path: Path, pla
         with pytest.raises(StateError) as raised:
             Played(spec, Gate(0), restore=restore, **case)
         assert raised.value.message == f"the checkpoint {checkpoint} cannot be read"
-        assert raised.value.detail == f"a file of its state is missing: {lost}"
+        assert raised.value.detail == f"a state file is missing: {lost}"
         assert raised.value.suppresses_restarts
 
 
@@ -711,7 +711,7 @@ def test_slow_storage_does_not_block_records_or_grow_memory(
     )
     gate.elements.append((0, timed((5, 2))))
     second.run()
-    assert records(second.partition.out) == [(5, 10, [5, 5])], "as it was at the barrier"
+    assert records(second.partition.out) == [(5, 10, [5, 5])], "expected the state at the barrier"
 
 
 # ----------------------------------------------------------------------------- stop with savepoint
@@ -724,7 +724,7 @@ def test_task_emits_nothing_after_stop_barrier() -> None:
     gate.elements += [(0, timed((1, 1))), (0, STOP), (0, timed((1, 2)))]
     assert played.run() is Outcome.IDLE
     assert played.partition.out[-1] == STOP and len(records(played.partition.out)) == 1
-    assert not played.task.quiescent(), "no timer fires"
+    assert not played.task.quiescent(), "timers must not fire"
     assert played.acknowledged().checkpoint_id == 1
     played.checkpoints.notify(1, True)
     assert played.run() is Outcome.IDLE

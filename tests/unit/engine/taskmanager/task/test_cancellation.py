@@ -133,7 +133,7 @@ def test_thread_guard_interrupts_busy_loop() -> None:
     thread.start()
     started.wait()
     guard.interrupt(thread.ident or 0)
-    assert not ended.is_set(), "it is not cancelled"
+    assert not ended.is_set(), "must not be interrupted before cancellation"
     guard.cancelled = True
     guard.interrupt(thread.ident or 0)
     assert ended.wait(DEADLINE_S)

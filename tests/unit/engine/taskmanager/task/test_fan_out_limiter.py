@@ -27,7 +27,7 @@ def test_limit_scales_with_fan_out_per_row() -> None:
     partition.takes = 100
     many, few = FanOutLimiter([partition]), FanOutLimiter([partition])
     fed(many, partition, 1, 1000)
-    assert fed(many, partition, 1000, 1000) == 1, "a record is never cut"
+    assert fed(many, partition, 1000, 1000) == 1, "the limit is at least one record"
     fed(few, partition, 1000, 0.01)
     assert fed(few, partition, 5000, 0.01) == 5000
     assert fed(few, partition, 50_000, 0.01) == 10_000

@@ -45,7 +45,7 @@ def test_drain_runs_only_previously_posted_actions_in_order(mailbox: SlotMailbox
     mailbox.post(lambda: seen.append(2))
     mailbox.drain()
     assert seen == [1, 2]
-    assert is_woken(mailbox), "there is mail"
+    assert is_woken(mailbox), "pending mail must end the wait"
     mailbox.drain()
     assert seen == [1, 2, 3]
 

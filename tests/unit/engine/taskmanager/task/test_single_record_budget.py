@@ -32,7 +32,7 @@ def test_potentially_blocking_function_starts_with_single_records() -> None:
     caution = SingleRecordBudget.for_task([operator(only_reads=True), operator()], batch=False)
     assert abs(singly(caution) - FIRST_S / ALONE_S) <= 1
     caution.on_call(1000, 0.002)
-    assert not caution.has_budget, "quick functions get no more"
+    assert not caution.has_budget, "fast calls must not refill the budget"
 
 
 def test_slow_call_in_large_batch_refills_budget() -> None:

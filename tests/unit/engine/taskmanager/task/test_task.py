@@ -146,7 +146,7 @@ def test_large_batch_on_one_input_does_not_starve_other_input() -> None:
     first, *_ = out = flat(partition.out)
     assert first == 1 and out.index("rule a") == 1 and out.index("rule b") < out.index(3)
     assert [one for one in out if isinstance(one, int)] == [1, 2, 3]
-    assert out.index(Watermark(5)) > out.index(3), "it does not overtake its own records"
+    assert out.index(Watermark(5)) > out.index(3), "a watermark must not overtake earlier records"
     assert not gate.blocked
 
 
@@ -169,19 +169,19 @@ def test_sorted_input_is_processed_in_slices(memory: str) -> None:
     )
     gate.elements += [(0, rows(*range(at, at + 100))) for at in range(0, 5000, 100)]
     assert task.run_slice(FOR_EVER) is Outcome.IDLE
-    assert not partition.out, "nothing before all is there"
+    assert not partition.out, "no output is expected before the input ends"
     gate.elements += [(0, Watermark(MAX_WATERMARK)), (0, EndOfInput())]
     while not partition.out:
         assert task.run_slice(0) is Outcome.MORE
     partition.full = True
     assert task.run_slice(FOR_EVER) is Outcome.BLOCKED
-    assert len(partition.out) == 1, "nothing more until there is room"
+    assert len(partition.out) == 1, "no output is expected while the partition is full"
     partition.full = False
     slices = 0
     while (outcome := task.run_slice(0)) is Outcome.MORE:
         slices += 1
     assert outcome is Outcome.DONE
-    assert slices > 5, "a piece in each"
+    assert slices > 5, "expected one chunk per slice"
     expected = [n for last in range(10) for n in range(last, 5000, 10) if n % 7 == 0]
     assert flat(partition.out) == [*expected, Watermark(MAX_WATERMARK), EndOfInput()]
 

@@ -362,7 +362,7 @@ def test_other_tasks_flush_before_blocking_function_runs() -> None:
     entry.task.run_slice = lambda _: clock.advance(250) or Outcome.MORE  # type: ignore[method-assign]
     beside.task.flush_ahead = due.append  # type: ignore[method-assign]
     harness.loop._run_task(entry)
-    assert due == [], "nobody knew that it would wait"
+    assert due == [], "the function is not yet known to block"
     harness.loop._run_task(entry)
     assert due == [1500]
     harness.loop._running.remove(beside)

@@ -50,7 +50,7 @@ def test_each_chained_operator_reports_record_counts_and_rates() -> None:
     task.operators = {"Source: numbers": (0, 500), "Sink: out": (500, 20)}
     values = dict(reporter.collect(task, 0).values)  # type: ignore[arg-type]
     source, sink = "Source__numbers", "Sink__out"
-    assert values[f"{source}.numRecordsIn"] == 500, "a source takes in what it reads"
+    assert values[f"{source}.numRecordsIn"] == 500, "records that a source reads count as its input"
     assert values[f"{source}.numRecordsOut"] == 500
     assert (values[f"{sink}.numRecordsIn"], values[f"{sink}.numRecordsOut"]) == (500, 20)
     assert values[f"{sink}.numRecordsInPerSecond"] == values["numRecordsInPerSecond"] == 50
@@ -63,7 +63,7 @@ def test_input_and_output_watermarks_are_reported() -> None:
     assert (io.input_watermark, list(io.input_watermarks)) == (7, [7, 9])
     assert (io.output_watermark, io.output_idle, io.awaits_event_time) == (5, True, True)
     assert report.values["Source__numbers.currentOutputWatermark"] == 5
-    assert "Sink__out.currentOutputWatermark" not in report.values, "it has none yet"
+    assert "Sink__out.currentOutputWatermark" not in report.values, "the sink has no watermark yet"
     assert report.values["watermarkLag"] == 3
 
 

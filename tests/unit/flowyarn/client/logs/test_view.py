@@ -118,7 +118,7 @@ def test_files_are_selected_by_displayed_label() -> None:
     told: list[str] = []
     assert not list(LogView(machine, LogFilter(files="out"), told.append, pytest.fail).lines())
     assert told == [
-        "no file is called out; there are prelaunch.out, taskmanager.log, taskmanager.out"
+        "no file matches out; available files: prelaunch.out, taskmanager.log, taskmanager.out"
     ]
 
 
@@ -323,7 +323,7 @@ def test_wait_for_log_aggregation_times_out() -> None:
     machine.look = lambda: LogListing((), False, settling=True)  # type: ignore[method-assign]
     told: list[str] = []
     assert list(LogView(machine, LogFilter(), told.append, lambda _: None).lines()) == []
-    assert len(told) == 1 and "ask again later" in told[0]
+    assert len(told) == 1 and "try again later" in told[0]
 
 
 @pytest.mark.parametrize("seed", range(30))

@@ -163,8 +163,11 @@ def test_requirements_are_shipped_with_package_directory(tmp_path, directory):
         ({"python_files": ("/no/lib.py",)}, "the Python file does not exist: /no/lib.py"),
         ({"python_files": ("{tmp}/x.txt",)}, "cannot import from"),
         ({"python_archives": (("/no/a.zip", None),)}, "the archive does not exist"),
-        ({"python_archives": (("{tmp}/x.txt", None),)}, "cannot be unpacked"),
-        ({"python_archives": (("{tmp}/directory.zip", None),)}, "not an archive but a directory"),
+        ({"python_archives": (("{tmp}/x.txt", None),)}, "unsupported archive format"),
+        (
+            {"python_archives": (("{tmp}/directory.zip", None),)},
+            "expected an archive, got a directory",
+        ),
         ({"python_requirements": ("/no/r.txt", None)}, "the requirements file does not exist"),
         ({"python_files": ("nothing://x/y.py",)}, "cannot be read"),
     ],

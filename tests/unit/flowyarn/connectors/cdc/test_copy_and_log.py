@@ -47,7 +47,9 @@ def test_materialized_changelog_equals_table(seed, exact, monkeypatch):
             server.see(min(server.unseen))
         until_s = time.monotonic() + DEADLINE_S
         while balance(run.records) != {row: 1 for row in server.rows.items()}:
-            assert time.monotonic() < until_s, "it does not come to its end"
+            assert time.monotonic() < until_s, (
+                "the changelog did not converge to the table before the deadline"
+            )
             run.steps(50, fails=False)
     finally:
         run.close()

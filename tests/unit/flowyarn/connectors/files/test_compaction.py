@@ -84,7 +84,7 @@ def test_compaction_produces_one_file_per_bucket(tmp_path, writer_context):
     committables = prepared(sink, writer_context, ["a1", "b1"], ["a2"])
     committer = sink.create_committer()
     assert committer.commit(committables) == []
-    assert committer.commit(committables[:1]) == [], "a checkpoint may repeat some"
+    assert committer.commit(committables[:1]) == [], "a checkpoint may repeat committables"
     files = shown(tmp_path)
     assert [some for _, some in files] == [["a1.0", "a1.1", "a2.0", "a2.1"], ["b1.0", "b1.1"]]
     assert all(Path(path).name.startswith("compacted-part-") for path, _ in files)
@@ -176,7 +176,7 @@ def test_compaction_recovers_from_crash_at_any_point(tmp_path, writer_context, m
         assert hidden == []
         if not died:
             break
-    assert step > 15, "there are many steps"
+    assert step > 15, "the test must cover many crash points"
     if where == "object store":
         fsspec.filesystem("memory").rm("/killed", recursive=True)
 
@@ -225,7 +225,7 @@ def test_commit_fails_if_input_file_was_deleted(tmp_path, writer_context):
     committer = sink.create_committer()
     committer.commit([first])
     Path(second.parts[0].path).unlink()
-    with pytest.raises(OutputError, match="is gone before it was put together"):
+    with pytest.raises(OutputError, match="was deleted before it was compacted"):
         committer.commit([first, second])
 
 
@@ -269,9 +269,9 @@ def test_pending_files_are_committed_after_compaction_is_disabled(tmp_path, writ
 
 
 def test_invalid_compaction_settings_are_rejected(tmp_path, writer_context):
-    with pytest.raises(ConfigurationError, match="does not say when"):
+    with pytest.raises(ConfigurationError, match="needs a checkpoint count"):
         FileCompactStrategy.builder().build()
-    with pytest.raises(ConfigurationError, match="size_threshold is a number above 0"):
+    with pytest.raises(ConfigurationError, match="size_threshold must be greater than 0"):
         FileCompactStrategy.builder().set_size_threshold(0)
     schema = AvroSchema.parse_string('{"type": "record", "name": "r", "fields": []}')
     kind = Types.ROW_NAMED(["a"], [Types.INT()])
@@ -280,7 +280,7 @@ def test_invalid_compaction_settings_are_rejected(tmp_path, writer_context):
         ParquetBulkWriters.for_row_type(kind),
     ):
         builder = FileSink.for_bulk_format(str(tmp_path), writers)
-        with pytest.raises(ConfigurationError, match="no delimiter between files"):
+        with pytest.raises(ConfigurationError, match="delimiter is not supported for files"):
             builder.enable_compact(strategy(size=1), FileCompactor.concat_file_compactor(b"-"))
-    with pytest.raises(ConfigurationError, match="enable_compact needs checkpoints"):
+    with pytest.raises(ConfigurationError, match="enable_compact requires checkpointing"):
         sink_of(tmp_path, strategy(size=1)).create_writer(writer_context(bounded=False))

@@ -33,7 +33,9 @@ def test_records_are_distributed_to_partitions_in_order(keys: list[str]) -> None
         expected.setdefault(buckets.get_bucket_id(row, 0), []).append(left)
     found = list(buckets.spread(RecordBatch.from_rows(rows, type_info=TYPE), 0))
     assert {directory: list(map(tuple, part.rows())) for directory, part in found} == expected
-    assert [directory for directory, _ in found] == list(expected), "as they come"
+    assert [directory for directory, _ in found] == list(expected), (
+        "partitions must be in arrival order"
+    )
 
 
 def test_partition_directory_names_are_escaped() -> None:

@@ -150,7 +150,7 @@ def test_in_progress_file_is_committed_at_checkpointed_length(tmp_path, writer_c
     (one,) = visible(tmp_path)
     assert one.read_text() == "kept\n"
     sink.clean_up("job-sink", state, lambda _: False)
-    assert sorted(all_files(tmp_path)) == sorted([one, other]), "another job's files stay"
+    assert sorted(all_files(tmp_path)) == sorted([one, other]), "another job's files must remain"
     old.close()
 
     writer = sink.create_writer(writer_context(attempt="second", restored=1), state)
@@ -228,7 +228,7 @@ def test_missing_file_counts_as_committed_unless_written_on_another_machine(
     (one,) = visible(tmp_path)
     one.unlink()
     assert not sink.create_committer().commit([pending])
-    assert "a file is gone that was to be completed" in caplog.text
+    assert "Cannot commit a file that no longer exists" in caplog.text
     elsewhere = dataclasses.replace(pending, directory_id=pending.directory_id + 1)
     with pytest.raises(OutputError, match="it was written on another machine"):
         sink.create_committer().commit([elsewhere])

@@ -34,7 +34,7 @@ def test_hive_types_round_trip(text: str) -> None:
 def test_types_without_equivalent_are_unsupported() -> None:
     assert data_type("uniontype<int,string>") is None
     assert data_type("interval_day_time") is None
-    with pytest.raises(SqlError, match="'c' is TIME"):
+    with pytest.raises(SqlError, match="'c' has type TIME"):
         hive_type(DataTypes.TIME(), "c")
 
 

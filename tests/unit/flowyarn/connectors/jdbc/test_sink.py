@@ -161,14 +161,18 @@ def test_instant_is_converted_to_utc_datetime(table: Table) -> None:
 
 def test_sink_rejects_invalid_configuration(table: Table) -> None:
     three = Types.ROW([Types.LONG(), Types.STRING(), Types.STRING()])
-    with pytest.raises(ConfigurationError, match="takes 2 values, but its records have 3"):
+    with pytest.raises(
+        ConfigurationError, match="has 2 placeholders, but its records have 3 fields"
+    ):
         JdbcSink.sink(INSERT, three, table.options)
-    with pytest.raises(ConfigurationError, match="writes records with fields, not String"):
+    with pytest.raises(ConfigurationError, match="requires a row or tuple type, got String"):
         JdbcSink.sink(INSERT, Types.STRING(), table.options)  # type: ignore[arg-type]
-    with pytest.raises(ConfigurationError, match="cannot write exactly once to a sqlite"):
+    with pytest.raises(
+        ConfigurationError, match="exactly-once writes are not supported for sqlite"
+    ):
         JdbcSink.exactly_once_sink(INSERT, PAIR, table.options)
     mysql = JdbcConnectionOptions("jdbc:mysql://db/shop")
-    with pytest.raises(ConfigurationError, match="cannot send records again"):
+    with pytest.raises(ConfigurationError, match="does not support retries"):
         JdbcSink.exactly_once_sink(INSERT, PAIR, mysql, JdbcExecutionOptions.defaults())
     for wrong in (
         lambda: JdbcExecutionOptions.builder().with_batch_size(0),

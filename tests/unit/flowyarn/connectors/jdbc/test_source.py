@@ -84,7 +84,9 @@ def test_converter_maps_driver_values_to_declared_type(
 
 
 def test_converter_rejects_unconvertible_value() -> None:
-    with pytest.raises(InputError, match="the column 'a' has a value that is no Integer"):
+    with pytest.raises(
+        InputError, match="column 'a' has a value that cannot be converted to Integer"
+    ):
         list(converter_to([Types.INT()], ["a"])([("one",)]))
 
 
@@ -125,7 +127,7 @@ def test_source_reports_invalid_query(
         driver = drive(builder.set_sql(sql).set_type_information(KIND).build())
         with pytest.raises(InputError, match=message):
             driver.read(driver.splits())
-    with pytest.raises(ConfigurationError, match="takes 1 values, but a part has 0"):
+    with pytest.raises(ConfigurationError, match="has 1 placeholders, but a split has 0 values"):
         builder.set_sql("SELECT * FROM numbers WHERE id = ?").build()
     with pytest.raises(ConfigurationError, match="no query"):
         JdbcSource.builder().set_db_url("jdbc:sqlite:x.db").build()

@@ -57,11 +57,11 @@ def test_jdbc_properties_become_driver_arguments() -> None:
         ),
         (
             "jdbc:mysql://db/shop?characterEncoding=latin1",
-            "characterEncoding .* cannot be 'latin1'",
+            "characterEncoding .* invalid value: 'latin1'",
         ),
-        ("jdbc:mysql://one,two/shop", "is not jdbc:mysql://host:port/name"),
-        ("jdbc:oracle:thin:@db:1521:shop", "does not know the JDBC URLs of oracle"),
-        ("db:3306", "is not the URL of a database"),
+        ("jdbc:mysql://one,two/shop", "must have the form jdbc:mysql://host:port/name"),
+        ("jdbc:oracle:thin:@db:1521:shop", "JDBC URLs are not supported for oracle"),
+        ("db:3306", "is not a database URL"),
     ],
 )
 def test_parse_url_rejects_unsupported_urls(url: str, message: str) -> None:

@@ -68,11 +68,11 @@ def test_java_properties_are_translated_to_librdkafka(
 @pytest.mark.parametrize(
     ("java", "hint"),
     [
-        ({"interceptor.classes": "x.Y"}, "no JVM"),
+        ({"interceptor.classes": "x.Y"}, "does not use a JVM"),
         ({"ssl.truststore.location": "/trust.jks"}, "keytool -exportcert .* /trust.jks"),
         ({"ssl.keystore.location": "/keys", "ssl.keystore.type": "JKS"}, "-deststoretype PKCS12"),
-        ({"sasl.jaas.config": "x.OAuthBearerLoginModule required;"}, "are understood"),
-        ({"sasl.jaas.config": SCRAM}, "no username and password"),
+        ({"sasl.jaas.config": "x.OAuthBearerLoginModule required;"}, "use PlainLoginModule"),
+        ({"sasl.jaas.config": SCRAM}, "both username and password"),
         ({"sasl.jaas.config": 'x.Krb5LoginModule required ticketCache="/t";'}, "KRB5CCNAME"),
         ({"sasl.jaas.config": 'x.Krb5LoginModule required keyTab="/k";'}, "no principal"),
     ],

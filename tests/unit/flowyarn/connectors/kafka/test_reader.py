@@ -214,7 +214,9 @@ def test_offsets_are_committed_periodically_and_on_close() -> None:
 def test_deleted_offset_error_reports_number_of_lost_records() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 5))
     fetcher.fetched = [[Message(0, 5, error="_AUTO_OFFSET_RESET")]]
-    with pytest.raises(InputError, match="offset 5 of t, partition 0, is not .* 7 records are"):
+    with pytest.raises(
+        InputError, match="offset 5 of t, partition 0, is no longer .* 7 records are"
+    ):
         reader.poll_next(1)
 
 
@@ -223,7 +225,7 @@ def test_reader_tolerates_transient_errors_and_raises_fatal_errors() -> None:
     fetcher.fetched = [[Message(0, 5, error="_TRANSPORT")]]
     assert reader.poll_next(1) is InputStatus.NOTHING_AVAILABLE
     fetcher.fetched = [[Message(0, 5, error="UNKNOWN_TOPIC_OR_PART")]]
-    with pytest.raises(InputError, match="t cannot be read any more") as raised:
+    with pytest.raises(InputError, match="t can no longer be read") as raised:
         reader.poll_next(1)
     assert "was deleted" in str(raised.value)
 

@@ -49,7 +49,9 @@ def test_sink_writes_last_row_per_key(harness: OperatorHarness) -> None:
     harness.process_elements((1, "a"), (2, "b"), (3, "a"), timestamps=[5, None, 6])
     assert seen() == []
     harness.process_elements((4, "c"), (5, "c"))
-    assert seen() == [(3, "a", 6), (2, "b", None), (4, "c", None)], "there are three keys"
+    assert seen() == [(3, "a", 6), (2, "b", None), (4, "c", None)], (
+        "the third key should trigger a flush"
+    )
     harness.advance_time(999)
     assert seen() == []
     harness.advance_time(1)

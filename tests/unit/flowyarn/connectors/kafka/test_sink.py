@@ -94,15 +94,15 @@ def test_topic_selector_routes_records(selector: Any) -> None:
 
 
 def test_builders_reject_missing_or_invalid_settings() -> None:
-    with pytest.raises(ConfigurationError, match="need a topic"):
+    with pytest.raises(ConfigurationError, match="requires a topic"):
         KafkaRecordSerializationSchema.builder().build()
-    with pytest.raises(ConfigurationError, match="schema for their values"):
+    with pytest.raises(ConfigurationError, match="requires a value serialization schema"):
         KafkaRecordSerializationSchema.builder().set_topic("orders").build()
-    with pytest.raises(ConfigurationError, match="needs to know brokers"):
+    with pytest.raises(ConfigurationError, match="requires bootstrap servers"):
         KafkaSink.builder().build()
-    with pytest.raises(ConfigurationError, match="how records are written"):
+    with pytest.raises(ConfigurationError, match="requires a record serializer"):
         KafkaSink.builder().set_bootstrap_servers("a").build()
-    with pytest.raises(ConfigurationError, match="needs a prefix"):
+    with pytest.raises(ConfigurationError, match="requires a transactional ID prefix"):
         exactly_once().set_transactional_id_prefix("").build()
     with pytest.raises(ConfigurationError, match="transactional.id cannot be set"):
         exactly_once().set_property("transactional.id", "x").build()
@@ -115,7 +115,7 @@ def test_checkpoint_interval_too_long_for_transaction_timeout_is_rejected() -> N
         env.from_collection(["a"]).sink_to(sink)
         env.execute_async()
 
-    with pytest.raises(ConfigurationError, match="a checkpoint every 500000 ms is too seldom"):
+    with pytest.raises(ConfigurationError, match="checkpoint interval of 500000 ms is too long"):
         submit(500_000, exactly_once().build())
     short = exactly_once().set_property("transaction.timeout.ms", "60000").build()
     with pytest.raises(ConfigurationError, match="aborted after 60000 ms"):
@@ -127,7 +127,7 @@ def test_legacy_producer_maps_settings_to_kafka_sink(semantic: Semantic) -> None
     producer = FlinkKafkaProducer("orders", SimpleStringSchema(), SERVERS, semantic=semantic)
     assert producer.two_phase == (semantic is Semantic.EXACTLY_ONCE)
     assert producer.set_log_failures_only(False) is producer
-    with pytest.raises(ConfigurationError, match="did not take"):
+    with pytest.raises(ConfigurationError, match="Kafka rejects a record"):
         producer.set_log_failures_only(True)
     assert producer._schema.messages(["a"], [1_000])[0].timestamps is None
     producer.set_write_timestamp_to_kafka(True)
@@ -248,7 +248,7 @@ def test_factory_creates_more_producers_ahead_when_creation_is_slow(kafka: Kafka
         names.append(taken.id)
         ahead.append(len(maker._coming))
     assert ahead == [1, 2, 3, 4, 4, 4]
-    assert len({*names}) == 6, "each has an id of its own"
+    assert len({*names}) == 6, "each producer should have a unique transactional ID"
     admitted.release(100)
     wait(maker._coming)
     maker.take(0)
@@ -292,7 +292,7 @@ def test_custom_partitioner_selects_partition(kafka: Kafka) -> None:
     writer = writer_of(kafka, partitioner=ByFirst())
     write(writer, "0", "1")
     assert kafka.partitions == [0, 1]
-    with pytest.raises(OutputError, match="chose partition 7"):
+    with pytest.raises(OutputError, match="returned nonexistent partition 7"):
         write(writer, "7")
 
 

@@ -33,9 +33,9 @@ def builder() -> KafkaSourceBuilder:
     [
         (lambda: KafkaSource.builder().build(), "no servers"),
         (lambda: builder().build(), "no topics"),
-        (lambda: builder().set_topics("a").set_topic_pattern("b"), "reads a already"),
-        (lambda: builder().set_topics(["a"]), "names of topics"),
-        (lambda: builder().set_topic_pattern("("), "no regular expression"),
+        (lambda: builder().set_topics("a").set_topic_pattern("b"), "already subscribes to a"),
+        (lambda: builder().set_topics(["a"]), "one or more topic names"),
+        (lambda: builder().set_topic_pattern("("), "not a valid regular expression"),
         (lambda: builder().set_partitions({"a"}), "KafkaTopicPartition"),
         (lambda: builder().set_starting_offsets("earliest"), "KafkaOffsetsInitializer"),
         (lambda: builder().set_deserializer(SimpleStringSchema()), "set_value_only_deserializer"),
@@ -45,7 +45,7 @@ def builder() -> KafkaSourceBuilder:
         ),
         (
             lambda: builder().set_topics("a").set_property("max.poll.records", "many").build(),
-            "max.poll.records is a whole number",
+            "max.poll.records must be an integer",
         ),
         (
             lambda: (
@@ -60,7 +60,7 @@ def builder() -> KafkaSourceBuilder:
         (lambda: builder().set_value_only_deserializer(Ending()), "Ending.is_end_of_stream"),
         (
             lambda: FlinkKafkaConsumer("a", SimpleStringSchema(), {}).replaced_by(),
-            "needs the property group.id",
+            "requires the property group.id",
         ),
     ],
     ids=lambda value: value if isinstance(value, str) else "",

@@ -84,8 +84,8 @@ spec:
     ("key", "value", "what"),
     [
         ("env.secretKeyRef", "env:PASSWORD,secret:db", "key is missing"),
-        ("taskmanager.tolerations", "gpu", "is not allowed"),
-        ("pod-template-file.taskmanager", "/there/is/none.yaml", "cannot be used"),
+        ("taskmanager.tolerations", "gpu", "invalid entry"),
+        ("pod-template-file.taskmanager", "/there/is/none.yaml", "cannot load the pod template"),
     ],
 )
 def test_invalid_options_are_rejected(key: str, value: str, what: str) -> None:

@@ -90,9 +90,9 @@ def test_package_includes_archive_unextracted(work: Path) -> None:
 
 
 def test_packaging_rejects_missing_file_and_invalid_python(work: Path) -> None:
-    with pytest.raises(ProgramError, match="there is no file"):
+    with pytest.raises(ProgramError, match="file .* does not exist"):
         packed(work, "job.py", imports=("/none",))
     (work / "bad.py").write_text("import (")
-    with pytest.raises(ProgramError, match=r"bad\.py cannot be read as Python"):
+    with pytest.raises(ProgramError, match=r"cannot parse .*bad\.py as Python"):
         neighbours(work / "bad.py")
     assert os.listdir(work)

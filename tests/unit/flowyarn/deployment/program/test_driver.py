@@ -65,7 +65,7 @@ def test_driver_reports_execute_error_caught_by_program(ended, capsys):
     finally:
         set_context(None)
     said = capsys.readouterr().err
-    assert "started no job: it caught the error of its execute()" in said and "lock" in said
+    assert "started no job: it caught the error raised by execute()" in said and "lock" in said
     assert "never called execute()" not in said
 
 

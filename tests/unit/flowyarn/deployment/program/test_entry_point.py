@@ -56,12 +56,12 @@ def test_find_entry_resolves_supported_name_forms(jobs, name, found, monkeypatch
 @pytest.mark.parametrize(
     ("name", "reason"),
     [
-        ("nowhere:start", "there is no module nowhere"),
-        ("nowhere", "there is no module nowhere"),
-        ("flowjobs.other:start", "there is no module flowjobs.other"),
-        ("flowjobs.nested:stop", "flowjobs.nested has no stop"),
+        ("nowhere:start", "no module named nowhere"),
+        ("nowhere", "no module named nowhere"),
+        ("flowjobs.other:start", "no module named flowjobs.other"),
+        ("flowjobs.nested:stop", "flowjobs.nested has no attribute stop"),
         ("flowjobs.nested:Empty", "Empty has no method main"),
-        ("flowjobs.nested:number", "no function but a int"),
+        ("flowjobs.nested:number", "must be a function, got int"),
     ],
 )
 def test_find_entry_reports_why_name_is_invalid(jobs, name, reason):
@@ -72,7 +72,7 @@ def test_find_entry_reports_why_name_is_invalid(jobs, name, reason):
 def test_missing_entry_error_lists_available_names(jobs):
     with pytest.raises(ProgramError) as caught:
         find_entry("flowjobs.nested:stop")
-    assert caught.value.detail == "it has: App, Empty, Java, main, optional, start"
+    assert caught.value.detail == "it defines: App, Empty, Java, main, optional, start"
 
 
 def test_find_entry_propagates_import_error_of_program(jobs):
@@ -88,5 +88,5 @@ def test_check_module_accepts_only_runnable_modules(jobs, tmp_path):
     importlib.invalidate_caches()
     check_module("flowjobs")
     for name, missing in (("nowhere", "nowhere"), ("nowhere.job", "nowhere")):
-        with pytest.raises(ProgramError, match=f"-pym {name}: there is no module {missing}\n"):
+        with pytest.raises(ProgramError, match=f"-pym {name}: no module named {missing}\n"):
             check_module(name)

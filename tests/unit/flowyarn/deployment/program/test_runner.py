@@ -160,7 +160,7 @@ def test_ctrl_c_detaches_from_cluster_job_and_prints_cancel_command(capsys):
     one.interrupted()
     assert not one.clients[0].cancelled and one.clients[0].closed and not ended.closed
     said = capsys.readouterr().err
-    assert "goes on" in said and "flow cancel -m http://h:1 J" in said
+    assert "is still running" in said and "flow cancel -m http://h:1 J" in said
 
 
 def test_ctrl_c_cancels_all_jobs_with_shutdown_on_attached_exit(capsys):

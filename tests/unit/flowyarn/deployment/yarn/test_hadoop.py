@@ -65,7 +65,7 @@ def test_https_only_policy_selects_https_url(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("values", [{}, {"fs.defaultFS": "file:///"}])
 def test_local_default_file_system_is_rejected(tmp_path: Path, values: dict[str, str]) -> None:
-    with pytest.raises(ConfigurationError, match="not one that all nodes see"):
+    with pytest.raises(ConfigurationError, match="not shared by all nodes"):
         _ = _configuration(tmp_path, core_site=values).default_fs
 
 
@@ -89,9 +89,9 @@ def test_check_tools_requires_yarn_and_java(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match="`yarn` command"):
         check_tools({"PATH": str(tmp_path)})
     (tmp_path / "yarn").touch(0o755)
-    with pytest.raises(ConfigurationError, match="no Java on this machine"):
+    with pytest.raises(ConfigurationError, match="Java was not found on this machine"):
         check_tools({"PATH": str(tmp_path)})
-    with pytest.raises(ConfigurationError, match="no Java in JAVA_HOME"):
+    with pytest.raises(ConfigurationError, match="Java was not found in JAVA_HOME"):
         check_tools({"PATH": str(tmp_path), "JAVA_HOME": str(tmp_path)})
     (tmp_path / "bin").mkdir()
     (tmp_path / "bin" / "java").touch(0o755)

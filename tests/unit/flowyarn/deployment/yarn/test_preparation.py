@@ -59,7 +59,7 @@ def test_failed_preparation_stops_background_upload(
             ended.append("upload")
 
     monkeypatch.setattr(preparation, "ship_environment", upload)
-    with pytest.raises(NoResourceError, match="no container of 9999 MiB"):
+    with pytest.raises(NoResourceError, match="cannot allocate a container of 9999 MiB"):
         YarnClusterDescriptor({**VALUES, "taskmanager.memory.process.size": "9999m"})
     assert ended == ["upload"]
 

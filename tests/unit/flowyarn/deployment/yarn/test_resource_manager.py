@@ -140,7 +140,7 @@ def test_running_nodes_waits_for_nodes_to_reregister(
     assert node.state == "RUNNING"
     assert capsys.readouterr().err.count("waiting for one") == 1
     yarn.answers["/nodes"] = {"nodes": None}
-    with pytest.raises(ClusterError, match="no NodeManager of YARN is up"):
+    with pytest.raises(ClusterError, match="no YARN NodeManager is running"):
         ResourceManager(hadoop, sleep=lambda _: None).running_nodes()
 
 
@@ -171,7 +171,7 @@ def test_single_standby_or_unreachable_resource_manager_raises(
     yarn.answers["/metrics"] = "standby"
     with pytest.raises(ClusterUnreachableError) as raised:
         ResourceManager(hadoop).metrics()
-    assert "is not the active one" in str(raised.value)
+    assert "not the active ResourceManager" in str(raised.value)
     values = {"yarn.resourcemanager.webapp.address": "127.0.0.1:1"}
     with pytest.raises(ClusterUnreachableError) as raised:
         ResourceManager(replace(hadoop, values=values)).metrics()

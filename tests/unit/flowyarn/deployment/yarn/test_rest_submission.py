@@ -102,7 +102,7 @@ def test_rejected_submission_removes_uploaded_files(
     yarn: Any, submitter: RestSubmitter, request_: ApplicationRequest, tmp_path: Path
 ) -> None:
     yarn.answers["/apps"] = 400
-    with pytest.raises(ClusterError, match="YARN did not take the application") as raised:
+    with pytest.raises(ClusterError, match="YARN rejected the application(?! for queue)") as raised:
         submitter.submit(request_)
     assert raised.value.detail == "no"
     assert not list((tmp_path / "user/me/.skein").iterdir())

@@ -34,7 +34,7 @@ def test_shipped_files_include_files_directories_and_archives(tmp_path: Path) ->
     ("values", "words"),
     [
         ({"yarn.ship-files": "/none"}, "/none does not exist"),
-        ({"yarn.ship-archives": "/etc/passwd"}, "is no archive"),
+        ({"yarn.ship-archives": "/etc/passwd"}, "is not an archive"),
         ({"yarn.ship-files": "hdfs://h/a/x;hdfs://h/b/x"}, "two shipped files are called x"),
     ],
 )

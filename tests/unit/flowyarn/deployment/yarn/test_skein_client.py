@@ -75,16 +75,16 @@ def test_request_is_converted_to_skein_specification() -> None:
     [
         (
             "Failed to submit application, exception:\nunknown queue: q\n\tat org.x\n",
-            "does not take the application into queue q",
+            "rejected the application for queue q",
             "unknown queue: q",
         ),
         ("Name node is in safe mode.", "HDFS is in safe mode", "Name node is in safe mode."),
         (
             "Invalid! Cannot allocate: Requested resource type=[memory-mb] maximum 3",
-            "does not give containers of that size",
+            "container size exceeds YARN's maximum",
             "Invalid! Cannot allocate: Requested resource type=[memory-mb] maximum 3",
         ),
-        ("no\n\tat org.x", "YARN did not take the application", "no"),
+        ("no\n\tat org.x", "YARN rejected the application", "no"),
     ],
 )
 def test_submission_errors_are_summarized_in_one_line(said: str, words: str, detail: str) -> None:
@@ -98,7 +98,7 @@ def test_submit_reports_missing_or_failing_yarn_command(
     monkeypatch.setenv("PATH", str(tmp_path))
     with (
         SkeinDriver.start() as driver,
-        pytest.raises(ConfigurationError, match="yarn is not there"),
+        pytest.raises(ConfigurationError, match="yarn was not found"),
     ):
         driver.submit(REQUEST)
     (tmp_path / "yarn").write_text("#!/bin/sh\nexit 3\n")

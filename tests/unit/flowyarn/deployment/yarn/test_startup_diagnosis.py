@@ -57,20 +57,20 @@ QUEUE = Queue(
 @pytest.mark.parametrize(
     ("report", "queue", "text"),
     [
-        (None, None, "YARN is taking the application in"),
-        (replace(REPORT, state="SUBMITTED"), None, "YARN is taking the application in"),
-        (REPORT, QUEUE, "queue default is full: asked 1024 MiB, 512 MiB free"),
+        (None, None, "waiting for YARN to accept the application"),
+        (replace(REPORT, state="SUBMITTED"), None, "waiting for YARN to accept the application"),
+        (REPORT, QUEUE, "queue default is full: requested 1024 MiB, 512 MiB free"),
         (REPORT, replace(QUEUE, state="STOPPED"), "queue default is STOPPED"),
         (
             replace(REPORT, diagnostics="[Mon] Queue's AM resource limit exceeded.  Details : x"),
             replace(QUEUE, free_mib=9000),
-            "queue default has no room for another JobManager: asked 1024 MiB, and the share of a "
-            "queue that ApplicationMasters may have is used up",
+            "queue default has no room for another JobManager: requested 1024 MiB, but the "
+            "queue's ApplicationMaster resource limit is reached",
         ),
         (
             replace(REPORT, diagnostics="[Mon] Application is Activated, waiting.  Details : x"),
             None,
-            "YARN looks for a node: Application is Activated, waiting.",
+            "YARN is looking for a node: Application is Activated, waiting.",
         ),
         (replace(REPORT, host="h:1"), None, "a node is fetching the JobManager's files"),
         (replace(REPORT, containers=1), QUEUE, "a node is fetching the JobManager's files"),
@@ -85,16 +85,17 @@ def test_wait_reason_describes_each_startup_phase(
 
 def test_diagnosis_reports_requested_and_free_resources() -> None:
     assert asked_and_free(WANTED, QUEUE, "default") == (
-        "asked 1024 MiB for the JobManager and 3 x 2048 MiB for TaskManagers; "
+        "requested 1024 MiB for the JobManager and 3 x 2048 MiB for TaskManagers; "
         "queue default has 512 MiB free, 7680 MiB used"
     )
     assert asked_and_free(WANTED, None, "q").endswith("there is no queue q")
     assert task_managers_reason(1, REPORT, QUEUE, WANTED) == (
-        "1 of 3 TaskManagers are there; queue default is full: asked 2048 MiB, 512 MiB free"
+        "1 of 3 TaskManagers have registered; queue default is full: requested 2048 MiB, 512 MiB "
+        "free"
     )
-    assert task_managers_reason(1, REPORT, None, WANTED) == "1 of 3 TaskManagers are there"
+    assert task_managers_reason(1, REPORT, None, WANTED) == "1 of 3 TaskManagers have registered"
     assert task_managers_reason(0, replace(REPORT, containers=3), None, WANTED) == (
-        "0 of 3 TaskManagers are there, 2 starting (a new node fetches the files first)"
+        "0 of 3 TaskManagers have registered, 2 starting (a new node fetches the files first)"
     )
 
 
@@ -102,7 +103,7 @@ def test_request_exceeding_queue_limit_is_detected() -> None:
     started = replace(REPORT, state="RUNNING", containers=3)
     small = replace(QUEUE, limit_mib=6144)
     assert beyond_queue(2, started, small, WANTED) == (
-        "all of them need 7168 MiB, and queue default has 6144 MiB at most"
+        "the cluster needs 7168 MiB, and queue default has 6144 MiB at most"
     )
     assert not beyond_queue(1, started, small, WANTED)  # A TaskManager is still starting.
     assert not beyond_queue(2, started, replace(small, free_mib=2048), WANTED)
@@ -159,9 +160,9 @@ def test_memory_below_minimum_is_rejected() -> None:
 def test_cluster_specification_respects_container_limits() -> None:
     assert WANTED.fitted(0, 0) == WANTED
     assert WANTED.fitted(2048, 1).task_manager_vcores == 1
-    with pytest.raises(NoResourceError, match="2048 MiB, which the TaskManager"):
+    with pytest.raises(NoResourceError, match="2048 MiB for the TaskManager"):
         WANTED.fitted(2000, 0)
-    with pytest.raises(NoResourceError, match="1024 MiB, which the JobManager"):
+    with pytest.raises(NoResourceError, match="1024 MiB for the JobManager"):
         WANTED.fitted(1000, 0)
 
 
@@ -171,7 +172,7 @@ def test_task_manager_memory_scales_with_slots_unless_configured() -> None:
     assert wanted.task_manager_mib == 256 + 10 * 384
     assert wanted.fitted(3000, 0).task_manager_mib == 3000  # A default size may be reduced.
     ten["taskmanager.memory.process.size"] = "4g"
-    with pytest.raises(NoResourceError, match="4096 MiB, which the TaskManager"):
+    with pytest.raises(NoResourceError, match="4096 MiB for the TaskManager"):
         ClusterSpecification.from_configuration(Configuration(ten)).fitted(3000, 0)
 
 

@@ -84,7 +84,7 @@ def job_manager() -> Iterator[JobManager]:
 
 
 def test_malformed_application_id_is_rejected(hadoop: HadoopConfiguration) -> None:
-    with pytest.raises(UsageError, match="is not the id"):
+    with pytest.raises(UsageError, match="is not an application ID"):
         YarnCluster({}, "application_1", hadoop=hadoop)
 
 
@@ -116,7 +116,7 @@ def test_cluster_lookup_errors_name_the_cause(cluster: YarnCluster, yarn: Any) -
         except ClusterError as error:
             raise ClusterError(str(error)) from error
     del yarn.answers[f"/apps/{ID}"]
-    with pytest.raises(ClusterError, match="YARN knows no application_1_0001"):
+    with pytest.raises(ClusterError, match="YARN has no record of application_1_0001"):
         cluster.address()
 
 
@@ -195,13 +195,13 @@ def test_job_client_raises_if_application_is_unknown_to_yarn(
     """Simulate a ResourceManager that restarted without recovering its state."""
     client = client_of(cluster, "http://127.0.0.1:1")
     del yarn.answers[f"/apps/{ID}"]
-    with pytest.raises(ClusterError, match=f"^YARN knows no {ID}"):
+    with pytest.raises(ClusterError, match=f"^YARN has no record of {ID}"):
         client.get_job_execution_result().result(DEADLINE_S)
 
 
 def test_job_client_raises_if_job_manager_stays_unreachable(cluster: YarnCluster) -> None:
     client = client_of(cluster, "http://127.0.0.1:1")
-    with pytest.raises(ClusterUnreachableError, match="was lost while job"):
+    with pytest.raises(ClusterUnreachableError, match="JobManager while waiting for job"):
         client.get_job_execution_result().result(DEADLINE_S)
 
 
@@ -248,7 +248,7 @@ def test_startup_timeout_reports_free_queue_memory(
     full(yarn)
     with pytest.raises(NoResourceError) as raised:
         start_up(cluster, "0s").wait_for_job_manager()
-    assert "queue default is full: asked 1024 MiB, 100 MiB free" in raised.value.message
+    assert "queue default is full: requested 1024 MiB, 100 MiB free" in raised.value.message
     assert "queue default has 100 MiB free, 1000 MiB used" in str(raised.value.detail)
     assert "queue default is full" in capsys.readouterr().err
 
@@ -262,19 +262,20 @@ def test_task_manager_wait_reports_insufficient_queue_capacity(
     job_manager.answers["/overview"] = {"taskmanagers": 1}
     full(yarn)
     assert start_up(cluster, "0s").wait_for_task_managers() == (
-        "1 of 2 TaskManagers are there; queue default is full: asked 512 MiB, 100 MiB free"
+        "1 of 2 TaskManagers have registered; queue default is full: requested 512 MiB, 100 MiB "
+        "free"
     )
     yarn.answers[f"/apps/{ID}"] = {"app": {**RUNNING, "runningContainers": 2}}
     assert (
         start_up(cluster, "1h")
         .wait_for_task_managers()
-        .endswith("; all of them need 2048 MiB, and queue default has 1100 MiB at most")
+        .endswith("; the cluster needs 2048 MiB, and queue default has 1100 MiB at most")
     )
 
 
 @pytest.mark.parametrize(
     ("state", "words"),
-    [("KILLED", "was killed while it was waited for"), ("FAILED", "ended before its JobManager")],
+    [("KILLED", "was killed during startup"), ("FAILED", "ended before its JobManager")],
 )
 def test_startup_wait_raises_if_application_ends_early(
     cluster: YarnCluster, yarn: Any, state: str, words: str
@@ -304,4 +305,4 @@ def test_startup_failure_includes_job_manager_log_tail(cluster: YarnCluster, yar
     )
     with pytest.raises(ClusterError) as raised:
         start_up(cluster, "10s").wait_for_job_manager()
-    assert raised.value.detail == "it broke\nthe end of jobmanager.log:\nno room"
+    assert raised.value.detail == "it broke\nlast lines of jobmanager.log:\nno room"

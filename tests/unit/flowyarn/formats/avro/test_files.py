@@ -85,7 +85,7 @@ def test_rows_round_trip_as_messages():
     assert reader.get_produced_type() == Types.ROW_NAMED(
         ["id", "value", "tags"], [Types.STRING(), Types.DOUBLE(), Types.LIST(Types.LONG())]
     )
-    with pytest.raises(InputError, match="no Avro record"):
+    with pytest.raises(InputError, match="cannot decode message with the Avro schema"):
         reader.deserialize(b"")
 
 
@@ -97,7 +97,7 @@ def test_generic_records_round_trip_as_messages():
     assert messages == [writer.serialize(Row(**record)) for record in RECORDS]
     assert reader.deserialize_all(messages) == RECORDS
     assert reader.get_produced_type() == GenericRecordAvroTypeInfo(schema)
-    with pytest.raises(InputError, match="no Avro record"):
+    with pytest.raises(InputError, match="cannot decode message with the Avro schema"):
         reader.deserialize_all([*messages, messages[0][:-2]])
 
 
@@ -138,11 +138,11 @@ def test_avro_schemas_are_parsed_and_validated(tmp_path):
     schema = AvroSchema.parse_file(str(tmp_path / "s.avsc"))
     assert GenericRecordAvroTypeInfo(schema) == GenericRecordAvroTypeInfo(AvroSchema(TEXT))
     for wrong in ("{", '{"type": "nothing"}', '{"type": "record"}'):
-        with pytest.raises(ConfigurationError, match="no Avro schema"):
+        with pytest.raises(ConfigurationError, match="invalid Avro schema"):
             AvroSchema.parse_string(wrong)
-    with pytest.raises(ConfigurationError, match="Java's"):
+    with pytest.raises(ConfigurationError, match="Java Avro class"):
         AvroRowSerializationSchema("org.x.Reading")
-    with pytest.raises(ConfigurationError, match="needs avro_schema_string"):
+    with pytest.raises(ConfigurationError, match="avro_schema_string is required"):
         AvroRowDeserializationSchema()
 
 

@@ -76,5 +76,5 @@ def test_writer_rejects_recursive_schema(tmp_path):
         "fields": [{"name": "next", "type": ["null", "node"]}],
     }
     factory = AvroParquetWriters.for_generic_record(AvroSchema(json.dumps(recursive)))
-    with pytest.raises(ConfigurationError, match="node has no form"):
+    with pytest.raises(ConfigurationError, match="node is not supported in Parquet"):
         factory.create(None, None)

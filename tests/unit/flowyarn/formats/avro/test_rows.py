@@ -98,10 +98,10 @@ def test_decoder_converts_values_to_column_type(
 @pytest.mark.parametrize(
     ("kind", "value", "column", "what"),
     [
-        ("string", "q", DataTypes.INT(), "'x': 'q' is no whole number of 32 bits"),
-        ("long", 1 << 40, DataTypes.INT(), "no whole number of 32 bits"),
-        (MILLIS, 1, DataTypes.BIGINT(), "no whole number of 64 bits"),
-        ("int", 1, DataTypes.BOOLEAN(), "1 is no bool"),
+        ("string", "q", DataTypes.INT(), "'x': 'q' is not an integer that fits in 32 bits"),
+        ("long", 1 << 40, DataTypes.INT(), "not an integer that fits in 32 bits"),
+        (MILLIS, 1, DataTypes.BIGINT(), "not an integer that fits in 64 bits"),
+        ("int", 1, DataTypes.BOOLEAN(), "1 is not of type bool"),
     ],
 )
 def test_decoder_reports_values_incompatible_with_column_type(
@@ -118,7 +118,7 @@ def test_missing_field_is_null_only_if_column_is_nullable() -> None:
 
 
 def test_invalid_avro_field_name_is_rejected() -> None:
-    with pytest.raises(SqlError, match="Avro has no field 'a-b'"):
+    with pytest.raises(SqlError, match="invalid Avro field name 'a-b'"):
         schema_of([RowField("a-b", DataTypes.INT())])
 
 

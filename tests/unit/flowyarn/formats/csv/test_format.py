@@ -342,9 +342,9 @@ def test_row_serialization_round_trips(field_info, text, value):
 
 def test_deserializer_rejects_or_ignores_corrupt_rows():
     _, schema = row_schemas(Types.INT())
-    with pytest.raises(InputError, match="not a record of"):
+    with pytest.raises(InputError, match="cannot parse CSV line as"):
         schema.deserialize(b"a;b;c")
-    with pytest.raises(InputError, match="not a record of"):
+    with pytest.raises(InputError, match="cannot parse CSV line as"):
         schema.deserialize(b"a;1")
     info = Types.ROW([Types.INT()])
     lenient = CsvRowDeserializationSchema.Builder(info).set_ignore_parse_errors(True).build()

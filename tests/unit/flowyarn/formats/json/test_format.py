@@ -162,7 +162,7 @@ def test_missing_and_unknown_fields():
     assert reader(type_info).deserialize(b'{"b": 1, "c": 2}') == Row(a=None, b=1)
     with pytest.raises(InputError, match="not a record") as raised:
         reader(type_info, "fail_on_missing_field").deserialize(b'{"b": 1}')
-    assert "no field a" in raised.value.detail
+    assert "missing fields: a" in raised.value.detail
 
 
 @pytest.mark.parametrize(
@@ -231,7 +231,7 @@ def test_builders_reject_missing_row_type_and_conflicting_options():
     with pytest.raises(ConfigurationError, match="needs a row type"):
         JsonRowSerializationSchema.builder().build()
     both = JsonRowDeserializationSchema.builder().type_info(Types.ROW([Types.INT()]))
-    with pytest.raises(ConfigurationError, match="contradict"):
+    with pytest.raises(ConfigurationError, match="cannot both be enabled"):
         both.fail_on_missing_field().ignore_parse_errors().build()
 
 
@@ -251,5 +251,5 @@ def test_null_map_key_is_rejected():
     type_info = Types.ROW_NAMED(["a"], [Types.MAP(Types.STRING(), Types.INT())])
     schema = JsonRowSerializationSchema(type_info)
     assert schema.serialize(Row({"x": 1})) == b'{"a":{"x":1}}'
-    with pytest.raises(TypeMismatchError, match="without a key"):
+    with pytest.raises(TypeMismatchError, match="with a null key"):
         schema.serialize(Row({None: 1}))

@@ -201,9 +201,9 @@ HONEST_NAME_NODE = [AUTHENTICATED, (pb.Sasl.CHALLENGE, offer(4)), (pb.Sasl.SUCCE
     "service, steps, message",
     [
         ("HTTP", HONEST_NAME_NODE, "does not match dfs.namenode.kerberos.principal"),
-        ("nn", [(pb.Sasl.SUCCESS, b"")], "has not proved"),
+        ("nn", [(pb.Sasl.SUCCESS, b"")], "has not authenticated"),
         ("nn", [AUTHENTICATED, (pb.Sasl.CHALLENGE, offer(1))], "hadoop.rpc.protection"),
-        ("nn", [(pb.Sasl.CHALLENGE, b"again")] * 20, "has not proved"),
+        ("nn", [(pb.Sasl.CHALLENGE, b"again")] * 20, "has not authenticated"),
     ],
 )
 def test_name_node_must_have_the_configured_principal_and_protection(

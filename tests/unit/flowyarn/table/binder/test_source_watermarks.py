@@ -55,7 +55,7 @@ def strategy_of(time: str, watermark: str = "ts", options: str = CONNECTORS["fil
 def test_watermark_strategy_is_pushed_into_source(options: str) -> None:
     strategy = strategy_of("TO_TIMESTAMP_LTZ(ms, 3)", "ts - INTERVAL '5' SECOND", options)
     assert strategy.batch_times.fields == {1}
-    assert strategy.max_out_of_orderness_ms == 4999, "5 s behind, and no more"
+    assert strategy.max_out_of_orderness_ms == 4999, "the watermark must lag by exactly 5 s"
 
 
 @pytest.mark.parametrize(
@@ -84,11 +84,11 @@ def test_watermark_times_follow_watermark_expression(
     assert list(times.of(RecordBatch.from_rows(rows))) == expected
     columns = RecordBatch.from_columns(columns_from_rows(rows, TYPE), TYPE)
     assert list(times.of(columns)) == expected
-    assert not columns.has_rows, "rows were made of all columns"
+    assert not columns.has_rows, "the columnar batch must not be converted to rows"
 
 
 def test_invalid_watermark_expression_is_rejected() -> None:
-    with pytest.raises(SqlError, match="the watermark of a TIMESTAMP_LTZ"):
+    with pytest.raises(SqlError, match="must have type TIMESTAMP_LTZ"):
         strategy_of("TO_TIMESTAMP_LTZ(ms, 3)", "ms")
-    with pytest.raises(SqlError, match="filesystem has no watermarks of its own"):
+    with pytest.raises(SqlError, match="filesystem does not generate source watermarks"):
         strategy_of("TO_TIMESTAMP_LTZ(ms, 3)", "SOURCE_WATERMARK()")

@@ -61,7 +61,7 @@ def test_canal_include_options_filter_tables_and_databases() -> None:
 @pytest.mark.parametrize(
     ("message", "reason"),
     [
-        ({"op": "t"}, "says nothing of a row"),
+        ({"op": "t"}, "unknown operation in field"),
         ({"before": None, "after": NEW, "op": "u"}, "REPLICA IDENTITY FULL"),
     ],
 )

@@ -69,5 +69,5 @@ def test_udf_result_is_converted_to_declared_type(kind, value, result):
     ],
 )
 def test_inconvertible_udf_result_raises_type_mismatch(kind, value):
-    with pytest.raises(TypeMismatchError, match="f returned .* which is no "):
+    with pytest.raises(TypeMismatchError, match="f returned .* which is not a valid "):
         declared(parse_type(kind), "f")(value)

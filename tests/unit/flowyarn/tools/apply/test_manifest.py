@@ -44,15 +44,18 @@ def test_manifest_is_parsed_into_job_specs(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "error"),
     [
-        ("", "`key: value` was expected"),
+        ("", "expected `key: value`"),
         ("name: shop", "line 1: `jobs` is missing"),
-        ("jobs:\n  a: a.py\n  a: b.py", "line 3: 'a' stands here twice"),
-        ("jobs:\n  a:\n    program: a.py\n    paralelism: 3", "line 4: there is no 'paralelism'"),
-        ("jobs:\n  a:\n    program: a.py\n    parallelism: 0", "line 4: '0' is no whole number"),
-        ("jobs:\n  a:\n    program: a.py\n    state: paused", "line 4: 'paused' is none of"),
-        ("jobs:\n  a:\n    args: [1]", "line 2: a: one of `program` and `pyModule`"),
-        ("jobs: [a.py]", "line 1: `key: value` was expected"),
-        ("jobs: {a: [", "line 1: this is not YAML"),
+        ("jobs:\n  a: a.py\n  a: b.py", "line 3: duplicate key 'a'"),
+        ("jobs:\n  a:\n    program: a.py\n    paralelism: 3", "line 4: unknown key 'paralelism'"),
+        (
+            "jobs:\n  a:\n    program: a.py\n    parallelism: 0",
+            "line 4: expected a positive integer, got '0'",
+        ),
+        ("jobs:\n  a:\n    program: a.py\n    state: paused", "line 4: 'paused' is not one of"),
+        ("jobs:\n  a:\n    args: [1]", "line 2: a: exactly one of `program` and `pyModule`"),
+        ("jobs: [a.py]", "line 1: expected `key: value`"),
+        ("jobs: {a: [", "line 1: invalid YAML"),
         ("configuration: {execution.checkpointing.intervall: 1s}\njobs: {a: a.py}", "intervall"),
     ],
 )
@@ -67,6 +70,6 @@ def test_invalid_manifest_error_includes_file_and_line(
 
 
 def test_missing_manifest_raises_with_hint(tmp_path: Path) -> None:
-    with pytest.raises(ConfigurationError, match=r"jobs.yaml cannot be read") as raised:
+    with pytest.raises(ConfigurationError, match=r"cannot read .*jobs.yaml") as raised:
         read_manifest(tmp_path)
     assert raised.value.hint is not None

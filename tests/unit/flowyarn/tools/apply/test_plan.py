@@ -48,16 +48,16 @@ def found(
         (
             [found(JobStatus.FINISHED, kept="savepoint")],
             Action.START,
-            "was stopped; it goes on",
+            "was stopped; resuming",
             "savepoint",
         ),
         (
             [found(JobStatus.FAILED, kept="chk-7")],
             Action.START,
-            "was failed; it goes on",
+            "was failed; resuming",
             "chk-7",
         ),
-        ([found(JobStatus.CANCELED)], Action.START, "was canceled; it begins anew", None),
+        ([found(JobStatus.CANCELED)], Action.START, "was canceled; starting without state", None),
         (
             [found(JobStatus.FINISHED, kept="old"), found(JobStatus.RUNNING, start_ms=2)],
             Action.KEEP,
@@ -70,7 +70,7 @@ def found(
                 found(JobStatus.FINISHED, kept="new", start_ms=2),
             ],
             Action.START,
-            "was stopped; it goes on",
+            "was stopped; resuming",
             "new",
         ),
     ],
@@ -89,7 +89,7 @@ def test_new_job_starts_from_initial_savepoint() -> None:
 
 def test_stateless_job_restarts_without_state() -> None:
     (change,) = decide([wanted(upgrade_mode="stateless")], [found(JobStatus.FAILED, kept="chk-7")])
-    assert (change.why, change.begins_from) == ("was failed; it begins anew", None)
+    assert (change.why, change.begins_from) == ("was failed; starting without state", None)
 
 
 def test_suspended_job_is_stopped_and_not_restarted() -> None:
@@ -108,5 +108,5 @@ def test_jobs_removed_from_manifest_are_stopped_only_with_prune() -> None:
 
 
 def test_two_running_jobs_for_one_entry_are_rejected() -> None:
-    with pytest.raises(ClusterError, match="2 jobs run for job"):
+    with pytest.raises(ClusterError, match="2 jobs are running for job"):
         decide([wanted()], [found(JobStatus.RUNNING), found(JobStatus.RUNNING, start_ms=2)])

@@ -91,7 +91,7 @@ def test_start_times_out_if_no_checkpoint_completes(monkeypatch: pytest.MonkeyPa
     runs(monkeypatch)
     cluster = Cluster()
     monkeypatch.setattr(Upgrades, "_cancel", lambda self, job_id: None)
-    with pytest.raises(ClusterError, match="did not come up within 20 s"):
+    with pytest.raises(ClusterError, match="did not become ready within 20 s"):
         upgrades_of(cluster).start("job", submission(), None)
     assert 1 < cluster.checkpoints_begun < 10
 

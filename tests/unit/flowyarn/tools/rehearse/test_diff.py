@@ -25,9 +25,9 @@ def test_rows_with_same_key_are_shown_together() -> None:
     old = lines({"shop": "a", "sales": 1}, {"shop": "b", "sales": 2}, {"shop": "c", "sales": 3})
     new = lines({"shop": "a", "sales": 1}, {"shop": "b", "sales": 5}, {"shop": "d", "sales": 3})
     text = told(old, old, new, "shop")
-    assert text.startswith("sink: 1 rows as before, 1 changed, 1 gone, 1 new")
+    assert text.startswith("sink: 1 rows unchanged, 1 changed, 1 removed, 1 new")
     assert "  shop 'b'\n    - {'sales': 2, 'shop': 'b'}\n    + {'sales': 5, 'shop': 'b'}" in text
-    assert told(old, old, new).startswith("sink: 1 rows as before, 0 changed, 2 gone, 2 new")
+    assert told(old, old, new).startswith("sink: 1 rows unchanged, 0 changed, 2 removed, 2 new")
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_rows_differing_between_old_version_runs_are_ignored() -> None:
     old, again, new = (lines(("a", 1), ("now", time)) for time in (1, 2, 3))
     assert not Differences([old, again, new], ["0"])
     text = told(old, again, new)
-    assert "2 rows differ between two runs of the old version: --key FIELDS" in text
+    assert "2 rows differ between two runs of the old version: use --key FIELDS" in text
 
 
 def test_diff_tracks_key_fields_present_in_rows() -> None:

@@ -123,7 +123,7 @@ def test_only_selected_columns_are_read() -> None:
 
 def test_missing_column_fails_job() -> None:
     log = reader("mysql-9.7", BEGIN, ["c0", "price"])
-    with pytest.raises(InputLostError, match="has no column 'price' any more"):
+    with pytest.raises(InputLostError, match="no longer has column 'price'"):
         for event in events("mysql-9.7"):
             log.take(event, [])
 
@@ -181,7 +181,7 @@ def test_statements_that_change_rows_without_row_events_fail_job(
     event = _statement(statement, schema)
     if is_lost:
         with pytest.raises(
-            InputLostError, match="does not have the rows of the table flow.recorded"
+            InputLostError, match="does not contain the rows of table flow.recorded"
         ):
             log.take(event, [])
     else:

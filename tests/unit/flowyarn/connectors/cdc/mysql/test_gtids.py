@@ -33,7 +33,7 @@ def test_gtid_set_merges_added_transactions(text: str, added: tuple[str, int], r
 
 
 def test_tagged_gtids_are_rejected() -> None:
-    with pytest.raises(ConfigurationError, match="cannot be followed"):
+    with pytest.raises(ConfigurationError, match="unsupported GTID format"):
         GtidSet(f"{A}:nightly:1-5")
 
 

@@ -44,14 +44,14 @@ def table(**options: str) -> TableDescriptor:
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"server-id": "a"}, "a server-id is a number or a range"),
-        ({"server-id": "9-5"}, "a server-id is a number or a range"),
-        ({"server-time-zone": "Mars/Base"}, "no time zone 'Mars/Base'"),
+        ({"server-id": "a"}, "server-id must be a number or a range"),
+        ({"server-id": "9-5"}, "server-id must be a number or a range"),
+        ({"server-time-zone": "Mars/Base"}, "unknown time zone 'Mars/Base'"),
         ({"scan.startup.mode": "committed-offset"}, "scan.startup.mode is one of initial"),
-        ({"scan.startup.mode": "timestamp"}, "needs 'scan.startup.timestamp-millis'"),
-        ({"scan.startup.mode": "specific-offset"}, "needs 'scan.startup.specific-offset.file'"),
+        ({"scan.startup.mode": "timestamp"}, "requires 'scan.startup.timestamp-millis'"),
+        ({"scan.startup.mode": "specific-offset"}, "requires 'scan.startup.specific-offset.file'"),
         ({"jdbc.properties.useCursorFetch": "true"}, "has no option 'jdbc.properties.useCursor"),
-        ({"scan.incremental.snapshot.enabled": "false"}, "is not possible"),
+        ({"scan.incremental.snapshot.enabled": "false"}, "is not supported"),
     ],
 )
 def test_invalid_options_are_rejected(options: dict[str, str], message: str) -> None:
@@ -111,7 +111,7 @@ def test_datastream_builder_validates_and_builds_source() -> None:
     with pytest.raises(ConfigurationError, match=r"needs deserializer\(\)"):
         builder().build()
     with pytest.raises(
-        ConfigurationError, match="is told with its schema as 'shop.orders', not 'orders'"
+        ConfigurationError, match="must include the schema, as in 'shop.orders', got 'orders'"
     ):
         builder().table_list("orders").deserializer(JsonDebeziumDeserializationSchema()).build()
 

@@ -40,9 +40,9 @@ def table(*left_out: str, **options: str) -> TableDescriptor:
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"slot.name": "Flow-1"}, "small letters, digits and _, not 'Flow-1'"),
-        ({"decoding.plugin.name": "wal2json"}, "'wal2json' is not read here"),
-        ({"changelog-mode": "upsert"}, "changelog-mode is 'all' here"),
+        ({"slot.name": "Flow-1"}, "lowercase letters, digits or underscores, got 'Flow-1'"),
+        ({"decoding.plugin.name": "wal2json"}, "'wal2json' is not supported"),
+        ({"changelog-mode": "upsert"}, "changelog-mode must be 'all'"),
         ({"scan.startup.mode": "timestamp"}, "scan.startup.mode is one of initial"),
         ({"debezium.slot.drop.on.stop": "yes"}, "is one of false, true"),
         ({"debezium.snapshot.mode": "never"}, "has no option 'debezium.snapshot.mode'"),
@@ -81,7 +81,9 @@ def test_datastream_builder_validates_and_builds_source() -> None:
     source: Any = made.schema_list("public").startup_options(StartupOptions.committed()).build()
     assert source.database.selection.names == (("public", ".*"),)
     assert source.database.server.port == 5432
-    with pytest.raises(ConfigurationError, match="cannot be read from earliest-offset"):
+    with pytest.raises(
+        ConfigurationError, match="does not support the startup mode earliest-offset"
+    ):
         made.startup_options(StartupOptions.earliest()).build()
-    with pytest.raises(ConfigurationError, match="'decoderbufs' is not read here"):
+    with pytest.raises(ConfigurationError, match="'decoderbufs' is not supported"):
         builder().decoding_plugin_name("decoderbufs")

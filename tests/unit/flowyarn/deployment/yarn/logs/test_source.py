@@ -51,5 +51,5 @@ def test_logs_of_ended_hidden_application_are_searched_on_hdfs(
     first = logs.look()
     assert first.settling and not first.ended  # Log aggregation may still be pending.
     monkeypatch.setattr("flowyarn.deployment.yarn.logs.source.COLLECT_TIMEOUT_S", 0.0)
-    with pytest.raises(ClusterError, match="there are no logs of"):
+    with pytest.raises(ClusterError, match="the logs of .* are no longer available"):
         logs.look()

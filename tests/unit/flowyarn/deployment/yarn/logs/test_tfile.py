@@ -116,9 +116,9 @@ def test_vint_decodes_all_encoded_lengths(number: int) -> None:
     ("data", "what"),
     [
         (b"", "too short"),
-        (b"IndexedLog" * 9, "does not end as a TFile does"),
+        (b"IndexedLog" * 9, "does not end with the TFile magic number"),
         (tfile([(b"k", b"v")], block=1)[:-20] + struct.pack(">hh", 7, 0) + MAGIC, "version 7.0"),
-        (tfile([(b"k", b"v")], compression="lzo", block=1), r"compression \(lzo\) is not known"),
+        (tfile([(b"k", b"v")], compression="lzo", block=1), r"unsupported compression \(lzo\)"),
     ],
 )
 def test_invalid_or_unsupported_tfile_is_rejected(data: bytes, what: str) -> None:
@@ -176,7 +176,9 @@ def test_unknown_log_format_error_names_file(tmp_path: Path) -> None:
     (directory / "node-1_8041").write_bytes(b"IndexedLogs are something else altogether" * 3)
     with pytest.raises(UnknownFormatError, match="cannot be read") as caught:
         collected(tmp_path).files()
-    assert "node-1_8041: the file does not end as a TFile does" in (caught.value.detail or "")
+    assert "node-1_8041: the file does not end with the TFile magic number" in (
+        caught.value.detail or ""
+    )
 
 
 def test_log_directories_follow_configuration(tmp_path: Path) -> None:

@@ -66,4 +66,4 @@ def test_failed_yarn_logs_fallback_reports_both_errors(
     why = UnknownFormatError("the collected logs cannot be read", detail="lzo is not known")
     with pytest.raises(ClusterError, match="the collected logs cannot be read") as caught:
         yarn_command.logs_by_command("application_1_1", "anna", why)
-    assert "lzo is not known\n`yarn logs` could not be asked instead" in (caught.value.detail or "")
+    assert "lzo is not known\ncould not fall back to `yarn logs`" in (caught.value.detail or "")

@@ -27,7 +27,7 @@ def test_statement_canceled_while_queued_is_not_executed() -> None:
     operation = Operation(execute, is_query=False, after=before)
     operation.end(CANCELED)
     before.set()
-    assert operation.carried_out.wait(DEADLINE_S), "the next statement may begin"
+    assert operation.carried_out.wait(DEADLINE_S), "the next statement must be able to start"
     assert not ran.is_set()
     assert operation.status == CANCELED
 
@@ -58,7 +58,7 @@ def test_fetching_page_of_closed_query_raises() -> None:
     )
     assert operation.page(0).fields is not None
     operation.end(CLOSED)
-    with pytest.raises(SqlError, match="closed before its end"):
+    with pytest.raises(SqlError, match="closed before it completed"):
         operation.page(1)
 
 

@@ -17,7 +17,6 @@ from flowyarn.cli.upgrades import refuse_clusters_of_one_job, timeout_option
 from flowyarn.cli.yarn_options import application_options
 from flowyarn.errors import FlowyarnError, UsageError
 from flowyarn.system.read_only import EVERYTHING, with_absolute_paths
-from flowyarn.tools.launch import build_submission
 from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
 
 if TYPE_CHECKING:
@@ -165,6 +164,7 @@ def _build(
     from flowyarn.tools.apply.discovery import mark
     from flowyarn.tools.apply.plan import DesiredJob
     from flowyarn.tools.apply.versions import version_of
+    from flowyarn.tools.launch import build_submission
 
     # `-D` options apply to every job, as if they were set in the manifest.
     configuration = {**spec.configuration, **cluster.properties}

@@ -18,7 +18,6 @@ from flowyarn.cli.upgrades import refuse_clusters_of_one_job, timeout_option
 from flowyarn.cli.yarn_options import run_options
 from flowyarn.errors import ProgramError, UsageError
 from flowyarn.system.termination import ending_in_order
-from flowyarn.tools.launch import build_submission
 from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
 
 if TYPE_CHECKING:
@@ -377,6 +376,7 @@ def _promote(
         FlowyarnError: If the new version fails to start. The old version runs in that case.
     """
     from flowyarn.tools.apply.upgrades import Upgrades
+    from flowyarn.tools.launch import build_submission
     from flowyarn.tools.targets import cluster_client
 
     new = build_submission(program, cluster, yarn, path)

@@ -28,8 +28,12 @@ __all__ = [
 
 #: Schemas that programs for PyFlink 1.15 and earlier import from this module -> their modules.
 _MOVED: Final = {
-    f"{format_name}Row{direction}Schema": f"flowyarn.formats.{format_name.lower()}"
-    for format_name in ("Avro", "Csv", "Json")
+    f"{format_name}Row{direction}Schema": f"flowyarn.formats.{module}"
+    for format_name, module in (
+        ("Avro", "avro.files"),
+        ("Csv", "csv.format"),
+        ("Json", "json.format"),
+    )
     for direction in ("Deserialization", "Serialization")
 }
 

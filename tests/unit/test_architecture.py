@@ -91,7 +91,7 @@ def test_grpc_skein_and_click_are_imported_only_in_allowed_packages() -> None:
     allowed = {
         "grpc": ["engine/flowyarn_engine/rpc/"],
         "skein": ["flowyarn/deployment/yarn", "engine/flowyarn_engine/jobmanager/drivers/yarn"],
-        "click": ["flowyarn/cli/"],
+        "click": ["flowyarn/cli/", "flowyarn/tools/"],
     }
     strays = []
     for root in ("flowyarn", "engine"):

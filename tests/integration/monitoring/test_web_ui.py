@@ -155,7 +155,7 @@ def test_profile_tab_shows_flame_graph(browser: Browser, site: Site, endless: st
     browser.open(f"{site.url}/#/jobs/{endless}")
     browser.click(".tabs a", "Profile")
     browser.click("button", "Look for 10 s")
-    browser.find(".flames text", "work (test_rest_page.py:")
+    browser.find(".flames text", "work (test_web_ui.py:")
     calls = "document.querySelector('.flames > svg')"
     for call, is_wide in (("subtask 1/2", True), (EVIL, False)):
         click = "previousSibling.dispatchEvent(new MouseEvent('click'))"

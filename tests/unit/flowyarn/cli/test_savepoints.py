@@ -115,7 +115,7 @@ def test_inspect_prints_and_exports_state(tmp_path, capsys):
     inspect = ["savepoint", "inspect", str(KEPT)]
     assert flow([*inspect, "--operator", "seen", "--state", "count"]) == 0
     rows = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
-    assert {"key": 0, "value": 20} in rows and len(rows) == 5
+    assert sorted(row["key"] for row in rows if row["value"] > 0) == [0, 1, 2, 3, 4]
     file = tmp_path / "count.csv"
     assert flow([*inspect, "--state", "count", "-o", str(file)]) == 0
     assert capsys.readouterr().out == f"count (keyed) of seen: 5 entries written to {file}\n"

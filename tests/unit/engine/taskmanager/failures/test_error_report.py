@@ -53,7 +53,9 @@ def test_function_with_wrong_signature_is_reported_with_location() -> None:
     error = raised(future.add_done_callback, lambda: 0)
     error.__traceback__ = error.__traceback__.tb_next if error.__traceback__ else None
     detail = failure_of(error, operator="Map").detail
-    assert re.fullmatch(r"in operator Map, running <lambda>\(\) \(.*test_failures.py:\d+\)", detail)
+    assert re.fullmatch(
+        r"in operator Map, running <lambda>\(\) \(.*test_error_report.py:\d+\)", detail
+    )
 
 
 def test_internal_frames_before_user_frames_are_omitted() -> None:

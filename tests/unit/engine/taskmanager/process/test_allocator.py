@@ -39,7 +39,7 @@ def faults(code: str, variables: dict[str, str]) -> int:
 
 @pytest.mark.parametrize("how", ["variables", "tune"])
 def test_allocator_retains_freed_blocks(how: str) -> None:
-    tuned = "from flowyarn_engine.taskmanager import allocator\nallocator.tune()\n" + CHURN
+    tuned = "from flowyarn_engine.taskmanager.process import allocator\nallocator.tune()\n" + CHURN
     kept = faults(CHURN, allocator.variables()) if how == "variables" else faults(tuned, {})
     pages = 4 * (1 << 20) // resource.getpagesize()
     assert kept < 2 * pages, "freed blocks were returned to the kernel"

@@ -187,15 +187,9 @@ def test_job_survives_loss_of_application_master_node(tmp_path: Path) -> None:
         ledger = Ledger(hadoop.user())
         ledger.run()
         ledger.make_progress()
-        node = ledger.process(JVM).environ()["NM_HOST"]
         daemons = json.loads(run_tool("status", "--json", "--home", home).stdout)["daemons"]
-        [node_manager] = [
-            process
-            for name, daemon in daemons.items()
-            if name.startswith("nodemanager")
-            for process in [psutil.Process(daemon["pid"])]
-            if any(c.laddr.ip.endswith(node) for c in process.net_connections())
-        ]
+        pids = {daemons[name]["pid"] for name in daemons if name.startswith("nodemanager")}
+        [node_manager] = [parent for parent in ledger.process(JVM).parents() if parent.pid in pids]
         node_manager.kill()
         # YARN would wait ten minutes for the node, unless the node registers again.
         assert run_tool("start", "--home", home).returncode == 0

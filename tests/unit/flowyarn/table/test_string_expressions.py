@@ -117,7 +117,7 @@ def test_over_window_accepts_string_expressions() -> None:
         ("a.cast(NUMBER)", r"unknown type NUMBER \(line 1, column 8\)"),
         ("s + a.between(1)", r"between does not take 1 arguments \(line 1, column 7\)"),
         ("a.isNotNull(1)", "is_not_null does not take 1 arguments"),
-        ("a.minutes", "only whole numbers become an interval"),
+        ("a.minutes", "an interval requires an integer literal"),
         ("a.unknown()", "unknown function UNKNOWN"),
     ],
 )

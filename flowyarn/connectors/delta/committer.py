@@ -15,7 +15,7 @@ from urllib.parse import unquote
 from flowyarn.connectors.delta import log
 from flowyarn.connectors.delta.upserts import merge
 from flowyarn.connectors.lake.files import DataFile, Replacement, commits_of, not_committed
-from flowyarn.errors import OutputError, OutputTargetError
+from flowyarn.errors import InputError, OutputError, OutputTargetError
 from flowyarn.io import filesystems as fs
 from flowyarn.io.base import Committer
 from flowyarn.system.clock import SystemClock
@@ -52,9 +52,7 @@ class DeltaCommitter(Committer):
         """Commit the files, and return False if a conflict requires a retry."""
         from deltalake.exceptions import CommitFailedError, DeltaProtocolError
 
-        with log.translated("reading", self._path, OutputError):
-            self._table.update_incremental()
-            committed_id = self._table.transaction_version(sink_id) or 0
+        committed_id = self._last_committed_id(sink_id)
         files = [file for file in given if file.checkpoint_id > committed_id]
         if committed_id == 0 and files:
             files = self._without_known(files)
@@ -65,6 +63,11 @@ class DeltaCommitter(Committer):
                     merge(self._table, files, _naming(sink_id, files))
                 elif files:
                     self._add(files, _naming(sink_id, files))
+        except InputError:
+            # After a leader change, two JobManagers may commit the same checkpoint. The first one
+            # to succeed deletes the change files that the other one is about to read.
+            if self._last_committed_id(sink_id) < files[-1].checkpoint_id:
+                raise
         except OutputError as error:
             if isinstance(error.__cause__, DeltaProtocolError):
                 raise OutputTargetError(error.message, detail=error.detail) from error
@@ -77,6 +80,12 @@ class DeltaCommitter(Committer):
         for file in given if are_changes else ():
             fs.remove(file.path)
         return True
+
+    def _last_committed_id(self, sink_id: str) -> int:
+        """Reload the table and return the sink's last committed checkpoint id, or 0."""
+        with log.translated("reading", self._path, OutputError):
+            self._table.update_incremental()
+            return self._table.transaction_version(sink_id) or 0
 
     def _without_known(self, files: Sequence[DataFile]) -> list[DataFile]:
         """Return the uncommitted files, given that the table's transaction IDs may have expired."""

@@ -142,6 +142,27 @@ def test_no_op_merge_can_be_committed_again(tmp_path: Path) -> None:
     assert not keys.exists()
 
 
+def test_delta_merge_succeeds_if_another_leader_commits_the_checkpoint_first(
+    tmp_path: Path,
+) -> None:
+    write_deltalake(tmp_path, pa.table({"id": [1, 2]}))
+    keys = tmp_path / "keys.parquet"
+    parquet.write_table(pa.table({"id": [2]}), keys)
+    files = [DataFile("sink", 1, str(keys), 1, keys=(0,))]
+
+    class OvertakenTable(DeltaTable):
+        def update_incremental(self) -> None:
+            super().update_incremental()
+            DeltaCommitter(str(tmp_path), DeltaTable(tmp_path)).commit(files)
+
+    assert not DeltaCommitter(str(tmp_path), OvertakenTable(tmp_path)).commit(files)
+    assert DeltaTable(tmp_path).count() == 1
+    with pytest.raises(FlowyarnError, match=r"keys\.parquet does not exist"):
+        DeltaCommitter(str(tmp_path), DeltaTable(tmp_path)).commit(
+            [DataFile("sink", 2, str(keys), 1, keys=(0,))]
+        )
+
+
 def test_updating_query_upserts_into_delta(tables: TableEnvironment, tmp_path: Path) -> None:
     run, place = tables.execute_sql, f"{place_of('delta', tmp_path)}, 'upsert-enabled' = 'true'"
     with pytest.raises(FlowyarnError, match="upsert-enabled needs a primary key"):

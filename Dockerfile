@@ -1,7 +1,7 @@
-# The image of flowyarn's pods on Kubernetes:
+# The container image for flowyarn's Kubernetes pods:
 #   docker build -t flowyarn:$(python -c 'import flowyarn.version as v; print(v.__version__)') .
-# Programs import what is installed in it: build on it with `FROM flowyarn:VERSION` and `pip install`.
-# Its Python must have the version (3.11, 3.12 ...) of those who submit jobs.
+# Jobs can import the packages in this image. To add more, use `FROM flowyarn:VERSION` and
+# `pip install`. The Python version (3.11, 3.12, ...) must match the clients that submit jobs.
 ARG PYTHON=3.11
 FROM python:${PYTHON}-slim AS build
 COPY . /source

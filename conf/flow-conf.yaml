@@ -1,60 +1,61 @@
-# flowyarn's configuration. Keys are spelled as Flink's, flat (`a.b: 1`) or nested; what stands here
-# lies over the defaults, `-D key=value` and the program lie over what stands here.
-# All options: docs/reference/configuration.md
+# flowyarn configuration. Keys have the same names as in Flink and can be flat (`a.b: 1`) or nested.
+# This file overrides the defaults. `-D key=value` and the program override this file.
+# For all options, see docs/reference/configuration.md.
 
-# ---- Where the cluster is --------------------------------------------------------------------
+# ---- Cluster addresses ----------------------------------------------------------------------
 
 # Host and port at which TaskManagers and clients reach the JobManager.
 jobmanager.rpc.address: localhost
 jobmanager.rpc.port: 6123
 
-# Addresses at which the processes listen. Everything stays on this machine until they are opened:
-# 0.0.0.0 listens on all of its addresses, encrypted. All machines of the cluster then need a copy of
-# its secret (~/.flowyarn/secret); see docs/guides/security.md.
+# Addresses that the processes bind to. By default, only this machine can connect. With 0.0.0.0, the
+# processes listen on all interfaces and encrypt their connections. Every machine in the cluster
+# then needs a copy of the cluster secret (~/.flowyarn/secret). See docs/guides/security.md.
 jobmanager.bind-host: 127.0.0.1
 taskmanager.bind-host: 127.0.0.1
 
-# Host under which other TaskManagers reach this one; found out when not set.
+# Host name at which other TaskManagers reach this TaskManager. Detected automatically by default.
 # taskmanager.host: worker-1
 
-# Where the JobManager keeps its jobs: one that is started after it goes on with them. Not set, each
-# cluster has a directory in ~/.flowyarn/jobs.
+# Directory in which the JobManager stores its jobs, so that the next JobManager can recover them.
+# By default, each cluster uses a directory in ~/.flowyarn/jobs.
 # high-availability.storageDir: /var/lib/flowyarn
 
-# ---- What a cluster has ----------------------------------------------------------------------
+# ---- Cluster resources ----------------------------------------------------------------------
 
-# Slots of a TaskManager: each is a process and runs one subtask of each operator of a job. When not
-# set, as many as the machine has cores; on YARN 1.
+# Number of slots per TaskManager. Each slot is a process that runs one subtask of each operator of
+# a job. The default is the number of CPU cores, or 1 on YARN.
 # taskmanager.numberOfTaskSlots: 4
 
-# Memory of a TaskManager with all its slots. When not set it is not limited; on YARN and Kubernetes it is
-# 384 MB for each slot and 256 beside them, 1728 at least.
+# Total memory of a TaskManager, including its slots. Unlimited by default. On YARN and Kubernetes,
+# the default is 384 MB per slot plus 256 MB, and at least 1728 MB.
 # taskmanager.memory.process.size: 1728m
 
-# ---- What a job gets when it does not say ----------------------------------------------------
+# ---- Job defaults ---------------------------------------------------------------------------
 
 parallelism.default: 1
 
-# How long a record waits at most for its batch to fill, when its task is busy.
+# Maximum time that a record waits for its batch to fill while its task is busy.
 # execution.buffer-timeout.interval: 100 ms
 
-# How long a job waits for free slots before it fails.
+# Maximum time that a job waits for free slots before it fails.
 # slot.request.timeout: 5 min
 
-# ---- REST and dashboard ----------------------------------------------------------------------
+# ---- REST and web UI ------------------------------------------------------------------------
 
-# Where clients reach REST (jobmanager.rpc.address when not set), and where it listens.
+# Address at which clients reach the REST API (jobmanager.rpc.address by default), its port, and the
+# address that it binds to.
 # rest.address: localhost
 rest.port: 8081
 rest.bind-address: 127.0.0.1
 
-# Whether the dashboard offers to cancel jobs.
+# Whether jobs can be canceled from the web UI.
 # web.cancel.enable: true
 
-# ---- Directories ---------------------------------------------------------------------------------
+# ---- Directories ----------------------------------------------------------------------------
 
-# Temporary files; the system's directory when not set.
+# Directory for temporary files. The default is the system's temporary directory.
 # io.tmp.dirs: /tmp
 
-# Logs of the processes; `log` beside the installation when not set.
+# Directory for log files. The default is `log` in the installation directory.
 # env.log.dir: /var/log/flowyarn

@@ -1,5 +1,6 @@
-# How the processes log (Python's logging, dictConfig). `env.log.level` sets the root's level where
-# none stands here. The placeholders in braces are filled in by the process.
+# Logging configuration of the cluster processes, in the format of Python's
+# logging.config.dictConfig. `env.log.level` sets the root level unless this file sets it. Each
+# process fills in the placeholders in braces.
 version: 1
 disable_existing_loggers: false
 formatters:
@@ -7,7 +8,8 @@ formatters:
     format: "%(asctime)s %(levelname)-5s %(name)-48s - %(message)s"
 handlers:
   file:
-    class: flowyarn_engine.taskmanager.diagnostics.log_handlers.RotatingFileHandler  # for its owner alone
+    # Creates log files that only their owner can access.
+    class: flowyarn_engine.taskmanager.diagnostics.log_handlers.RotatingFileHandler
     filename: "{log_file}"
     formatter: line
     maxBytes: 104857600
@@ -19,7 +21,7 @@ handlers:
 root:
   handlers: [file]
 loggers:
-  # One line a request is too much.
+  # Do not log every HTTP request.
   uvicorn.access:
     level: WARNING
   asyncio:

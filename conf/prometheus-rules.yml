@@ -1,5 +1,6 @@
-# What to be told of, for Prometheus (`rule_files`). docs/guides/monitoring.md says what to do then.
-# Thresholds are for jobs that should always keep up: change them where yours need not.
+# Prometheus alerting rules. Add this file to `rule_files`. docs/guides/monitoring.md explains how
+# to respond to each alert. The thresholds assume that jobs must always keep up with their input.
+# Adjust them if yours do not have to.
 groups:
   - name: flowyarn
     rules:
@@ -8,27 +9,27 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "The JobManager at {{ $labels.instance }} does not answer."
+          summary: "The JobManager at {{ $labels.instance }} is not responding."
 
-      # Until a job of that name runs again, or the cluster forgets the failed one (an hour).
+      # Fires until a job with the same name runs, or the failed job expires (after one hour).
       - alert: FlowyarnJobFailed
         expr: flink_jobmanager_job_failedState == 1 unless on (job_name) flink_jobmanager_job_runningState == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job_name }} has failed: `flow info {{ $labels.job_id }}` says why."
+          summary: "{{ $labels.job_name }} has failed. Run `flow info {{ $labels.job_id }}` to see the cause."
 
       - alert: FlowyarnJobHasNoTasks
         expr: flink_jobmanager_job_uptime unless on (job_id) flink_taskmanager_job_task_numRecordsIn
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "No task of {{ $labels.job_name }} runs: `flow info {{ $labels.job_id }}` says what it waits for."
+          summary: "{{ $labels.job_name }} has no running tasks. Run `flow info {{ $labels.job_id }}` to see what it is waiting for."
 
       - alert: FlowyarnJobRestarts
         expr: increase(flink_jobmanager_job_numRestarts[30m]) > 2.5
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job_name }} was restarted {{ $value | humanize }} times in half an hour."
+          summary: "{{ $labels.job_name }} restarted {{ $value | humanize }} times in the last 30 minutes."
 
       - alert: FlowyarnNoCheckpoint
         expr: >-
@@ -37,9 +38,9 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "All checkpoints of {{ $labels.job_name }} have failed for half an hour."
+          summary: "All checkpoints of {{ $labels.job_name }} failed in the last 30 minutes."
 
-      # Records come in, and no window closes. 9e18: the input has ended.
+      # Records arrive, but no window fires. A watermark above 9e18 means that the input has ended.
       - alert: FlowyarnEventTimeStandsStill
         expr: >-
           (flink_taskmanager_job_task_currentInputWatermark < 9e18)
@@ -48,7 +49,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Event time of {{ $labels.job_name }} stands still in {{ $labels.task_name }}, subtask {{ $labels.subtask_index }}."
+          summary: "The watermark of {{ $labels.job_name }} has stalled in {{ $labels.task_name }}, subtask {{ $labels.subtask_index }}."
 
       - alert: FlowyarnLateRecordsDropped
         expr: >-
@@ -56,7 +57,7 @@ groups:
           (increase(flink_taskmanager_job_task_operator_numLateRecordsDropped[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.operator_name }} of {{ $labels.job_name }} drops records that come too late."
+          summary: "{{ $labels.operator_name }} of {{ $labels.job_name }} is dropping late records."
 
       - alert: FlowyarnKafkaLagGrows
         expr: >-
@@ -67,9 +68,9 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.operator_name }} of {{ $labels.job_name }} falls behind Kafka."
+          summary: "The Kafka lag of {{ $labels.operator_name }} in {{ $labels.job_name }} is growing."
 
-      # The task that holds up those before it: they wait, and it does not.
+      # A task that is always busy and backpressures its upstream tasks.
       - alert: FlowyarnBottleneck
         expr: >-
           max by (instance, job_id, job_name, task_name)
@@ -79,11 +80,11 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.task_name }} holds up {{ $labels.job_name }}: it is busy all the time."
+          summary: "{{ $labels.task_name }} is always busy and causes backpressure in {{ $labels.job_name }}."
 
       - alert: FlowyarnMemoryNearLimit
         expr: flink_taskmanager_Status_JVM_Memory_Heap_Used > 0.9 * flink_taskmanager_Status_JVM_Memory_Heap_Max
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "TaskManager {{ $labels.tm_id }} uses {{ $value | humanize1024 }}B, more than 90 % of its memory."
+          summary: "TaskManager {{ $labels.tm_id }} uses {{ $value | humanize1024 }}B, more than 90% of its memory."

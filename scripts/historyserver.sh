@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The history server: historyserver.sh (start|start-foreground|stop) [-D key=value ...]
-# It is `flow history-server`, which --help tells more of.
+# Controls the history server: historyserver.sh (start|start-foreground|stop) [-D key=value ...]
+# This is a wrapper around `flow history-server`. Use --help for details.
 set -euo pipefail
 exec "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/flow" history-server "$@"

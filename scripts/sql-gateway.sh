@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The SQL gateway: sql-gateway.sh (start|start-foreground|stop) [-D key=value ...]
-# It is `flow sql-gateway`, which --help tells more of.
+# Controls the SQL gateway: sql-gateway.sh (start|start-foreground|stop) [-D key=value ...]
+# This is a wrapper around `flow sql-gateway`. Use --help for details.
 set -euo pipefail
 exec "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/flow" sql-gateway "$@"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Stops what start-cluster.sh started; the next start goes on with its jobs.
+# Stops the cluster that start-cluster.sh started. Its jobs resume at the next start.
 set -euo pipefail
 . "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/cluster.sh"
 cluster stop "$@"

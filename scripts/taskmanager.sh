@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# A standalone TaskManager: taskmanager.sh (start|start-foreground|stop|stop-all) [-D key=value ...]
+# Starts or stops a standalone TaskManager:
+#   taskmanager.sh (start|start-foreground|stop|stop-all) [-D key=value ...]
 set -euo pipefail
 . "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/cluster.sh"
 cluster taskmanager "$@"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The `yarn-session` command from a checkout: makes its virtual environment on first use.
+# Runs `yarn-session` from a checkout. Creates the virtual environment on first use.
 set -euo pipefail
 home="$(cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.." && pwd)"
 "$home/scripts/install"

@@ -1,6 +1,6 @@
-# The jobs of a shop: `flow apply examples/jobs` has a cluster run them, and what has changed of them.
+# The jobs of a shop. `flow apply examples/jobs` deploys them and updates any that have changed.
 name: shop
-configuration: # of all jobs
+configuration: # applies to all jobs
   execution.checkpointing.interval: 5s
   execution.checkpointing.dir: file:///tmp/shop/checkpoints
   execution.checkpointing.savepoint-dir: file:///tmp/shop/savepoints

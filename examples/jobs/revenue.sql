@@ -1,4 +1,4 @@
--- What the shop has earned with each article so far.
+-- Running total of the shop's revenue per article.
 CREATE TABLE orders (article INT, price DECIMAL(10, 2)) WITH (
   'connector' = 'datagen',
   'rows-per-second' = '10',

@@ -1,6 +1,7 @@
-# Only a cluster's own pods speak to its TaskManagers, and to its JobManager's port for them. The web
-# page and REST (8081, which asks for the cluster's token) stay open; commands need no port at all.
-# Write your kubernetes.cluster-id for my-cluster.
+# Allows only the cluster's own pods to connect to its TaskManagers and to the JobManager's RPC
+# port. The web UI and REST API (port 8081, which requires the cluster token) stay open. CLI
+# commands need no open port.
+# Replace my-cluster with your kubernetes.cluster-id.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

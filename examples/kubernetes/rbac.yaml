@@ -1,11 +1,11 @@
-# What flowyarn needs to be allowed: kubectl apply -n NAMESPACE -f rbac.yaml, and then
-# -Dkubernetes.jobmanager.service-account=flowyarn with `kubernetes-session` and `flow run`.
+# The permissions that flowyarn needs. Run `kubectl apply -n NAMESPACE -f rbac.yaml`, then pass
+# -Dkubernetes.jobmanager.service-account=flowyarn to `kubernetes-session` and `flow run`.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: flowyarn
 ---
-# The JobManager: it asks for the pods of TaskManagers, and deletes its Deployment when it is to end.
+# Role for the JobManager, which creates TaskManager pods and deletes its Deployment on shutdown.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -36,9 +36,9 @@ subjects:
 - kind: ServiceAccount
   name: flowyarn
 ---
-# People who run jobs. Bind it to them, as
+# Role for users who run jobs. Bind it with, for example:
 #   kubectl create rolebinding alice --role=flowyarn-user --user=alice
-# Who may forward ports may run code in the cluster, as who may create pods can.
+# Permission to forward ports allows running code in the cluster, like permission to create pods.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

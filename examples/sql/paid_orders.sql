@@ -1,4 +1,4 @@
--- How much was paid within ten seconds of each order, by kind of payment.
+-- Total amount paid within ten seconds of ordering, by payment method.
 --
 --     flow sql -f examples/sql/paid_orders.sql
 

@@ -1,4 +1,4 @@
-"""What editors and type checkers see: the names that `__init__.py` loads when they are used."""
+"""Stub for editors and type checkers, with the names that `__init__.py` imports lazily."""
 
 from flowyarn.datastream.async_data_stream import *
 from flowyarn.datastream.checkpoint_config import *

@@ -1,9 +1,10 @@
 # cython: language_level=3, boundscheck=False, wraparound=False, auto_pickle=False
-"""What is done for each record, compiled: fields of Rows, and copies of values.
+"""Compiled per-record operations: `Row` field access and copying of values.
 
-The reference is Python's (`common/types.py`, `values.py`), which runs wherever this cannot be loaded;
-tests hold one against the other. A value with parts that only Python knows how to copy is left to
-it as a whole. This module imports nothing: `values.py` tells it what it has to know.
+The reference implementation is in Python (`common/types.py`, `records/values.py`) and is used if
+this module cannot be loaded. Tests compare the two. If a value contains a part that only the Python
+implementation can copy, that implementation copies the whole value. This module imports nothing.
+Its dependencies are injected through `know_rows` and `know_classes`.
 """
 
 cimport cython
@@ -17,20 +18,20 @@ cdef extern from "Python.h":
     int PyObject_GenericSetDict(object, object, void*) except -1
 
 
-# ------------------------------------------------------------------------------ fields of Rows
+# --------------------------------------------------------------------------------- Row fields
 
 cdef type ROW = None
 cdef object INSERT = None
 
 
 def know_rows(type row, insert):
-    """Take over the class `Row`, and the kind that a row has unless it is said otherwise."""
+    """Register the `Row` class and the default row kind."""
     global ROW, INSERT
     ROW, INSERT = row, insert
 
 
 cdef class RowFields:
-    """See `common/types.py`."""
+    """Compiled base class of `Row`. See `common/types.py`."""
 
     cdef public list _fields
     cdef public list _values
@@ -50,7 +51,7 @@ cdef class RowFields:
         cdef Py_ssize_t index
         if _PyType_Lookup(Py_TYPE(self), name) is not NULL:
             return PyObject_GenericGetAttr(self, name)
-        if Py_TYPE(self).tp_dictoffset != 0:  # of a subclass, which may have attributes
+        if Py_TYPE(self).tp_dictoffset != 0:  # a subclass instance may have attributes
             try:
                 return PyObject_GenericGetAttr(self, name)
             except AttributeError:
@@ -61,12 +62,12 @@ cdef class RowFields:
         return self._values[<object>index]
 
     cdef Py_ssize_t _position(self, str name) except -2:
-        """Where the field of that name is; -1 if there is none."""
+        """Return the index of the named field, or -1 if it does not exist."""
         cdef Py_ssize_t index
         cdef list fields = self._fields
         if fields is not None:
             for index in range(len(fields)):
-                if fields[index] is name:  # names are interned, as a rule
+                if fields[index] is name:  # names are usually interned
                     return index
             for index in range(len(fields)):
                 if fields[index] == name:
@@ -90,7 +91,7 @@ cdef class RowFields:
 
 
 def rows_of(list names, values):
-    """Rows that share a list of names, of lists of values that become theirs."""
+    """Create rows that share `names`. Each row takes ownership of its list in `values`."""
     cdef list rows = []
     cdef RowFields row
     for fields in values:
@@ -104,47 +105,47 @@ def rows_of(list names, values):
 
 # -------------------------------------------------------------------------------------- copies
 
-#: What `values.py` says of a class.
+#: Categories that `values.py` assigns to classes.
 cdef enum:
-    UNKNOWN_TO_US = 0  # only Python copies it
-    PLAIN = 1  # its instances never change
-    TUPLE = 2  # they change only with their items
-    FROZEN = 3  # they change only with their attributes
-    OBJECT = 4  # they are their attributes
+    UNKNOWN_TO_US = 0  # only the Python implementation can copy instances
+    PLAIN = 1  # immutable
+    TUPLE = 2  # immutable if all items are
+    FROZEN = 3  # immutable if all attributes are
+    OBJECT = 4  # mutable, with all state in `__dict__`
 
 cdef enum:
-    LEVELS_MAX = 50  # Values nested deeper are left to Python.
-    REFERENCES = 3  # To a part of a dict or list: its own, that of the copy, and a variable's.
+    LEVELS_MAX = 50  # The Python implementation copies values that are nested deeper.
+    REFERENCES = 3  # References to an unshared item: its container, the copy and a local variable.
 
 cdef dict KINDS = {}
 cdef object kind_of = None
 cdef object own_by_python = None
 cdef object bare = object.__new__
-#: What stands for a copy that only Python can make.
+#: Sentinel for a value that only the Python implementation can copy.
 cdef object UNKNOWN = object()
 
 
 def know_classes(classify, own):
-    """Take over what `values.py` knows.
+    """Register the callbacks from `values.py`.
 
     Args:
-        classify: gives one of the numbers above for a class. It is asked once.
-        own: copies what is unknown here.
+        classify: Returns the category of a class (see above). Called once per class.
+        own: Copies the values that this module cannot copy.
     """
     global kind_of, own_by_python
     kind_of, own_by_python = classify, own
 
 
 cdef int _kind(type kind) except -1:
-    cdef PyObject* known = PyDict_GetItemWithError(KINDS, kind)
-    if known is not NULL:
-        return <object>known
+    cdef PyObject* cached = PyDict_GetItemWithError(KINDS, kind)
+    if cached is not NULL:
+        return <object>cached
     KINDS[kind] = kind_of(kind)
     return KINDS[kind]
 
 
 cdef inline bint _is_usual(type kind):
-    """Whether it is one of the plain types that most values have."""
+    """Return whether `kind` is one of the most common immutable types."""
     return kind is str or kind is int or kind is float or kind is bool or kind is type(None)
 
 
@@ -152,29 +153,31 @@ cdef bint _never_changes(value, int depth) except -1:
     cdef type kind = type(value)
     if _is_usual(kind):
         return True
-    cdef int known = _kind(kind)
-    if known == PLAIN:
+    cdef int category = _kind(kind)
+    if category == PLAIN:
         return True
-    if depth == 0 or known == UNKNOWN_TO_US or known == OBJECT:
+    if depth == 0 or category == UNKNOWN_TO_US or category == OBJECT:
         return False
     if kind is tuple:
         for part in <tuple>value:
             if not _never_changes(part, depth - 1):
                 return False
         return True
-    for part in value if known == TUPLE else (<dict>PyObject_GenericGetDict(value, NULL)).values():
+    for part in (
+        value if category == TUPLE else (<dict>PyObject_GenericGetDict(value, NULL)).values()
+    ):
         if not _never_changes(part, depth - 1):
             return False
     return True
 
 
 def is_immutable(value, int depth=4):
-    """See `values.py`."""
+    """Return whether the value is known to be immutable, checking `depth` levels deep."""
     return _never_changes(value, depth)
 
 
 def all_immutable(values, int depth=4):
-    """See `values.py`."""
+    """Return whether all values are known to be immutable, checking `depth` levels deep."""
     if type(values) is list:
         for value in <list>values:
             if not _never_changes(value, depth):
@@ -189,7 +192,7 @@ def all_immutable(values, int depth=4):
 @cython.final
 @cython.freelist(8)
 cdef class _Copies:
-    """What was copied already: parts that are one stay one, and circles end."""
+    """Memo of copied objects, which preserves shared references and terminates cycles."""
 
     cdef void* first
     cdef object copy_of_first
@@ -202,7 +205,7 @@ cdef class _Copies:
 
     cdef void add(self, value, copied, bint is_elsewhere) except *:
         if not is_elsewhere:
-            return  # nobody will ask
+            return  # an unshared value is never looked up again
         if self.first is NULL:
             self.first, self.copy_of_first = <void*>value, copied
             return
@@ -212,23 +215,24 @@ cdef class _Copies:
 
 
 cdef object _copied(value, _Copies copies, int level, bint is_elsewhere):
-    """A value as it is now, copied as deep as it can change; or UNKNOWN.
+    """Return a copy of the value that shares only its immutable parts, or UNKNOWN.
 
-    `is_elsewhere`: somebody refers to it beside the place it is copied for, perhaps another part.
+    `is_elsewhere` is true if the value has other references, possibly from another part of the
+    value being copied.
     """
     cdef type kind = type(value)
     if _is_usual(kind):
         return value
-    cdef int known = _kind(kind)
-    if known == PLAIN:
+    cdef int category = _kind(kind)
+    if category == PLAIN:
         return value
     if level > LEVELS_MAX:
         return UNKNOWN
     if kind is tuple:
         return _copied_tuple(<tuple>value, copies, level)
-    if known == TUPLE:
+    if category == TUPLE:
         return value if _never_changes(value, 4) else UNKNOWN
-    if known == FROZEN and _never_changes(value, 4):
+    if category == FROZEN and _never_changes(value, 4):
         return value
     if is_elsewhere:
         copied = copies.get(value)
@@ -252,11 +256,11 @@ cdef object _copied(value, _Copies copies, int level, bint is_elsewhere):
         copied = ROW.__new__(ROW)
         copies.add(value, copied, is_elsewhere)
         return _copied_row(<RowFields>value, <RowFields>copied, copies, level)
-    if known == OBJECT or known == FROZEN:
+    if category == OBJECT or category == FROZEN:
         copied = bare(kind)
         copies.add(value, copied, is_elsewhere)
-        held = <dict>PyObject_GenericGetDict(value, NULL)
-        attributes = _filled(held, held.copy(), copies, level)
+        original_attributes = <dict>PyObject_GenericGetDict(value, NULL)
+        attributes = _filled(original_attributes, original_attributes.copy(), copies, level)
         if attributes is UNKNOWN:
             return UNKNOWN
         PyObject_GenericSetDict(copied, attributes, NULL)
@@ -265,24 +269,24 @@ cdef object _copied(value, _Copies copies, int level, bint is_elsewhere):
 
 
 cdef object _copied_tuple(tuple value, _Copies copies, int level):
-    cdef list changed = None
+    cdef list new_items = None
     cdef Py_ssize_t index
     for index in range(len(value)):
         part = value[index]
-        # Here are two references to it, and one more in the list of changed items.
-        is_elsewhere = Py_REFCNT(part) > 2 + (changed is not None)
+        # The tuple and `part` hold two references. `new_items` holds a third, if it exists.
+        is_elsewhere = Py_REFCNT(part) > 2 + (new_items is not None)
         copied = _copied(part, copies, level + 1, is_elsewhere)
         if copied is not part:
             if copied is UNKNOWN:
                 return UNKNOWN
-            if changed is None:
-                changed = list(value)
-            changed[index] = copied
-    if changed is None:
+            if new_items is None:
+                new_items = list(value)
+            new_items[index] = copied
+    if new_items is None:
         return value
-    copied = copies.get(value)  # it may be a part of itself
+    copied = copies.get(value)  # the tuple may contain itself through a cycle
     if copied is None:
-        copied = tuple(changed)
+        copied = tuple(new_items)
         copies.add(value, copied, True)
     return copied
 
@@ -291,24 +295,24 @@ cdef object _filled(dict value, dict copied, _Copies copies, int level):
     for key, part in value.items():
         if not _never_changes(key, 4):
             return UNKNOWN
-        own_part = _copied(part, copies, level + 1, Py_REFCNT(part) > REFERENCES)
-        if own_part is not part:
-            if own_part is UNKNOWN:
+        part_copy = _copied(part, copies, level + 1, Py_REFCNT(part) > REFERENCES)
+        if part_copy is not part:
+            if part_copy is UNKNOWN:
                 return UNKNOWN
-            copied[key] = own_part
+            copied[key] = part_copy
     return copied
 
 
 cdef bint _fill_list(list copied, _Copies copies, int level) except -1:
-    """Replace the items of a copy by copies of them; false if there is one that is unknown."""
+    """Replace the items of a shallow copy with copies. Return false if a copy is UNKNOWN."""
     cdef Py_ssize_t index
     for index in range(len(copied)):
         part = copied[index]
-        own_part = _copied(part, copies, level + 1, Py_REFCNT(part) > REFERENCES)
-        if own_part is not part:
-            if own_part is UNKNOWN:
+        part_copy = _copied(part, copies, level + 1, Py_REFCNT(part) > REFERENCES)
+        if part_copy is not part:
+            if part_copy is UNKNOWN:
                 return False
-            copied[index] = own_part
+            copied[index] = part_copy
     return True
 
 
@@ -320,7 +324,7 @@ cdef object _copied_row(RowFields value, RowFields copied, _Copies copies, int l
 
 
 def own(value):
-    """See `values.py`."""
+    """Return the value itself if it is immutable, or else a deep copy. See `values.py`."""
     if _is_usual(type(value)):
         return value
     copied = _copied(value, _Copies.__new__(_Copies), 0, True)
@@ -328,7 +332,7 @@ def own(value):
 
 
 def own_all(values):
-    """See `values.py`."""
-    if type(values) is not list:  # a batch may have its rows in a tuple
+    """Apply `own` to each value. A list of immutable values is returned without a copy."""
+    if type(values) is not list:  # a batch may store its rows in a tuple
         values = list(values)
     return values if all_immutable(values) else [own(value) for value in values]

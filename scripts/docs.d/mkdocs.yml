@@ -1,4 +1,4 @@
-# The documentation as a site: scripts/docs builds it. hooks.py adds what is not in docs/.
+# MkDocs configuration for scripts/docs. hooks.py adds the pages that are not in docs/.
 site_name: flowyarn
 site_description: Stateful stream processing for Python, without a JVM
 docs_dir: ../../docs
@@ -7,7 +7,7 @@ hooks: [hooks.py]
 
 theme:
   name: material
-  font: false  # readers' own: nothing is fetched from others
+  font: false  # use system fonts, so that pages make no third-party font requests
   features:
     - content.code.copy
     - navigation.indexes

@@ -1,4 +1,5 @@
-// The programs of a Kubernetes cluster in one file, which links them once: kubernetes NAME ARGUMENTS...
+// A multi-call binary of the Kubernetes components, so that they are linked only once.
+// The name by which it is invoked selects the component.
 package main
 
 import (
@@ -22,9 +23,9 @@ func main() {
 		"kube-scheduler":          func() *cobra.Command { return scheduler.NewSchedulerCommand() },
 		"kubelet":                 func() *cobra.Command { return kubelet.NewKubeletCommand(context.Background()) },
 	}
-	program, known := programs[filepath.Base(os.Args[0])]
-	if !known {
-		fmt.Fprintln(os.Stderr, "usage: call this file by the name of a program of Kubernetes")
+	program, ok := programs[filepath.Base(os.Args[0])]
+	if !ok {
+		fmt.Fprintln(os.Stderr, "usage: run this binary through a link named after a component")
 		os.Exit(2)
 	}
 	os.Exit(cli.Run(program()))

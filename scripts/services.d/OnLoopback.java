@@ -2,8 +2,8 @@ import java.net.InetAddress;
 import java.util.Arrays;
 
 /**
- * Runs a server that can only be told its port, so that it listens on 127.0.0.1 and not on all addresses:
- * `OnLoopback.java CLASS ARGUMENTS`. Java remembers which address means "any", and this puts another there.
+ * Runs a server that has no bind address option so that it listens only on 127.0.0.1:
+ * `OnLoopback.java CLASS ARGUMENTS`. Replaces Java's cached wildcard address with loopback.
  */
 public class OnLoopback {
     public static void main(String[] arguments) throws Exception {

@@ -1,7 +1,7 @@
-# Elasticsearch, one node. Sourced by scripts/services, and by opensearch.sh, which is much the same.
+# Single-node Elasticsearch. Sourced by scripts/services and by opensearch.sh.
 #
-# It is the server that Elasticsearch's own tests run: without scripts and ingest pipelines. Nobody
-# has to log in to use its indices; who does, and wrongly, is refused.
+# This is the distribution for Elasticsearch's integration tests, which has no scripting or ingest
+# pipelines. Anonymous clients can use the indices, but invalid credentials are rejected.
 product="${product:-elasticsearch}"
 version="${version:-${ELASTICSEARCH_VERSION:-8.19.21}}"
 group="${group:-org.elasticsearch.distribution.integ-test-zip}"
@@ -18,15 +18,15 @@ install() {
     need java default-jre-headless
     if [ -d "$programs/$product-$version" ]; then return; fi
     need mvn maven
-    say "fetching $product $version (once, about 100 MB) ..."
+    report "downloading $product $version (once, about 100 MB) ..."
     local part="$programs/$product.part"
     rm -rf "$part"
     mkdir "$part"
-    # In a directory of its own, for Maven leaves a mark where it is called.
+    # Run in a separate directory, because Maven leaves marker files in the working directory.
     (cd "$part" && mvn -q -B -Dstyle.color=never \
         org.apache.maven.plugins:maven-dependency-plugin:3.8.1:unpack \
         -Dartifact="$group:$product:$version:zip" -DoutputDirectory="$part") > "$home/log" 2>&1 ||
-        { tail -n 20 "$home/log" >&2; fail "Maven could not fetch $product"; }
+        { tail -n 20 "$home/log" >&2; fail "Maven could not download $product"; }
     mv "$part/$product-$version" "$programs/"
     rm -rf "$part"
 }
@@ -49,7 +49,7 @@ cluster.routing.allocation.disk.threshold_enabled: false
 $settings
 YML
     echo 'indices: {cluster: [monitor], indices: [{names: ["*"], privileges: [all]}]}' >> "$data/config/roles.yml"
-    # Its own options, but for memory, and for logs where nobody may write.
+    # Keep the default JVM options, except for memory settings and logs in unwritable directories.
     {
         grep -vE '^#|-Xm|GC|CMS|-Xlog|HeapDump|ErrorFile|tmpdir' \
             "$programs/$product-$version/config/jvm.options"

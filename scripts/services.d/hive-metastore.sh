@@ -1,28 +1,29 @@
-# Apache Hive's Metastore, without Hive: which tables there are, and where their files lie. Sourced by
+# A standalone Apache Hive Metastore: the catalog of tables and their file locations. Sourced by
 # scripts/services.
 #
-# Its own data are in Derby, in $home/data. Tables are where who makes them says; those of which nothing
-# is said lie in $home/data/warehouse, which everybody on this machine may read and change. Hive 4 has a
-# PostgreSQL of its own instead: on Derby it hangs for minutes when two clients ask for locks at once.
+# Metadata is stored in Derby, in $home/data. Hive 4 uses a dedicated PostgreSQL server instead,
+# because on Derby it hangs for minutes when two clients request locks concurrently. Tables without
+# an explicit location are stored in $home/data/warehouse, which all local users can read and write.
 #
-# With --kerberos it wants a ticket of the service kerberos, which is started with it, or a delegation token.
-# --kerberos=DIRECTORY is for another KDC, whose krb5.conf and hive.keytab are there; with core-site.xml and
-# hdfs-site.xml beside them, tables may lie on that HDFS. HIVE_TOKEN_SECONDS is how long a token lasts that
-# nobody renews. All this and HIVE_VERSION are kept with the data: later commands need none of it.
-own_realm="$root/kerberos/data"
+# With --kerberos, the `kerberos` service is started too, and clients need one of its tickets or a
+# delegation token. --kerberos=DIRECTORY uses another KDC, with krb5.conf and hive.keytab from
+# DIRECTORY. If DIRECTORY also has core-site.xml and hdfs-site.xml, tables can be stored on that
+# HDFS. HIVE_TOKEN_SECONDS is the lifetime of a token that is not renewed. These settings and
+# HIVE_VERSION are stored with the data, so later commands can omit them.
+local_realm="$root/kerberos/data"
 case "$kerberos_flag" in
-    --kerberos) wanted_realm="$own_realm" ;;
-    --kerberos=*) wanted_realm="$(readlink -m "${kerberos_flag#*=}")" ;;
-    *) wanted_realm="" ;;
+    --kerberos) requested_realm="$local_realm" ;;
+    --kerberos=*) requested_realm="$(readlink -m "${kerberos_flag#*=}")" ;;
+    *) requested_realm="" ;;
 esac
-realm="$wanted_realm"
+realm="$requested_realm"
 version="${HIVE_VERSION:-3.1.3}"
 if [ -d "$home/data" ] && { [ -z "$fresh" ] || pid >/dev/null; }; then
     realm="$(cat "$home/data/realm" 2>/dev/null || true)"
     version="$(cat "$home/data/version" 2>/dev/null || echo 3.1.3)"
 fi
 lib="$programs/hive-metastore-$version"
-user=nobody  # Java's login wants one with a name
+user=nobody  # Java's login module requires an account with a name
 krb5=()
 if [ -n "$realm" ]; then
     krb5=("-Djava.security.krb5.conf=$home/krb5.conf"
@@ -33,26 +34,26 @@ port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo 19083)}"
 address() { echo "Hive $version, thrift://127.0.0.1:$port, 'hive-conf-dir' = '$home/data/conf'"; }
 
 advice() {
-    if [ "$realm" != "$own_realm" ]; then return; fi
-    say "It wants a Kerberos ticket. Get one:"
-    say "    export KRB5_CONFIG=$realm/krb5.conf"
-    say "    kinit -kt $realm/flow.keytab flow"
-    say "The KDC is a service of its own: scripts/services stop kerberos"
+    if [ "$realm" != "$local_realm" ]; then return; fi
+    report "The Metastore requires a Kerberos ticket. To get one, run:"
+    report "    export KRB5_CONFIG=$realm/krb5.conf"
+    report "    kinit -kt $realm/flow.keytab flow"
+    report "The KDC is a separate service. To stop it, run: scripts/services stop kerberos"
 }
 
-# database ACTION: for Hive 4's PostgreSQL.
+# database ACTION: controls the PostgreSQL server for Hive 4.
 database() { FLOW_SERVICES_DIR="$home" "$scripts/services" "$@" postgresql >/dev/null; }
 
 after_stop() { database stop; }
 
 before_start() {
-    local anew="to begin without its tables: scripts/services stop $name; scripts/services start --new $name"
+    local reset_hint="to delete all tables and start again: scripts/services stop $name; scripts/services start --new $name"
     [[ "${HIVE_VERSION:-$version}" =~ ^(2\.3|3\.1|4\.0)\.[0-9]+$ ]] ||
-        fail "HIVE_VERSION is 2.3.9, 3.1.3 or 4.0.1, not $HIVE_VERSION"
+        fail "HIVE_VERSION must be 2.3.9, 3.1.3 or 4.0.1, got $HIVE_VERSION"
     [ "${HIVE_VERSION:-$version}" = "$version" ] ||
-        fail "the data in $home are those of Hive $version, not $HIVE_VERSION" "$anew"
-    [ "${wanted_realm:-$realm}" = "$realm" ] ||
-        fail "the data in $home were made ${realm:+for the realm in }${realm:-without Kerberos}" "$anew $kerberos_flag"
+        fail "the data in $home was created by Hive $version, not $HIVE_VERSION" "$reset_hint"
+    [ "${requested_realm:-$realm}" = "$realm" ] ||
+        fail "the data in $home was created ${realm:+for the realm in }${realm:-without Kerberos}" "$reset_hint $kerberos_flag"
     if [[ "$version" = 4.* ]] && ! pid >/dev/null; then
         if [ -n "$fresh" ] || [ ! -d "$home/data" ]; then
             database stop
@@ -63,15 +64,15 @@ before_start() {
         database_port="$(cat "$home/postgresql/data/port")"
         database_password="$(cat "$home/postgresql/password")"
     fi
-    if [ "$realm" = "$own_realm" ]; then
-        # A KDC that has data knows its port. A new one gets the one after ours, or its default.
+    if [ "$realm" = "$local_realm" ]; then
+        # An existing KDC keeps its port. A new KDC uses the next port, or its default.
         local kdc_port=""
         if [ -n "${FLOW_SERVICES_PORT:-}" ] && [ ! -d "$realm" ]; then kdc_port=$((port + 1)); fi
         FLOW_SERVICES_PORT="$kdc_port" "$scripts/services" start kerberos
     fi
-    if [ -n "$realm" ] && ! pid >/dev/null; then  # the server's account cannot enter the KDC's directory
+    if [ -n "$realm" ] && ! pid >/dev/null; then  # the server's account cannot access the KDC's directory
         command install -m 600 "$realm"/{krb5.conf,hive.keytab} "$home" ||
-            fail "$realm is no directory with krb5.conf and hive.keytab"
+            fail "$realm is not a directory that contains krb5.conf and hive.keytab"
         if [ "$(id -u)" = 0 ]; then chown "$user" "$home"/{krb5.conf,hive.keytab}; fi
     fi
 }
@@ -82,19 +83,19 @@ java=(java "${krb5[@]}" -Xms64m -Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=
     -Dderby.storage.fileSyncTransactionLog=false -cp "$home/data/conf:$lib/lib/*")
 
 dependencies() {
-    # From Hive 3 on an archive has the scripts that make the database, and everything but Hadoop.
+    # From Hive 3 on, one archive contains the schema scripts and all dependencies except Hadoop.
     local archive="<type>tar.gz</type><classifier>bin</classifier>$(without '*')"
     case "$version" in
     2.*)
         dependency "org.apache.hive:hive-metastore:$version" "$(without org.apache.hadoop org.apache.hbase \
             co.cask.tephra org.apache.parquet org.eclipse.jetty.aggregate org.eclipse.jetty.orbit tomcat org.apache.zookeeper)"
-        dependency commons-logging:commons-logging:1.2  # Hadoop's is too new for this Log4j
+        dependency commons-logging:commons-logging:1.2  # Hadoop's version is too new for this Log4j
         dependency "org.apache.hive:hive-exec:$version" "<classifier>core</classifier>$(without '*')" ;;
     3.*) dependency "org.apache.hive:hive-standalone-metastore:$version" "$archive" ;;
     4.*) dependency "org.apache.hive:hive-standalone-metastore-server:$version" "$archive" ;;
     esac
     dependency org.apache.hadoop:hadoop-client-runtime:3.4.2
-    # What Hive takes for granted, and this Hadoop has under other names.
+    # Hive expects Hadoop to provide these libraries, but this Hadoop client shades them.
     dependency commons-collections:commons-collections:3.2.2
     dependency javax.servlet:javax.servlet-api:3.1.0
     dependency commons-io:commons-io:2.16.1
@@ -111,7 +112,7 @@ dependencies() {
 install() {
     install_on_loopback
     if [ -d "$lib" ]; then return; fi
-    say "fetching Hive's Metastore $version (once, about 100 MB) ..."
+    report "downloading Hive Metastore $version (once, about 100 MB) ..."
     fetch_jars "$lib.part" "$(dependencies)"
     if [[ "$version" != 2.* ]]; then
         tar -xzf "$lib.part/lib/"*-bin.tar.gz -C "$lib.part" --strip-components=1
@@ -122,8 +123,8 @@ install() {
 
 property() { echo "<property><name>$1</name><value>$2</value></property>"; }
 
-# What clients have to know. All versions understand these names.
-for_clients() {
+# Client settings. All Hive versions accept these property names.
+client_properties() {
     property hive.metastore.uris "thrift://127.0.0.1:$port"
     property hive.metastore.warehouse.dir "file://$home/data/warehouse"
     if [ -z "$realm" ]; then return; fi
@@ -131,7 +132,7 @@ for_clients() {
     property hive.metastore.kerberos.principal hive/127.0.0.1@FLOW.TEST
 }
 
-for_server() {
+server_properties() {
     if [[ "$version" = 4.* ]]; then
         property javax.jdo.option.ConnectionURL "jdbc:postgresql://127.0.0.1:$database_port/flow"
         property javax.jdo.option.ConnectionDriverName org.postgresql.Driver
@@ -159,17 +160,17 @@ for_server() {
     fi
 }
 
-# site FILE PROPERTIES: writes a file of the configuration.
+# site FILE PROPERTIES: writes a Hadoop-style XML configuration file.
 site() { echo "<configuration>$2</configuration>" > "$home/data/conf/$1"; }
 
-for_hadoop() {
+hadoop_properties() {
     property hadoop.security.authentication kerberos
     property hadoop.rpc.protection "${HIVE_PROTECTION:-privacy}"
 }
 
-make_database() {
+create_schema() {
     case "$version" in
-    2.*)  # Maven has no scripts for it. The server makes all tables by itself but those of locks.
+    2.*)  # No schema scripts are on Maven. The server creates all tables except the lock tables.
         echo 'class Locks { public static void main(String[] none) throws Exception {
             org.apache.hadoop.hive.metastore.txn.TxnDbUtil.prepDb(new org.apache.hadoop.hive.conf.HiveConf());
             } }' > "$home/data/Locks.java"
@@ -189,13 +190,13 @@ prepare() {
     mkdir "$data/conf" "$data/warehouse"
     chmod 711 "$data"
     chmod 1777 "$data/warehouse"
-    site hive-site.xml "$(for_clients)"
-    (umask 077; site metastore-site.xml "$(for_server)")
-    if [[ "$version" = 2.* ]]; then site hive-site.xml "$(for_clients; for_server)"; fi  # it reads no other
+    site hive-site.xml "$(client_properties)"
+    (umask 077; site metastore-site.xml "$(server_properties)")
+    if [[ "$version" = 2.* ]]; then site hive-site.xml "$(client_properties; server_properties)"; fi  # Hive 2 reads only this file
     if [ -n "$realm" ] && [ -f "$realm/hdfs-site.xml" ]; then
         cp "$realm"/{core,hdfs}-site.xml "$data/conf"
     elif [ -n "$realm" ]; then
-        site core-site.xml "$(for_hadoop)"
+        site core-site.xml "$(hadoop_properties)"
     fi
     cat > "$data/log4j2.properties" <<LOG
 rootLogger.level = warn
@@ -209,7 +210,7 @@ appender.stderr.layout.type = PatternLayout
 appender.stderr.layout.pattern = %d %p %c{1}: %m%n
 LOG
     cd "$data"
-    make_database
+    create_schema
 }
 
 run() {
@@ -217,8 +218,8 @@ run() {
     exec "${java[@]}" "${on_loopback[@]}" org.apache.hadoop.hive.metastore.HiveMetaStore -p "$port"
 }
 
-# A port that is open is not enough: this asks for the databases, by Thrift, and one has to be there. (With
-# Kerberos it answers nobody without a ticket; there the port is opened last.)
+# An open port is not enough, so call get_all_databases over Thrift and expect `default`. With
+# Kerberos, that call needs a ticket, but the server then opens its port last.
 is_ready() {
     if [ -n "$realm" ]; then (exec 8<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; return; fi
     {

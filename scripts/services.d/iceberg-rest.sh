@@ -1,16 +1,16 @@
-# A REST catalog of Iceberg tables: the server by which Apache Iceberg tests its own clients. Sourced by
+# An Iceberg REST catalog: the server that Apache Iceberg uses to test its own clients. Sourced by
 # scripts/services.
 #
-# It knows its tables from an SQLite file in $home/data. They lie in $home/data/warehouse, which everybody
-# on this machine may read and change.
+# The catalog is an SQLite file in $home/data. Tables are stored in $home/data/warehouse, which all
+# local users can read and write.
 ICEBERG_VERSION=1.8.1
 lib="$programs/iceberg-rest-$ICEBERG_VERSION"
-user=nobody  # Hadoop's login wants one with a name
+user=nobody  # Hadoop's login requires an account with a name
 port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo 18181)}"
 
 address() { echo "'catalog-type' = 'rest', 'uri' = 'http://127.0.0.1:$port'"; }
 
-# Test fixtures do not say what they need.
+# The test fixtures artifact does not declare its dependencies.
 dependencies() {
     dependency "org.apache.iceberg:iceberg-open-api:$ICEBERG_VERSION" "<classifier>test-fixtures</classifier>"
     dependency "org.apache.iceberg:iceberg-core:$ICEBERG_VERSION"
@@ -24,7 +24,7 @@ dependencies() {
 install() {
     install_on_loopback
     if [ -d "$lib" ]; then return; fi
-    say "fetching Iceberg's REST catalog $ICEBERG_VERSION (once, 80 MB) ..."
+    report "downloading Iceberg REST catalog $ICEBERG_VERSION (once, 80 MB) ..."
     fetch_jars "$lib.part" "$(dependencies)"
     mv "$lib.part" "$lib"
 }
@@ -34,7 +34,7 @@ prepare() {
     mkdir "$home/data/conf" "$home/data/warehouse"
     chmod 711 "$home/data"
     chmod 1777 "$home/data/warehouse"
-    # Clients write into the directories that the server makes; and nobody wants files of checksums there.
+    # Let clients write to the directories that the server creates, and disable checksum files.
     cat > "$home/data/conf/core-site.xml" <<XML
 <configuration>
 <property><name>fs.permissions.umask-mode</name><value>000</value></property>
@@ -45,7 +45,7 @@ XML
 
 run() {
     cd "$home/data"
-    # One connection to the database: SQLite refuses a second writer.
+    # Use one database connection, because SQLite rejects a second writer.
     export CATALOG_REST_PORT="$port" CATALOG_WAREHOUSE="file://$home/data/warehouse" \
         CATALOG_URI="jdbc:sqlite:$home/data/tables.db" CATALOG_CLIENTS=1
     exec java -Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Djava.io.tmpdir="$home/data" \

@@ -1,14 +1,15 @@
-# Apache Kafka, one node that is broker and controller. Sourced by scripts/services.
+# Apache Kafka as a single node that is both broker and controller. Sourced by scripts/services.
 #
-# It listens twice: in the clear, where everybody on this machine may read, write and change all topics
-# that have no ACLs; and (port + 2) with TLS for the user flow, SASL mechanisms PLAIN and SCRAM-SHA-512,
-# certificate in data/ca.pem. Who makes ACLs has to name a superuser: KAFKA_SUPERUSER=User:ANONYMOUS.
+# There are two client listeners. On the plaintext listener, every local user can read, write and
+# alter all topics without ACLs. The TLS listener (port + 2, certificate in data/ca.pem)
+# authenticates the user `flow` with SASL PLAIN or SCRAM-SHA-512. To create ACLs, set a superuser:
+# KAFKA_SUPERUSER=User:ANONYMOUS.
 #
-# KAFKA_CLUSTER="19092 19192 19292" names the first ports of all brokers of a cluster. Each is started by
-# itself, in a FLOW_SERVICES_DIR of its own, all at once; topics have three replicas then.
+# KAFKA_CLUSTER="19092 19192 19292" lists the first port of each broker in a cluster. Start the
+# brokers concurrently, each with its own FLOW_SERVICES_DIR. Topics then have three replicas.
 #
-# KAFKA_KERBEROS names the data directory of the service kerberos, when both are started: the listener with
-# TLS knows GSSAPI, too.
+# KAFKA_KERBEROS is the data directory of the running `kerberos` service. If it is set, the TLS
+# listener also supports GSSAPI.
 has_login=1
 KAFKA_VERSION="${KAFKA_VERSION:-3.9.1}"
 lib="$programs/kafka-$KAFKA_VERSION"
@@ -26,7 +27,7 @@ install() {
     need java default-jre-headless
     if [ -d "$lib" ]; then return; fi
     need mvn maven
-    say "fetching Kafka $KAFKA_VERSION (once, 46 MB) ..."
+    report "downloading Kafka $KAFKA_VERSION (once, 46 MB) ..."
     cat > "$programs/kafka-pom.xml" <<POM
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
@@ -44,7 +45,7 @@ install() {
 POM
     rm -rf "$lib.part"
     mvn -q -B -Dstyle.color=never -f "$programs/kafka-pom.xml" dependency:copy-dependencies -DincludeScope=runtime \
-        -DoutputDirectory="$lib.part" || fail "Maven could not fetch Kafka"
+        -DoutputDirectory="$lib.part" || fail "Maven could not download Kafka"
     mv "$lib.part" "$lib"
 }
 
@@ -61,7 +62,7 @@ prepare() {
 listener.name.secure.gssapi.sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true \
 storeKey=true keyTab=\"$KAFKA_KERBEROS/kafka.keytab\" principal=\"kafka/127.0.0.1@FLOW.TEST\";"
     fi
-    : "${node:?KAFKA_CLUSTER does not have the port $port}"
+    : "${node:?KAFKA_CLUSTER does not contain the port $port}"
     replicas=$((${#brokers[@]} < 3 ? ${#brokers[@]} : 3))
     in_sync=$((replicas < 3 ? 1 : 2))
     echo "$port" > "$data/port"
@@ -84,7 +85,7 @@ listener.name.secure.sasl.enabled.mechanisms=$mechanisms
 listener.name.secure.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_flow="$password";
 listener.name.secure.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;
 $kerberos
-# Everybody may everything, but user flow what has ACLs for others only.
+# Allow everything by default. User flow is denied on resources whose ACLs only allow other users.
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 allow.everyone.if.no.acl.found=true
 super.users=${KAFKA_SUPERUSER:-}
@@ -102,13 +103,13 @@ transaction.state.log.min.isr=$in_sync
 transaction.state.log.num.partitions=4
 group.initial.rebalance.delay.ms=0
 transaction.abort.timed.out.transaction.cleanup.interval.ms=1000
-# A broker that was killed is back after seconds, not after half a minute.
+# Let a killed broker rejoin within seconds instead of half a minute.
 broker.session.timeout.ms=2000
 broker.heartbeat.interval.ms=500
 PROPERTIES
-    # (All brokers of a cluster have to come to the same.)
+    # Derive the cluster ID from the port list, so that all brokers compute the same ID.
     id="$(echo "${brokers[@]}" | openssl dgst -sha256 -binary | head -c 16 | base64 | tr '+/' 'ab' | cut -c -22)"
-    # (By a file: everybody can read a command line.)
+    # Pass the password in an argument file, because every user can read a command line.
     echo "kafka.tools.StorageTool format -t $id -c $data/server.properties \
         --add-scram SCRAM-SHA-512=[name=flow,password=$password]" > "$data/format"
     "${java[@]}" "@$data/format"

@@ -1,15 +1,15 @@
-# A Kerberos realm, FLOW.TEST, with MIT's KDC. Sourced by scripts/services. In $home/data:
-#   krb5.conf                what KRB5_CONFIG has to name
-#   flow.keytab              of the user flow
-#   kafka.keytab             of the service kafka on 127.0.0.1, see kafka.sh
-#   hive.keytab              the same for the Metastore, see hive-metastore.sh
+# The Kerberos realm FLOW.TEST on an MIT KDC. Sourced by scripts/services. Files in $home/data:
+#   krb5.conf                client configuration; set KRB5_CONFIG to this file
+#   flow.keytab              keytab of the user `flow`
+#   kafka.keytab             keytab of the service kafka/127.0.0.1; see kafka.sh
+#   hive.keytab              keytab of the service hive/127.0.0.1; see hive-metastore.sh
 port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo 18888)}"
 export KRB5_CONFIG="$home/data/krb5.conf" KRB5_KDC_PROFILE="$home/data/kdc.conf"
 PATH="$PATH:/usr/sbin"
 
 address() { echo "127.0.0.1:$port, KRB5_CONFIG=$KRB5_CONFIG"; }
 
-# (krb5-user has kinit, which clients of Kafka's need.)
+# krb5-user provides kinit, which Kafka clients need.
 install() {
     if ! { command -v krb5kdc && command -v kadmin.local && command -v kinit; } >/dev/null; then
         apt krb5-kdc krb5-admin-server krb5-user
@@ -48,7 +48,7 @@ FLOW.TEST = {
 [logging]
 kdc = STDERR
 CONF
-    # kadmin asks who it works for, and the account may have no name.
+    # kadmin needs -p, because it defaults to the account's name and the account may have none.
     kdb5_util create -s -r FLOW.TEST -P "$(head -c 16 /dev/urandom | base64)"
     for principal in flow kafka/127.0.0.1 hive/127.0.0.1; do
         kadmin.local -p flow addprinc -randkey "$principal"

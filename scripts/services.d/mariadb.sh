@@ -1,5 +1,5 @@
-# MariaDB. Sourced by scripts/services. The user flow may do everything in the database flow, read the
-# log of changes, and say how replicas are waited for.
+# MariaDB. Sourced by scripts/services. The user `flow` has all privileges on the database `flow`,
+# and can read the binlog and configure semi-synchronous replication.
 user=mysql
 has_login=1
 port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo 13306)}"
@@ -11,7 +11,7 @@ install() { PATH="$PATH:/usr/sbin" command -v mariadbd >/dev/null || apt mariadb
 prepare() {
     echo "$port" > "$home/data/port"
     mkdir "$home/data/db"
-    # (Its root is whoever runs the server, by the socket.)
+    # Only the account that runs the server can log in as an administrator, over the socket.
     mariadb-install-db --no-defaults --datadir="$home/data/db" --skip-test-db \
         --auth-root-authentication-method=socket --auth-root-socket-user="$(id -un)"
     cat > "$home/data/users.sql" <<SQL
@@ -28,7 +28,7 @@ run() {
         --bind-address=127.0.0.1 --port="$port" --skip-name-resolve --character-set-server=utf8mb4 \
         --innodb-buffer-pool-size=32M --innodb-log-file-size=16M --performance-schema=off \
         --log-bin=binlog --server-id=1 --binlog-format=ROW --binlog-row-metadata=FULL \
-        --innodb-flush-log-at-trx-commit=2  # survives its own end, but not the machine's
+        --innodb-flush-log-at-trx-commit=2  # commits survive a server crash, but not an OS crash
 }
 
 is_ready() { grep -q "ready for connections" "$home/log"; }

@@ -1,7 +1,7 @@
-# mongo-java-server, which speaks MongoDB's protocol and keeps documents in memory. Sourced by
+# mongo-java-server, an in-memory implementation of MongoDB's wire protocol. Sourced by
 # scripts/services.
 #
-# (MongoDB itself is in no package registry.)
+# MongoDB itself is not available from a package registry.
 MONGO_VERSION=1.47.0
 lib="$programs/mongo-java-server-$MONGO_VERSION"
 port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo 27017)}"
@@ -12,7 +12,7 @@ install() {
     need javac default-jdk-headless
     if [ -d "$lib" ]; then return; fi
     need mvn maven
-    say "fetching mongo-java-server $MONGO_VERSION (once, 4 MB) ..."
+    report "downloading mongo-java-server $MONGO_VERSION (once, 4 MB) ..."
     rm -rf "$lib.part"
     mkdir -p "$lib.part"
     cat > "$lib.part/pom.xml" <<POM
@@ -25,11 +25,11 @@ install() {
 </project>
 POM
     mvn -q -B -Dstyle.color=never -f "$lib.part/pom.xml" dependency:copy-dependencies \
-        -DoutputDirectory="$lib.part" -DincludeScope=runtime || fail "Maven could not fetch mongo-java-server"
+        -DoutputDirectory="$lib.part" -DincludeScope=runtime || fail "Maven could not download mongo-java-server"
     mv "$lib.part" "$lib"
 }
 
-# Its own main() listens at MongoDB's port only, and pymongo takes no server whose protocol is older than 9.
+# Use a custom main(): the bundled one has a fixed port, and pymongo needs wire version 9 or later.
 prepare() {
     echo "$port" > "$home/data/port"
     cat > "$home/data/Server.java" <<JAVA

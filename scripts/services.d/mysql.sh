@@ -1,6 +1,7 @@
-# MySQL 8.4 or later: a mysqld of this machine, or that of Debian's next release, unpacked beside the
-# system with its own libraries. Sourced by scripts/services. The user flow may do everything in the
-# database flow, read the log of changes, and say how replicas are waited for.
+# MySQL 8.4 or later. Sourced by scripts/services. Uses the installed mysqld, or unpacks the one
+# from Debian unstable and its libraries into a separate directory. The user `flow` has all
+# privileges on the database `flow`, and can read the binlog and configure semi-synchronous
+# replication.
 user=59997
 has_login=1
 port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo 13316)}"
@@ -8,22 +9,22 @@ unpacked="$programs/mysql"
 
 address() { echo "jdbc:mysql://127.0.0.1:$port/flow"; }
 
-# MariaDB's package may have a mysqld, too.
-own() { PATH="$PATH:/usr/sbin" mysqld --no-defaults --version 2>/dev/null | grep -qv MariaDB; }
+# MariaDB's package may also provide a mysqld command.
+has_system_mysql() { PATH="$PATH:/usr/sbin" mysqld --no-defaults --version 2>/dev/null | grep -qv MariaDB; }
 
 unavailable() { echo "error: this needs a MySQL server (mysqld), which cannot be downloaded here" >&2; exit 3; }
 
 install() {
-    own || [ -d "$unpacked" ] && return
+    has_system_mysql || [ -d "$unpacked" ] && return
     command -v apt-get >/dev/null || unavailable
-    say "downloading mysql (once) ..."
+    report "downloading mysql (once) ..."
     unpack > "$programs/mysql-apt.log" 2>&1 9>&- || {
         tail -n 20 "$programs/mysql-apt.log" >&2
         unavailable
     }
 }
 
-# Debian has no MySQL but in its unstable release, whose packages must not be mixed with the system's.
+# Only Debian unstable packages MySQL, and its packages must not be mixed with the system's.
 unpack() {
     local sources apt packages part="$unpacked.part"
     rm -rf "$part"
@@ -44,9 +45,9 @@ unpack() {
     rm -rf "$part"
 }
 
-# server ARGUMENT...: a shell becomes mysqld.
+# server ARGUMENT...: replaces the current shell with mysqld.
 server() {
-    if own; then
+    if has_system_mysql; then
         PATH="$PATH:/usr/sbin" exec mysqld --no-defaults --datadir="$home/data/db" "$@"
     fi
     local libraries
@@ -59,7 +60,7 @@ server() {
 
 prepare() {
     echo "$port" > "$home/data/port"
-    (server --initialize)  # root's password is random, and in a log that is emptied
+    (server --initialize)  # the random root password goes to the log, which is later truncated
     cat > "$home/data/users.sql" <<SQL
 CREATE DATABASE IF NOT EXISTS flow;
 CREATE USER IF NOT EXISTS flow@'%' IDENTIFIED BY '$password';
@@ -74,7 +75,7 @@ run() {
         --innodb-buffer-pool-size=64M --innodb-redo-log-capacity=32M --performance-schema=OFF \
         --log-bin=binlog --server-id=1 --binlog-row-metadata=FULL \
         --gtid-mode=ON --enforce-gtid-consistency=ON --plugin-load-add=semisync_source.so \
-        --innodb-flush-log-at-trx-commit=2 --sync-binlog=0  # survives its own end, but not the machine's
+        --innodb-flush-log-at-trx-commit=2 --sync-binlog=0  # survives a server crash, not an OS crash
 }
 
 is_ready() { grep -q "ready for connections" "$home/log"; }

@@ -1,4 +1,4 @@
-# OpenSearch, one node, without logins. Sourced by scripts/services.
+# Single-node OpenSearch without authentication. Sourced by scripts/services.
 product=opensearch
 version="${OPENSEARCH_VERSION:-2.19.6}"
 group=org.opensearch.distribution.integ-test-zip

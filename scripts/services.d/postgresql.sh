@@ -1,13 +1,13 @@
-# PostgreSQL. Sourced by scripts/services. The user flow owns the database flow, may follow its log and
-# make other users; he is no superuser.
+# PostgreSQL. Sourced by scripts/services. The user `flow` owns the database `flow` and can use
+# replication and create roles, but is not a superuser.
 user=postgres
 has_login=1
 port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo 15432)}"
-stop_signal=INT  # does not wait for clients to go
+stop_signal=INT  # fast shutdown: does not wait for clients to disconnect
 
 address() { echo "jdbc:postgresql://127.0.0.1:$port/flow"; }
 
-# Debian keeps the programs off the PATH.
+# Debian does not put the server binaries on the PATH.
 bin() { ls -d /usr/lib/postgresql/*/bin 2>/dev/null | sort -V | tail -n 1; }
 
 install() { [ -n "$(bin)" ] || apt postgresql; }
@@ -16,7 +16,7 @@ prepare() {
     local db="$home/data/db"
     echo "$port" > "$home/data/port"
     mkdir "$db"
-    # (The superuser has no password: there is no way to log in as him.)
+    # The superuser's password is random and discarded, so that account cannot be used to log in.
     "$(bin)/initdb" -D "$db" -U postgres -A scram-sha-256 --pwfile=<(head -c 32 /dev/urandom | base64) \
         -E UTF8 --locale=C.UTF-8 --no-sync
     "$(bin)/postgres" --single -D "$db" postgres <<SQL
@@ -27,15 +27,15 @@ SQL
 
 run() {
     local db="$home/data/db"
-    # The children of a server that was killed hold its memory for another moment.
+    # The child processes of a killed server briefly keep its shared memory attached.
     while [[ "$(readlink /proc/[0-9]*/cwd)" == *"$db"* ]]; do sleep 0.1; done
-    rm -f "$db/postmaster.pid"  # it counts a process that nobody has reaped as alive
-    # By default PostgreSQL has no prepared transactions, which a sink needs to write exactly once,
-    # and no log from which changes can be read. With mmap, a killed server leaves no files in /dev/shm.
+    rm -f "$db/postmaster.pid"  # PostgreSQL treats a zombie process as still running
+    # Enable prepared transactions for exactly-once sinks, and logical WAL for change data capture.
+    # Both are off by default. With mmap, a killed server leaves no files in /dev/shm.
     exec "$(bin)/postgres" -D "$db" -p "$port" -c listen_addresses=127.0.0.1 \
         -c unix_socket_directories= -c shared_buffers=32MB -c max_prepared_transactions=64 \
         -c dynamic_shared_memory_type=mmap -c wal_level=logical \
-        -c fsync=off  # survives its own end, but not the machine's
+        -c fsync=off  # commits survive a server crash, but not an OS crash
 }
 
 is_ready() { grep -q "database system is ready to accept connections" "$home/log"; }

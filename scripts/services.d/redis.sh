@@ -1,7 +1,7 @@
 # Redis. Sourced by scripts/services.
 #
-# It listens twice: in the clear, and (port + 1) with TLS, certificate in data/ca.pem. Who logs in without
-# a name is its administrator; the user flow may use all data. Both have the same password.
+# Listens in plaintext and with TLS (port + 1, certificate in data/ca.pem). The default user is the
+# administrator, and the user `flow` can access all data. Both users have the same password.
 user=redis
 has_login=1
 port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo 16379)}"
@@ -27,11 +27,11 @@ user default on >$password ~* &* +@all
 user flow on >$password ~* &* +@all -@admin
 dir $data
 save ""
-# What was answered survives the death of the process (not that of the machine).
+# Acknowledged writes survive a server crash, but not an OS crash.
 appendonly yes
-# (While the disk is asked to keep it, Redis would answer before it writes.)
+# During a background fsync, Redis would acknowledge a write before appending it to the file.
 appendfsync no
-# Else the process could not be told from others by its command line.
+# Keep the original command line, which scripts/services uses to identify the process.
 set-proc-title no
 CONF
 }
@@ -39,10 +39,10 @@ CONF
 run() { exec redis-server "$home/data/redis.conf"; }
 
 is_ready() {
-    local answer
+    local reply
     { exec 3<>"/dev/tcp/127.0.0.1/$port"; } 2>/dev/null || return 1
     printf 'AUTH %s\r\nPING\r\n' "$password" >&3
-    { read -r _ && read -r answer; } <&3
+    { read -r _ && read -r reply; } <&3
     exec 3>&-
-    [ "$answer" = $'+PONG\r' ]
+    [ "$reply" = $'+PONG\r' ]
 }

@@ -1,5 +1,5 @@
-# Apache ZooKeeper, one server, from the programs of Kafka, which needed one until 4.0. Sourced by
-# scripts/services.
+# A single Apache ZooKeeper server. Sourced by scripts/services. Uses the ZooKeeper jars that Kafka
+# depends on before version 4.0.
 KAFKA_VERSION=3.9.1
 # shellcheck source=/dev/null
 source "$scripts/services.d/kafka.sh"
@@ -23,7 +23,7 @@ CFG
 
 run() { exec "${java[@]}" org.apache.zookeeper.server.ZooKeeperServerMain "$home/data/zoo.cfg"; }
 
-# A port that is open is not enough: clients would wait long for their first answer.
+# An open port is not enough: clients that connect too early wait a long time for a response.
 is_ready() {
     { exec 8<>"/dev/tcp/127.0.0.1/$port" && echo -n ruok >&8 && [ "$(timeout 5 cat <&8)" = imok ]; } 2>/dev/null
 }

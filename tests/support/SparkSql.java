@@ -3,11 +3,14 @@ import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import org.apache.spark.sql.SparkSession;
 
-/** Runs each line of its input in Spark, and answers with a line: a JSON list of rows, or an error. See spark.py. */
+/**
+ * Executes each input line as a Spark SQL statement and prints one line in response: a JSON list
+ * of rows, or an error. See spark.py.
+ */
 public class SparkSql {
     public static void main(String[] arguments) throws Exception {
         var answers = new java.io.PrintStream(System.out, true, StandardCharsets.UTF_8);
-        System.setOut(System.err);  // some commands print what they have done
+        System.setOut(System.err);  // some commands print status messages
         var statements = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         try (var session = SparkSession.builder().getOrCreate()) {
             session.sparkContext().setLogLevel("WARN");

@@ -131,7 +131,7 @@ class Service:
     def _run(self, action: str, *flags: str, **settings: str) -> CompletedProcess[str]:
         done = self._script(action, *flags, **settings)
         assert done.returncode == 0, done.stdout + done.stderr
-        assert "does not run" not in done.stdout, f"{self._name} has exited or was not found"
+        assert "is not running" not in done.stdout, f"{self._name} has exited or was not found"
         return done
 
 

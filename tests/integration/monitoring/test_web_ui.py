@@ -147,14 +147,14 @@ def test_vertex_opens_with_keyboard(browser: Browser, site: Site, endless: str) 
     subtasks = browser.find("[aria-label^='Subtasks of join']")
     assert len(subtasks.find_elements("css selector", "tbody tr")) == 2
     browser.find("svg .node.chosen", "join")
-    browser.find(".facts dd", "functions compute")
+    browser.find(".facts dd", "computing in functions")
     browser.find(".facts dd", "of work")
 
 
 def test_profile_tab_shows_flame_graph(browser: Browser, site: Site, endless: str) -> None:
     browser.open(f"{site.url}/#/jobs/{endless}")
     browser.click(".tabs a", "Profile")
-    browser.click("button", "Look for 10 s")
+    browser.click("button", "Sample for 10 s")
     browser.find(".flames text", "work (test_web_ui.py:")
     calls = "document.querySelector('.flames > svg')"
     for call, is_wide in (("subtask 1/2", True), (EVIL, False)):
@@ -196,7 +196,7 @@ def test_buttons_trigger_savepoint_rescale_and_stop(
     browser.open(f"{site.url}/#/jobs/{client.get_job_id()}")
     browser.click("button:enabled", "Savepoint")
     browser.type("dialog input", str(tmp_path))
-    browser.click("dialog button", "Take it")
+    browser.click("dialog button", "Take savepoint")
     browser.find(".notice", f"Savepoint stored in {tmp_path}/savepoint-")
     browser.click("button:enabled", "Rescale")
     browser.type("dialog input", "\ue009a\ue0002")  # Ctrl-A, to replace the current value
@@ -232,7 +232,7 @@ def test_job_with_unusual_name_is_listed_and_displayed(
 @pytest.mark.parametrize("address", ["jobs/%E0%A4", "constructor", "%"])
 def test_malformed_url_shows_fallback_page(browser: Browser, site: Site, address: str) -> None:
     browser.open(f"{site.url}/#/{address}")
-    browser.find("h1", "Not here") if "jobs" in address else browser.find(".tile", "TaskManagers")
+    browser.find("h1", "Not found") if "jobs" in address else browser.find(".tile", "TaskManagers")
     browser.open("about:blank")  # abort requests whose 400 would arrive after the test
     assert all("400" in one for one in browser.complaints()), "expected only HTTP 400 errors"
 
@@ -261,7 +261,7 @@ def test_log_view_supports_follow_and_search(browser: Browser, site: Site) -> No
     browser.wait(lambda: browser.all(".lines li")[-1].text == "half a line", "a line in two parts")
     browser.type("#log-search", "NEW</i>")
     assert browser.find("mark").text == "new</i>"
-    browser.click("label", "only these lines")
+    browser.click("label", "only matching lines")
     browser.wait(
         lambda: (
             [one.text for one in browser.all(".lines li") if one.is_displayed()]
@@ -357,8 +357,8 @@ def with_checkpoints(manager: JobManager) -> Any:
 def test_checkpoints_tab_shows_checkpoints_and_restarts(browser: Browser) -> None:
     with served(with_checkpoints) as port:
         browser.open(f"http://localhost:{port}/#/jobs/{'1' * 32}/checkpoints")
-        browser.find("dl", "Last completed\n1 · 2 d 2 h ago\nSize\n30 B\nTook\n300 ms")
-        browser.see("Checkpoint 3, begun 2 d 2 h ago, waits for Map (1/2).")
+        browser.find("dl", "Last completed\n1 · 2 d 2 h ago\nSize\n30 B\nDuration\n300 ms")
+        browser.see("Checkpoint 3, triggered 2 d 2 h ago, is waiting for Map (1/2).")
         browser.see("Checkpoint 2 failed 2 d 2 h ago: the directory <b>/full</b> cannot be written")
         browser.find("[aria-label=Restarts] tr", "ValueError: <b>7</b> is no price in map (2/2)")
         states = [one.text for one in browser.all("[aria-label=Checkpoints] .badge")]
@@ -389,7 +389,7 @@ def test_diagnosis_is_shown_on_overview_and_job_page(browser: Browser) -> None:
         browser.find("td.name .wrong", told)
         browser.open(f"http://localhost:{port}/#/jobs/{'1' * 32}/checkpoints")
         browser.find(
-            ".notice", f"{told}. What helps: see Exceptions in the web UI, or run `flow logs`."
+            ".notice", f"{told}. Hint: see Exceptions in the web UI, or run `flow logs`."
         )
 
 
@@ -422,8 +422,8 @@ def test_job_page_groups_identical_errors_and_charts_metric_history(browser: Bro
         browser.find("h2", "TaskManagerLost2 times")
         assert len(browser.all("pre.trace")) == 2
         browser.click(".tabs a", "Vertices")
-        browser.find("h2", "The last 30 min")
-        browser.find("figcaption", "/s, at most 2,900/s")
+        browser.find("h2", "Last 30 min")
+        browser.find("figcaption", "/s, peak 2,900/s")
         assert len(browser.all(".trend path")) == 3
 
 
@@ -434,7 +434,7 @@ def test_web_ui_prompts_for_required_token(browser: Browser) -> None:
     with served(make) as port:
         browser.open(f"http://localhost:{port}/")
         browser.type("#token", "wrong\n")
-        browser.see("not the right one")
+        browser.see("The token is invalid")
         assert all("401" in one for one in browser.complaints()), "expected only HTTP 401 errors"
         browser.type("#token", "right\n")
         browser.find(".tile", "TaskManagers")

@@ -56,7 +56,7 @@ def test_start_rejects_data_directory_created_without_authentication() -> None:
     with service_directory() as directory:
         (directory / "redis" / "data").mkdir(parents=True)
         done = _services(directory, "start", "redis")
-    assert done.returncode == 1 and "let everybody in" in done.stderr
+    assert done.returncode == 1 and "without authentication" in done.stderr
 
 
 def _services(directory: Path, *words: str, **settings: str) -> subprocess.CompletedProcess[str]:
@@ -90,7 +90,7 @@ def test_single_command_starts_metastore_with_kerberos(tmp_path: Path) -> None:
             assert _databases_as_told(first.stdout, tmp_path) == "default"
             assert "kinit" in _services(directory, "status", name).stdout
             other = _services(directory, "start", name, HIVE_VERSION="4.0.1")
-            assert other.returncode == 1 and "those of Hive 3.1.3, not 4.0.1" in other.stderr
+            assert other.returncode == 1 and "created by Hive 3.1.3, not 4.0.1" in other.stderr
             for one in (name, "kerberos"):
                 assert "is stopped" in _services(directory, "stop", one).stdout
             later = _services(directory, "start", name)
@@ -104,7 +104,7 @@ def test_single_command_starts_metastore_with_kerberos(tmp_path: Path) -> None:
 def test_kerberos_option_is_rejected_where_it_has_no_effect(metastore: Service) -> None:
     directory = metastore.directory.parent
     done = _services(directory, "start", "hive-metastore", "--kerberos")
-    assert done.returncode == 1 and "were made without Kerberos" in done.stderr
+    assert done.returncode == 1 and "was created without Kerberos" in done.stderr
     assert not (directory / "kerberos").exists()
     for words in (("start", "redis"), ("stop", "hive-metastore")):
         done = _services(directory, *words, "--kerberos")

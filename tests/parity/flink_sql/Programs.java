@@ -14,9 +14,9 @@ import org.apache.flink.table.test.program.TestStep;
 import org.apache.flink.types.Row;
 
 /**
- * The programs by which Flink tests its SQL planner, a JSON object a line: Programs JAR.
+ * Prints the test programs of Flink's SQL planner, one JSON object per line. Usage: Programs JAR
  *
- * <p>Of each step it tells the class and all fields; a row is a list that begins with its kind.
+ * <p>Each step has its class name and all fields. A row is a list that starts with its row kind.
  */
 public final class Programs {
     public static void main(String[] args) throws Exception {

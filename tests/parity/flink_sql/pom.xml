@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- What the programs are in by which Flink tests its SQL planner. -->
+<!-- The artifacts that contain the test programs of Flink's SQL planner. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>flowyarn.tests</groupId>

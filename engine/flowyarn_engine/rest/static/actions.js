@@ -1,65 +1,65 @@
-// What the owner of a job can do with it: savepoint, stop, another parallelism, cancel.
+// Actions for the job's owner: take a savepoint, stop, rescale and cancel.
 
-import { carryOut, put, RequestError } from "./api.js";
+import { runOperation, put, RequestError } from "./api.js";
 import { h } from "./dom.js";
-import { named, short } from "./format.js";
+import { jobName, truncate } from "./format.js";
 import { confirmation } from "./parts.js";
 
-let news; // { text, kind }: what came of the last one
+let actionStatus; // { text, kind }: progress or result of the last action
 
-export const forgetNews = () => { news = undefined; };
+export const clearStatus = () => { actionStatus = undefined; };
 
-async function act({ redraw, refresh }, doing, work) {
-  news = { text: `${doing} …`, kind: "wait" };
+async function runAction({ redraw, refresh }, progressText, action) {
+  actionStatus = { text: `${progressText} …`, kind: "wait" };
   redraw();
   try {
-    const done = await work();
-    news = done ? { text: done, kind: "good" } : undefined;
+    const message = await action();
+    actionStatus = message ? { text: message, kind: "good" } : undefined;
   } catch (error) {
     if (!(error instanceof RequestError)) throw error;
-    news = { text: error.message, kind: "bad" };
+    actionStatus = { text: error.message, kind: "bad" };
   }
   redraw();
   refresh();
 }
 
-const DIRECTORY = { label: "Directory", placeholder: "where the job's options say" };
+const DIRECTORY = { label: "Directory", placeholder: "default: from the job's configuration" };
 
 function savepoint(job, tools) {
-  confirmation("Take a savepoint?", "The job goes on meanwhile.", "Take it", (directory) => act(tools, "A savepoint is taken", async () => {
-    const { location } = await carryOut(`jobs/${job.jid}/savepoints`, { "target-directory": directory || null });
+  confirmation("Take a savepoint?", "The job keeps running.", "Take savepoint", (directory) => runAction(tools, "Taking a savepoint", async () => {
+    const { location } = await runOperation(`jobs/${job.jid}/savepoints`, { "target-directory": directory || null });
     return `Savepoint stored in ${location}.`;
   }), DIRECTORY);
 }
 
 function stop(job, tools) {
-  confirmation(`Stop “${short(named(job))}” with a savepoint?`, "It can go on from there: flow run -s.", "Stop the job", (directory) => act(tools, "The job stops", async () => {
+  confirmation(`Stop “${truncate(jobName(job))}” with a savepoint?`, "You can resume the job from the savepoint with flow run -s.", "Stop the job", (directory) => runAction(tools, "Stopping the job", async () => {
     const path = `jobs/${job.jid}`;
-    const { location } = await carryOut(`${path}/stop`, { targetDirectory: directory || null }, `${path}/savepoints`);
+    const { location } = await runOperation(`${path}/stop`, { targetDirectory: directory || null }, `${path}/savepoints`);
     return `Savepoint stored in ${location}.`;
   }), DIRECTORY);
 }
 
 function rescale(job, tools) {
-  const now = Math.max(...job.vertices.map((one) => one.parallelism));
-  confirmation("Another parallelism?", "The job takes a checkpoint, and begins again from there.", "Rescale", (parallelism) => act(tools, "The job gets another parallelism", async () => {
+  const currentParallelism = Math.max(...job.vertices.map((vertex) => vertex.parallelism));
+  confirmation("Rescale the job?", "The job takes a checkpoint and restarts from it.", "Rescale", (parallelism) => runAction(tools, "Rescaling the job", async () => {
     const path = `jobs/${job.jid}/rescaling`;
-    await carryOut(`${path}?parallelism=${encodeURIComponent(parallelism)}`, undefined, path);
+    await runOperation(`${path}?parallelism=${encodeURIComponent(parallelism)}`, undefined, path);
     return `The job runs with parallelism ${parallelism}.`;
-  }), { label: "Parallelism", value: String(now), type: "number" });
+  }), { label: "Parallelism", value: String(currentParallelism), type: "number" });
 }
 
 function cancel(job, tools) {
-  confirmation(`Cancel “${short(named(job))}”?`, "It ends at once, without a savepoint. This cannot be undone.", "Cancel the job", () =>
-    act(tools, "The job is cancelled", () => put(`jobs/${job.jid}/yarn-cancel`).then(() => "")));
+  confirmation(`Cancel “${truncate(jobName(job))}”?`, "The job ends immediately, without a savepoint. This cannot be undone.", "Cancel the job", () =>
+    runAction(tools, "Canceling the job", () => put(`jobs/${job.jid}/yarn-cancel`).then(() => "")));
 }
 
 export function actions(job, tools) {
-  const waits = news?.kind === "wait" || job.state !== "RUNNING";
-  const button = (text, todo) => h("button", { disabled: waits, onclick: () => todo(job, tools) }, text);
+  const disabled = actionStatus?.kind === "wait" || job.state !== "RUNNING";
+  const button = (text, handler) => h("button", { disabled, onclick: () => handler(job, tools) }, text);
   return h("div", { class: "row actions" },
     job["job-type"] === "BATCH" ? null : [button("Savepoint", savepoint), button("Rescale", rescale), button("Stop", stop)],
     h("button", { class: "danger", id: "cancel", disabled: job.state === "CANCELLING", onclick: () => cancel(job, tools) }, "Cancel job"));
 }
 
-export const told = () => (news ? h("p", { class: `notice ${news.kind}`, role: "status" }, news.text) : null);
+export const statusNotice = () => (actionStatus ? h("p", { class: `notice ${actionStatus.kind}`, role: "status" }, actionStatus.text) : null);

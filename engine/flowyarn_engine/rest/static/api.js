@@ -1,8 +1,8 @@
-// Speaks to the JobManager: relative addresses only, so that it works behind YARN's proxies too.
+// REST client for the JobManager. All URLs are relative, so that they work behind YARN's proxies.
 
-const TOKEN = "flowyarn-token";
+const TOKEN_KEY = "flowyarn-token";
 
-/** What the server, or the way to it, said no with. */
+/** An error response from the server or a proxy, or a connection failure (status 0). */
 export class RequestError extends Error {
   constructor(status, message) {
     super(message);
@@ -10,38 +10,38 @@ export class RequestError extends Error {
   }
 }
 
-/** Takes the token out of `#token=...`, so that it stays neither in the address nor in the history. */
+/** Move the token from `#token=...` to session storage, out of the URL and the browser history. */
 export function takeToken() {
-  const given = /^#token=([^&]+)/.exec(location.hash);
-  if (!given) return;
-  sessionStorage.setItem(TOKEN, decodeURIComponent(given[1]));
+  const match = /^#token=([^&]+)/.exec(location.hash);
+  if (!match) return;
+  sessionStorage.setItem(TOKEN_KEY, decodeURIComponent(match[1]));
   history.replaceState(null, "", `${location.pathname}${location.search}#/`);
 }
 
-export const setToken = (token) => sessionStorage.setItem(TOKEN, token.trim());
-export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
+export const setToken = (token) => sessionStorage.setItem(TOKEN_KEY, token.trim());
+export const hasToken = () => sessionStorage.getItem(TOKEN_KEY) !== null;
 
 async function request(path, options = {}) {
   const headers = options.body ? { "Content-Type": "application/json" } : {};
-  const token = sessionStorage.getItem(TOKEN);
+  const token = sessionStorage.getItem(TOKEN_KEY);
   if (token) headers.Authorization = `Bearer ${token}`;
-  let answer;
+  let response;
   try {
-    answer = await fetch(path, { ...options, headers, redirect: "error", cache: "no-store" });
+    response = await fetch(path, { ...options, headers, redirect: "error", cache: "no-store" });
   } catch (error) {
     if (error.name === "AbortError") throw error;
     throw new RequestError(0, "The JobManager cannot be reached.");
   }
-  if (answer.ok) return answer;
-  throw new RequestError(answer.status, await reason(answer));
+  if (response.ok) return response;
+  throw new RequestError(response.status, await errorMessage(response));
 }
 
-async function reason(answer) {
-  const text = await answer.text();
+async function errorMessage(response) {
+  const text = await response.text();
   try {
     return JSON.parse(text).errors.join(" ");
   } catch {
-    return `The answer was ${answer.status} ${answer.statusText}`.trim();
+    return `The server responded with ${response.status} ${response.statusText}`.trim();
   }
 }
 
@@ -49,31 +49,31 @@ export async function get(path, signal) {
   return (await request(path, { signal })).json();
 }
 
-/** PUT stands for every change: it is all that YARN's proxies let through. */
+/** Send a modifying request. YARN's proxies forward only GET and PUT, so every change uses PUT. */
 export async function put(path, fields) {
   return (await request(path, { method: "PUT", body: fields && JSON.stringify(fields) })).json();
 }
 
-const ASK_AGAIN_MS = 500;
+const POLL_INTERVAL_MS = 500;
 
-/** Has something done that takes longer than a request, and waits for what comes of it. */
-export async function carryOut(path, fields, statusPath = path) {
+/** Trigger an asynchronous operation, poll until it completes, and return its result. */
+export async function runOperation(path, fields, statusPath = path) {
   const { "request-id": id } = await put(path, fields);
   for (;;) {
     const { status, operation } = await get(`${statusPath}/${id}`);
     const cause = operation?.["failure-cause"];
     if (cause) throw new RequestError(409, [cause.message, cause.detail, cause.hint].filter(Boolean).join(". "));
     if (status.id === "COMPLETED") return operation;
-    await new Promise((resolve) => { setTimeout(resolve, ASK_AGAIN_MS); });
+    await new Promise((resolve) => { setTimeout(resolve, POLL_INTERVAL_MS); });
   }
 }
 
-/** What stands in a log file from byte `start` on (from the end where negative). */
-export async function part(path, start, signal) {
-  const answer = await request(`${path}?start=${start}`, { signal });
+/** Read a chunk of a log file from byte offset `start`. A negative offset counts from the end. */
+export async function readLog(path, start, signal) {
+  const response = await request(`${path}?start=${start}`, { signal });
   return {
-    start: Number(answer.headers.get("x-flow-log-start")),
-    size: Number(answer.headers.get("x-flow-log-size")),
-    data: new Uint8Array(await answer.arrayBuffer()),
+    start: Number(response.headers.get("x-flow-log-start")),
+    size: Number(response.headers.get("x-flow-log-size")),
+    data: new Uint8Array(await response.arrayBuffer()),
   };
 }

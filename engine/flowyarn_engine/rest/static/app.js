@@ -1,4 +1,4 @@
-// The frame of the page: what the address says is shown, asked for again and again, and drawn.
+// Entry point of the web UI: routes the URL fragment to a view, polls its data and renders it.
 
 import { get, hasToken, RequestError, setToken, takeToken } from "./api.js";
 import { configuration } from "./configuration.js";
@@ -8,7 +8,8 @@ import { logs } from "./logs.js";
 import { overview } from "./overview.js";
 import { taskManager, taskManagers } from "./taskmanagers.js";
 
-// A view: load(args, signal) gives what render(data, args, redraw) draws; title(data) names the tab.
+// A view has load(args, signal) to fetch its data, render(data, context) to describe its content,
+// and title(data) to name the browser tab.
 const VIEWS = { "": overview, jobs: job, taskmanagers: taskManagers, taskmanager: taskManager, logs, configuration };
 const TABS = [["", "Overview"], ["taskmanagers", "TaskManagers"], ["logs", "Logs"], ["configuration", "Configuration"]];
 const ACTIVE = { jobs: "", taskmanager: "taskmanagers" };
@@ -16,24 +17,24 @@ const RETRY_MS = 3000;
 
 let refreshMs = RETRY_MS;
 let webCancel = true;
-let isHistory = false; // there is no cluster, only archived jobs
-let readable = false; // without more proof than there is
+let isHistory = false; // history server: only archived jobs, no cluster
+let hasReadAccess = false; // the current credentials, if any, allow reading
 let timer;
-let loading;
-let shown; // { view, args, data }
+let activeRequest;
+let activePage; // { view, args, data }
 
 const element = (id) => document.getElementById(id);
 
 function route() {
-  const [name, ...args] = location.hash.replace(/^#\/?/, "").split("/").map(decoded);
+  const [name, ...args] = location.hash.replace(/^#\/?/, "").split("/").map(decodeSegment);
   return { name: Object.hasOwn(VIEWS, name) ? name : "", args };
 }
 
-function decoded(part) {
+function decodeSegment(part) {
   try {
     return decodeURIComponent(part);
   } catch {
-    return part; // an address that somebody cut off
+    return part; // truncated or malformed URL
   }
 }
 
@@ -43,12 +44,12 @@ function drawFrame() {
   draw(element("nav"), TABS.slice(0, isHistory ? 1 : undefined).map(([target, text]) =>
     h("a", { href: `#/${target}`, "aria-current": target === active ? "page" : null }, text)));
   const application = /\/proxy\/(application_\d+_\d+)/.exec(location.pathname);
-  draw(element("where"), application ? h("span", { class: "mono", title: "Behind YARN's proxy" }, application[1]) : null);
+  draw(element("where"), application ? h("span", { class: "mono", title: "Accessed through the YARN proxy" }, application[1]) : null);
 }
 
 function redraw() {
-  if (!shown?.data) return;
-  const { view, data, args } = shown;
+  if (!activePage?.data) return;
+  const { view, data, args } = activePage;
   document.title = `${view.title(data, args)} · flowyarn`;
   draw(element("main"), view.render(data, { args, redraw, refresh, webCancel, isHistory }));
 }
@@ -59,38 +60,41 @@ function notice(kind, ...content) {
 
 async function refresh() {
   clearTimeout(timer);
-  loading?.abort();
-  const mine = new AbortController();
-  loading = mine;
-  const current = shown;
-  let wait = refreshMs;
+  activeRequest?.abort();
+  const controller = new AbortController();
+  activeRequest = controller;
+  const page = activePage;
+  let delayMs = refreshMs;
   try {
-    current.data = await current.view.load(current.args, mine.signal);
-    if (mine.signal.aborted || current !== shown) return;
+    page.data = await page.view.load(page.args, controller.signal);
+    if (controller.signal.aborted || page !== activePage) return;
     notice("");
     redraw();
   } catch (error) {
-    if (mine.signal.aborted || current !== shown) return;
-    wait = RETRY_MS;
+    if (controller.signal.aborted || page !== activePage) return;
+    delayMs = RETRY_MS;
     if (!(error instanceof RequestError)) throw error;
     if (error.status === 401) return askForToken();
-    if ([400, 404].includes(error.status) && current.args.length) return draw(element("main"), missing(error.message));
-    notice("bad", error.message, " Trying again …");
+    if ([400, 404].includes(error.status) && page.args.length) return draw(element("main"), notFound(error.message));
+    notice("bad", error.message, " Retrying …");
   }
-  timer = setTimeout(refresh, document.hidden ? wait * 10 : wait);
+  timer = setTimeout(refresh, document.hidden ? delayMs * 10 : delayMs);
 }
 
-function missing(message) {
-  return h("section", { class: "card empty" }, h("h1", null, "Not here"), h("p", null, message),
+function notFound(message) {
+  return h("section", { class: "card empty" }, h("h1", null, "Not found"), h("p", null, message),
     h("p", null, h("a", { href: "#/" }, "Back to the overview")));
 }
 
-/** A token is typed in only where nothing works without: what is at a plain address of this machine may be somebody else's. */
+/**
+ * Prompt for the token, but only if nothing is readable without it. Otherwise, refer to `flow web`,
+ * because a page at a plain local URL could be served by another user.
+ */
 function askForToken() {
-  if (readable) {
+  if (hasReadAccess) {
     return draw(element("main"), h("section", { class: "card narrow", key: "owner" },
-      h("h1", null, "This is for the cluster's owner"),
-      h("p", null, "Open the page by the address that ", h("code", null, "flow web"), " prints: by this one it shows, and changes nothing.")));
+      h("h1", null, "Restricted to the cluster owner"),
+      h("p", null, "Open the URL that ", h("code", null, "flow web"), " prints. The current URL has limited, read-only access.")));
   }
   const input = h("input", { id: "token", type: "password", autocomplete: "off", spellcheck: "false", required: true });
   const submit = (event) => {
@@ -99,22 +103,24 @@ function askForToken() {
     start();
   };
   draw(element("main"), h("section", { class: "card narrow", key: "token" },
-    h("h1", null, "This cluster asks for its token"),
-    h("p", null, "It stands in the address that ", h("code", null, "flow web"), " prints, behind #token=, and stays in this tab only."),
-    hasToken() ? h("p", { class: "notice bad" }, "The token that was given is not the right one.") : null,
+    h("h1", null, "This cluster requires a token"),
+    h("p", null, "The token is in the URL that ", h("code", null, "flow web"), " prints, after #token=. It is stored only in this browser tab."),
+    hasToken() ? h("p", { class: "notice bad" }, "The token is invalid.") : null,
     h("form", { onsubmit: submit }, h("label", { for: "token" }, "Token"), input, h("button", { class: "primary" }, "Open"))));
   element("token").value = "";
   element("token").focus();
 }
 
-function show() {
+function showRoute() {
   const { name, args } = route();
   const view = VIEWS[name];
-  const same = shown && shown.view === view && shown.args.join("/") === args.join("/");
-  if (!same) {
-    shown?.view.leave?.();
-    const data = shown?.view === view && view.keeps?.(shown.args, args) ? shown.data : undefined;
-    shown = { view, args, data };
+  const isSamePage = activePage && activePage.view === view
+    && activePage.args.join("/") === args.join("/");
+  if (!isSamePage) {
+    activePage?.view.leave?.();
+    const data = activePage?.view === view && view.keepsData?.(activePage.args, args)
+      ? activePage.data : undefined;
+    activePage = { view, args, data };
     if (data) redraw();
   }
   drawFrame();
@@ -128,19 +134,19 @@ async function start() {
     refreshMs = Math.max(1000, config["refresh-interval"]);
     webCancel = config.features["web-cancel"];
     isHistory = config.features["web-history"];
-    readable = true;
+    hasReadAccess = true;
   } catch (error) {
     if (error.status === 401) return askForToken();
   }
-  show();
+  showRoute();
 }
 
 addEventListener("hashchange", () => {
   if (location.hash === "#main") return;
   takeToken();
-  show();
+  showRoute();
   scrollTo(0, 0);
 });
-document.addEventListener("visibilitychange", () => !document.hidden && shown && refresh());
+document.addEventListener("visibilitychange", () => !document.hidden && activePage && refresh());
 takeToken();
 start();

@@ -1,10 +1,10 @@
-// The cluster's configuration as the JobManager shows it (secrets are hidden there), and its Python.
+// The cluster configuration, with secrets masked by the JobManager, and the Python version.
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { facts, table } from "./parts.js";
 
-let wanted = "";
+let query = "";
 
 export const configuration = {
   title: () => "Configuration",
@@ -14,24 +14,24 @@ export const configuration = {
     return { options, environment, config };
   },
   render: ({ options, environment, config }, { redraw }) => {
-    const fitting = options.filter((one) => `${one.key} ${one.value}`.toLowerCase().includes(wanted));
+    const matches = options.filter((option) => `${option.key} ${option.value}`.toLowerCase().includes(query));
     const search = (event) => {
-      wanted = event.target.value.toLowerCase();
+      query = event.target.value.toLowerCase();
       redraw();
     };
     return [
       h("h1", null, "Configuration"),
       h("section", { class: "card" }, h("h2", null, "JobManager"),
-        facts([["flowyarn", config["flink-version"]], ["Python", environment.jvm.version], ["Machine", environment.jvm.arch]])),
+        facts([["flowyarn", config["flink-version"]], ["Python", environment.jvm.version], ["Architecture", environment.jvm.arch]])),
       h("section", { class: "card" },
-        h("div", { class: "row between" }, h("h2", null, "Options that are set"),
+        h("div", { class: "row between" }, h("h2", null, "Configured options"),
           h("input", { type: "search", placeholder: "Filter", "aria-label": "Filter the options", oninput: search })),
-        fitting.length ? table("Options that are set", [["Key"], ["Value"]], fitting.map((one) =>
-          h("tr", { key: one.key }, h("td", { class: "mono" }, one.key), h("td", { class: "mono break" }, one.value))))
-          : h("p", { class: "empty" }, options.length ? "No option fits." : "No option is set: all have their defaults.")),
+        matches.length ? table("Configured options", [["Key"], ["Value"]], matches.map((option) =>
+          h("tr", { key: option.key }, h("td", { class: "mono" }, option.key), h("td", { class: "mono break" }, option.value))))
+          : h("p", { class: "empty" }, options.length ? "No matching options." : "No options are set. All options have their default values.")),
     ];
   },
   leave: () => {
-    wanted = "";
+    query = "";
   },
 };

@@ -1,23 +1,23 @@
-// Descriptions of elements, and a page that is changed to look like them.
+// A minimal virtual DOM: element descriptions, and patching of the real DOM to match them.
 //
-// Texts become text nodes and attributes are set by name: nothing is ever parsed as HTML. What stays
-// the same between two drawings is left alone, so that focus, selection and scrolling survive.
+// Strings become text nodes and attributes are set by name, so nothing is ever parsed as HTML.
+// Nodes are reused between renders, which preserves focus, selection and scroll position.
 
 const SVG = "http://www.w3.org/2000/svg";
 const PROPERTIES = new Set(["value", "checked", "disabled", "open", "selected"]);
 
-/** Describes an element; children may be nested lists, and null or false where there is nothing. */
+/** Describe an element. Children may be nested arrays. Null, undefined and false are skipped. */
 export function h(tag, props, ...children) {
-  return { tag, props: props ?? {}, children: flat(children) };
+  return { tag, props: props ?? {}, children: flatten(children) };
 }
 
-function flat(children) {
-  return children.flat(Infinity).filter((one) => one !== null && one !== undefined && one !== false);
+function flatten(children) {
+  return children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false);
 }
 
-/** Makes the children of an element look as described. */
-export function draw(parent, ...described) {
-  const children = flat(described);
+/** Update the children of `parent` to match the descriptions. */
+export function draw(parent, ...descriptions) {
+  const children = flatten(descriptions);
   const keyed = new Map();
   const unkeyed = [];
   for (const node of parent.childNodes) {
@@ -25,22 +25,22 @@ export function draw(parent, ...described) {
     if (key !== undefined) keyed.set(key, node);
     else unkeyed.push(node);
   }
-  const kept = new Set();
-  children.forEach((child, place) => {
+  const usedNodes = new Set();
+  children.forEach((child, position) => {
     const key = child.props?.key;
-    const index = unkeyed.findIndex((node) => fits(node, child));
+    const index = unkeyed.findIndex((node) => matches(node, child));
     let node;
-    if (key !== undefined) node = fits(keyed.get(key), child) ? keyed.get(key) : undefined;
+    if (key !== undefined) node = matches(keyed.get(key), child) ? keyed.get(key) : undefined;
     else if (index >= 0) [node] = unkeyed.splice(index, 1);
     node = node === undefined ? create(child, parent) : node;
     update(node, child);
-    kept.add(node);
-    if (parent.childNodes[place] !== node) parent.insertBefore(node, parent.childNodes[place] ?? null);
+    usedNodes.add(node);
+    if (parent.childNodes[position] !== node) parent.insertBefore(node, parent.childNodes[position] ?? null);
   });
-  for (const node of [...parent.childNodes]) if (!kept.has(node)) node.remove();
+  for (const node of [...parent.childNodes]) if (!usedNodes.has(node)) node.remove();
 }
 
-function fits(node, child) {
+function matches(node, child) {
   if (node === undefined) return false;
   if (child.tag === undefined) return node.nodeType === Node.TEXT_NODE;
   return node.localName === child.tag;
@@ -60,10 +60,10 @@ function update(node, child) {
     if (node.nodeValue !== text) node.nodeValue = text;
     return;
   }
-  const before = node.flowProps ?? {};
-  for (const name of Object.keys(before)) if (!(name in child.props)) set(node, name, null);
+  const oldProps = node.flowProps ?? {};
+  for (const name of Object.keys(oldProps)) if (!(name in child.props)) set(node, name, null);
   for (const [name, value] of Object.entries(child.props)) {
-    if (before[name] !== value) set(node, name, value);
+    if (oldProps[name] !== value) set(node, name, value);
   }
   node.flowProps = child.props;
   if (child.props.mount === undefined) draw(node, child.children);

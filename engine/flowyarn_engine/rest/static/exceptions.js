@@ -1,38 +1,38 @@
-// What failed in a job. The same error comes again after each restart: it is told once.
+// The exception history of a job. An exception that recurs after restarts is listed only once.
 
 import { h } from "./dom.js";
-import { moment } from "./parts.js";
+import { timestamp } from "./parts.js";
 
 const CALLED_WITH = "called with";
 
-/** Entries whose exception was raised at the same lines, the newest first of each. */
-export function folded(entries) {
+/** Group entries by exception name and traceback frames. Each group is ordered newest first. */
+export function groupByTraceback(entries) {
   const groups = new Map();
-  for (const one of entries) {
-    const lines = one.stacktrace.split("\n").filter((line) => line.startsWith('  File "'));
-    const key = [one.exceptionName, ...(lines.length ? lines : [one.stacktrace])].join("\n");
-    groups.set(key, [...(groups.get(key) ?? []), one]);
+  for (const entry of entries) {
+    const lines = entry.stacktrace.split("\n").filter((line) => line.startsWith('  File "'));
+    const key = [entry.exceptionName, ...(lines.length ? lines : [entry.stacktrace])].join("\n");
+    groups.set(key, [...(groups.get(key) ?? []), entry]);
   }
   return [...groups.values()];
 }
 
-function often(group) {
+function repeatCount(group) {
   if (group.length === 1) return null;
-  const same = new Set(group.map((one) => one.stacktrace)).size === 1;
-  const record = group[0].stacktrace.includes(CALLED_WITH) ? `, ${same ? "the same record" : "with different records"}` : "";
+  const isIdentical = new Set(group.map((entry) => entry.stacktrace)).size === 1;
+  const record = group[0].stacktrace.includes(CALLED_WITH) ? `, ${isIdentical ? "with the same record" : "with different records"}` : "";
   return h("span", { class: "pill" }, `${group.length} times${record}`);
 }
 
-export function exceptions({ exceptions: told }) {
-  const groups = folded(told.exceptionHistory.entries);
-  if (!groups.length) return h("section", { class: "card" }, h("p", { class: "empty" }, "Nothing has failed."));
+export function exceptions({ exceptions: response }) {
+  const groups = groupByTraceback(response.exceptionHistory.entries);
+  if (!groups.length) return h("section", { class: "card" }, h("p", { class: "empty" }, "No exceptions."));
   return groups.map((group, index) => {
-    const [one, first] = [group[0], group.at(-1)];
+    const [latest, first] = [group[0], group.at(-1)];
     return h("section", { class: "card", key: `exception-${index}` },
-      h("div", { class: "row between" }, h("h2", null, one.exceptionName || "Failure", often(group)),
-        h("span", { class: "quiet" }, group.length > 1 ? [moment(first.timestamp), " to "] : null, moment(one.timestamp))),
-      one.taskName ? h("p", null, one.taskName, one.taskManagerId
-        ? [" on ", h("a", { href: `#/taskmanager/${encodeURIComponent(one.taskManagerId)}` }, one.location)] : null) : null,
-      h("pre", { class: "trace", tabindex: "0" }, one.stacktrace));
+      h("div", { class: "row between" }, h("h2", null, latest.exceptionName || "Failure", repeatCount(group)),
+        h("span", { class: "quiet" }, group.length > 1 ? [timestamp(first.timestamp), " to "] : null, timestamp(latest.timestamp))),
+      latest.taskName ? h("p", null, latest.taskName, latest.taskManagerId
+        ? [" on ", h("a", { href: `#/taskmanager/${encodeURIComponent(latest.taskManagerId)}` }, latest.location)] : null) : null,
+      h("pre", { class: "trace", tabindex: "0" }, latest.stacktrace));
   });
 }

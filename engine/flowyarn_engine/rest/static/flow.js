@@ -1,11 +1,11 @@
-// How busy subtasks are now: from what their counters grew by between two looks.
+// Current throughput and load of subtasks, computed from the counter deltas between samples.
 
-const KEPT = 4; // looks; the figures are those of about ten seconds
-const seen = new Map();
+const SAMPLES_MAX = 4; // covers about ten seconds
+const samplesByKey = new Map();
 
-/** Of counters as REST gives them: totals, records a second, shares of time busy and back-pressured. */
+/** Sample REST counters. Return totals, records per second, and busy and backpressure ratios. */
 export function flow(key, metrics, now, running) {
-  const look = {
+  const sample = {
     now,
     read: metrics["read-records"],
     written: metrics["write-records"],
@@ -13,28 +13,29 @@ export function flow(key, metrics, now, running) {
     idle: metrics["accumulated-idle-time"],
     pressed: metrics["accumulated-backpressured-time"],
   };
-  let looks = seen.get(key) ?? [];
-  if (looks.length && look.read < looks.at(-1).read) looks = []; // another attempt
-  if (!looks.length || looks.at(-1).now !== now) looks = [...looks, look].slice(-KEPT);
-  seen.set(key, looks);
-  const grown = (name) => Math.max(0, look[name] - looks[0][name]);
-  const passed = now - looks[0].now;
-  const told = grown("busy") + grown("idle") + grown("pressed");
-  const total = look.busy + look.idle + look.pressed;
+  let samples = samplesByKey.get(key) ?? [];
+  if (samples.length && sample.read < samples.at(-1).read) samples = []; // new attempt
+  if (!samples.length || samples.at(-1).now !== now)
+    samples = [...samples, sample].slice(-SAMPLES_MAX);
+  samplesByKey.set(key, samples);
+  const delta = (name) => Math.max(0, sample[name] - samples[0][name]);
+  const elapsedMs = now - samples[0].now;
+  const recentTotal = delta("busy") + delta("idle") + delta("pressed");
+  const total = sample.busy + sample.idle + sample.pressed;
   const share = (name) => {
     if (!running) return 0;
-    if (told > 0) return grown(name) / told;
-    return total ? look[name] / total : 0;
+    if (recentTotal > 0) return delta(name) / recentTotal;
+    return total ? sample[name] / total : 0;
   };
   return {
-    read: look.read,
-    written: look.written,
-    readRate: running && passed ? (grown("read") * 1000) / passed : 0,
-    writtenRate: running && passed ? (grown("written") * 1000) / passed : 0,
+    read: sample.read,
+    written: sample.written,
+    readRate: running && elapsedMs ? (delta("read") * 1000) / elapsedMs : 0,
+    writtenRate: running && elapsedMs ? (delta("written") * 1000) / elapsedMs : 0,
     busy: share("busy"),
     pressed: share("pressed"),
   };
 }
 
-/** Forgets all: for another job. */
-export const forget = () => seen.clear();
+/** Discard all samples, for example before another job is displayed. */
+export const clearSamples = () => samplesByKey.clear();

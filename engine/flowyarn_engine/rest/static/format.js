@@ -1,19 +1,19 @@
-// Numbers, times and sizes as people read them.
+// Human-readable formatting of numbers, times and sizes.
 
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 });
 const plain = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
-const moment = new Intl.DateTimeFormat(undefined, {
+const dateTimeFormat = new Intl.DateTimeFormat(undefined, {
   year: "numeric", month: "2-digit", day: "2-digit", hour: "2-digit", minute: "2-digit", second: "2-digit",
   hourCycle: "h23",
 });
 
-/** 950, 12.3K, 4.5M. */
+/** Format a count: 950, 12.3K, 4.5M. */
 export const count = (value) => (value < 10_000 ? plain.format(value) : compact.format(value));
 
-/** All digits: for titles. */
+/** Format a count with all its digits, for tooltips. */
 export const exact = (value) => plain.format(value);
 
-/** 512 B, 1.5 MiB. */
+/** Format a size: 512 B, 1.5 MiB. */
 export function bytes(value) {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   let unit = 0;
@@ -21,7 +21,7 @@ export function bytes(value) {
   return `${value >= 100 || unit === 0 ? Math.round(value) : value.toFixed(1)} ${units[unit]}`;
 }
 
-/** 250 ms, 4.2 s, 3 min 12 s, 2 h 5 min, 3 d 4 h; a dash where it has not begun. */
+/** Format as 250 ms, 4.2 s, 3 min 12 s, 2 h 5 min or 3 d 4 h. Not started yet is a dash. */
 export function duration(ms) {
   if (ms === undefined || ms < 0) return "–";
   if (ms < 1000) return `${Math.round(ms)} ms`;
@@ -34,19 +34,21 @@ export function duration(ms) {
   return `${Math.floor(seconds / big[0])} ${big[1]}${rest ? ` ${rest} ${small[1]}` : ""}`;
 }
 
-/** A moment in the reader's own time zone. */
-export const time = (ms) => (ms === undefined || ms <= 0 ? "–" : moment.format(new Date(ms)));
+/** Format a timestamp in the browser's time zone. */
+export const time = (ms) =>
+  (ms === undefined || ms <= 0 ? "–" : dateTimeFormat.format(new Date(ms)));
 
-/** A job's name, or its id where the name is blank. */
-export const named = (job) => (job.name.trim() ? job.name : job.jid);
+/** Return the job's name, or its ID if the name is blank. */
+export const jobName = (job) => (job.name.trim() ? job.name : job.jid);
 
 const NAME_LENGTH_MAX = 200;
 
-/** As much of a name as a few lines hold; whoever shows it puts all of it into a title. */
-export function short(name) {
-  const letters = [...name];
-  return letters.length > NAME_LENGTH_MAX ? `${letters.slice(0, NAME_LENGTH_MAX).join("")}…` : name;
+/** Truncate a name to a few lines. The caller should put the full name in a tooltip. */
+export function truncate(name) {
+  const characters = [...name];
+  return characters.length > NAME_LENGTH_MAX
+    ? `${characters.slice(0, NAME_LENGTH_MAX).join("")}…` : name;
 }
 
-/** 0 to 1 as a whole number of per cent. */
+/** Format a ratio from 0 to 1 as a whole percentage. */
 export const percent = (share) => `${Math.round(Math.min(1, Math.max(0, share)) * 100)}%`;

@@ -1,65 +1,66 @@
-// A job's vertices as a drawn graph: layers by the longest way from a source, few crossings.
+// Renders the job graph in layers by longest path from a source, ordered to reduce edge crossings.
 
 import { h } from "./dom.js";
 import { count, exact, percent } from "./format.js";
-import { mood } from "./parts.js";
+import { stateClass } from "./parts.js";
 
 const WIDTH = 236;
-const LINE = 17;
-const LETTERS = 26;
+const LINE_HEIGHT = 17;
+const LINE_LENGTH_MAX = 26;
 const LINES_MAX = 5;
-const FOOT = 56;
+const FOOTER_HEIGHT = 56;
 
-/** Places nodes: [{id, inputs: [{id}]}] -> the layers, each a list of ids in order. */
+/** Assign nodes ([{id, inputs: [{id}]}]) to layers. Return each layer as an ordered list of IDs. */
 export function layers(nodes) {
   const byId = new Map(nodes.map((node) => [node.id, node]));
   const depths = new Map();
-  const depth = (id, above = new Set()) => {
-    if (depths.has(id) || above.has(id)) return depths.get(id) ?? 0;
-    above.add(id);
-    const before = (byId.get(id).inputs ?? []).filter((input) => byId.has(input.id));
-    depths.set(id, before.length ? Math.max(...before.map((input) => depth(input.id, above))) + 1 : 0);
+  const depth = (id, visited = new Set()) => {
+    if (depths.has(id) || visited.has(id)) return depths.get(id) ?? 0;
+    visited.add(id);
+    const upstream = (byId.get(id).inputs ?? []).filter((input) => byId.has(input.id));
+    depths.set(id, upstream.length ? Math.max(...upstream.map((input) => depth(input.id, visited))) + 1 : 0);
     return depths.get(id);
   };
-  const found = [];
-  for (const node of nodes) (found[depth(node.id)] ??= []).push(node.id);
+  const layerIds = [];
+  for (const node of nodes) (layerIds[depth(node.id)] ??= []).push(node.id);
   const outputs = new Map(nodes.map((node) => [node.id, []]));
   for (const node of nodes) for (const input of node.inputs ?? []) outputs.get(input.id)?.push(node.id);
   const inputs = (id) => (byId.get(id).inputs ?? []).map((input) => input.id);
   for (let sweep = 0; sweep < 4; sweep += 1) {
     const forward = sweep % 2 === 0;
-    const ordered = forward ? found : [...found].reverse();
-    const places = new Map(found.flatMap((layer) => layer.map((id, place) => [id, place])));
+    const ordered = forward ? layerIds : [...layerIds].reverse();
+    const positions = new Map(
+      layerIds.flatMap((layer) => layer.map((id, position) => [id, position])));
     for (const layer of ordered) {
-      const weight = new Map(layer.map((id) => [id, middle((forward ? inputs(id) : outputs.get(id)), places, places.get(id))]));
+      const weight = new Map(layer.map((id) => [id, meanPosition((forward ? inputs(id) : outputs.get(id)), positions, positions.get(id))]));
       layer.sort((a, b) => weight.get(a) - weight.get(b));
-      layer.forEach((id, place) => places.set(id, place));
+      layer.forEach((id, position) => positions.set(id, position));
     }
   }
-  return found;
+  return layerIds;
 }
 
-function middle(neighbours, places, otherwise) {
-  const known = neighbours.filter((id) => places.has(id));
-  return known.length ? known.reduce((sum, id) => sum + places.get(id), 0) / known.length : otherwise;
+function meanPosition(neighbors, positions, fallback) {
+  const positioned = neighbors.filter((id) => positions.has(id));
+  return positioned.length ? positioned.reduce((sum, id) => sum + positions.get(id), 0) / positioned.length : fallback;
 }
 
-/** The operators of a vertex, a line each, shortened. */
+/** Split a vertex name into one truncated line per chained operator. */
 function label(name) {
-  const lines = name.split(" -> ").map((line) => (line.length > LETTERS ? `${line.slice(0, LETTERS - 1)}…` : line));
+  const lines = name.split(" -> ").map((line) => (line.length > LINE_LENGTH_MAX ? `${line.slice(0, LINE_LENGTH_MAX - 1)}…` : line));
   return lines.length > LINES_MAX ? [...lines.slice(0, LINES_MAX - 1), `… ${lines.length - LINES_MAX + 1} more`] : lines;
 }
 
-/** Where everything is: boxes and ways between them, from left to right or from top to bottom. */
-function place(vertices, plan, down) {
+/** Compute the box positions and the graph size: left to right, or top to bottom if `down`. */
+function layOut(vertices, plan, down) {
   const nodes = plan.filter((node) => vertices.has(node.id));
   const gap = down ? { layer: 62, node: 24 } : { layer: 96, node: 28 };
   const boxes = new Map();
-  const found = layers(nodes);
+  const layerIds = layers(nodes);
   const size = (id) => ({ lines: label(vertices.get(id).name) });
-  const sized = found.map((layer) => layer.map((id) => {
+  const sized = layerIds.map((layer) => layer.map((id) => {
     const { lines } = size(id);
-    return { id, lines, width: WIDTH, height: 22 + lines.length * LINE + FOOT };
+    return { id, lines, width: WIDTH, height: 22 + lines.length * LINE_HEIGHT + FOOTER_HEIGHT };
   }));
   const across = (box) => (down ? box.width : box.height);
   const along = (box) => (down ? box.height : box.width);
@@ -75,11 +76,11 @@ function place(vertices, plan, down) {
     position += Math.max(...layer.map(along)) + gap.layer;
   });
   const length = position - gap.layer + 2;
-  const inOrder = found.flat().map((id) => nodes.find((node) => node.id === id)); // that of the Tab key
+  const inOrder = layerIds.flat().map((id) => nodes.find((node) => node.id === id)); // keyboard tab order
   return { nodes: inOrder, boxes, width: down ? widest + 4 : length, height: down ? length : widest + 4 };
 }
 
-function way(from, to, down) {
+function edgePath(from, to, down) {
   if (down) {
     const [x1, y1, x2, y2] = [from.x + from.width / 2, from.y + from.height, to.x + to.width / 2, to.y - 5];
     const bend = (y2 - y1) / 2;
@@ -91,7 +92,7 @@ function way(from, to, down) {
 }
 
 function edge(from, to, input, pressure, down) {
-  const { d, x, y } = way(from, to, down);
+  const { d, x, y } = edgePath(from, to, down);
   const width = input.ship_strategy.length * 6.2 + 12;
   return h("g", { class: pressure > 0.5 ? "edge pressed" : "edge", key: `${from.id}>${to.id}>${input.num}` },
     h("path", { d, "marker-end": "url(#arrow)" }),
@@ -106,40 +107,40 @@ function bar(box, share, kind, row) {
 }
 
 function node(box, vertex, flow, chosen, choose) {
-  const foot = box.y + box.height - FOOT + 18;
-  const enter = (event) => {
+  const footerY = box.y + box.height - FOOTER_HEIGHT + 18;
+  const onKeyDown = (event) => {
     if (event.key !== "Enter" && event.key !== " ") return;
     event.preventDefault();
     choose(vertex.id);
   };
-  const says = `${vertex.name}, ${vertex.status}, parallelism ${vertex.parallelism}, busy ${percent(flow.busy)}, `
-    + `back-pressured ${percent(flow.pressed)}`;
+  const description = `${vertex.name}, ${vertex.status}, parallelism ${vertex.parallelism}, busy ${percent(flow.busy)}, `
+    + `backpressured ${percent(flow.pressed)}`;
   return h("g", {
-    class: `node ${mood(vertex.status)}${chosen ? " chosen" : ""}`, key: vertex.id, tabindex: "0", role: "button",
-    "aria-pressed": chosen ? "true" : "false", "aria-label": says, onclick: () => choose(vertex.id), onkeydown: enter,
+    class: `node ${stateClass(vertex.status)}${chosen ? " chosen" : ""}`, key: vertex.id, tabindex: "0", role: "button",
+    "aria-pressed": chosen ? "true" : "false", "aria-label": description, onclick: () => choose(vertex.id), onkeydown: onKeyDown,
   },
-  h("title", null, `${vertex.name}\n${vertex.status}\nbusy ${percent(flow.busy)}, back-pressured ${percent(flow.pressed)}\n`
+  h("title", null, `${vertex.name}\n${vertex.status}\nbusy ${percent(flow.busy)}, backpressured ${percent(flow.pressed)}\n`
     + `${exact(flow.read)} records in, ${exact(flow.written)} out`),
   h("rect", { class: "box", x: box.x, y: box.y, width: box.width, height: box.height, rx: 10 }),
   h("circle", { class: "dot", cx: box.x + 18, cy: box.y + 24, r: 4 }),
   box.lines.map((line, index) =>
-    h("text", { class: index ? "operator" : "operator first", x: box.x + 30, y: box.y + 28 + index * LINE }, line)),
-  h("text", { class: "figures", x: box.x + 14, y: foot }, flow.read || !vertex.source ? `in ${count(flow.read)}` : "source"),
-  h("text", { class: "figures", x: box.x + box.width / 2, y: foot, "text-anchor": "middle" }, `× ${vertex.parallelism}`),
-  h("text", { class: "figures", x: box.x + box.width - 14, y: foot, "text-anchor": "end" },
+    h("text", { class: index ? "operator" : "operator first", x: box.x + 30, y: box.y + 28 + index * LINE_HEIGHT }, line)),
+  h("text", { class: "figures", x: box.x + 14, y: footerY }, flow.read || !vertex.source ? `in ${count(flow.read)}` : "source"),
+  h("text", { class: "figures", x: box.x + box.width / 2, y: footerY, "text-anchor": "middle" }, `× ${vertex.parallelism}`),
+  h("text", { class: "figures", x: box.x + box.width - 14, y: footerY, "text-anchor": "end" },
     vertex.sink && !flow.written ? "sink" : `out ${count(flow.written)}`),
   bar(box, flow.busy, "busy-share", 8), bar(box, flow.pressed, "pressed-share", 0));
 }
 
-/** The graph: vertices by id, the plan's nodes, each vertex's flow, and what a click does. */
+/** Render the graph. `vertices` and `flows` are keyed by vertex ID. `choose` handles a click. */
 export function graph({ vertices, plan, flows, chosen, choose, down }) {
   if (!vertices.size) return h("p", { class: "empty" }, "This job has no vertices.");
-  const { nodes, boxes, width, height } = place(vertices, plan, down);
-  const ways = nodes.flatMap((one) => (one.inputs ?? []).filter((input) => boxes.has(input.id)).map((input) =>
-    edge(boxes.get(input.id), boxes.get(one.id), input, flows.get(input.id).pressed, down)));
+  const { nodes, boxes, width, height } = layOut(vertices, plan, down);
+  const edges = nodes.flatMap((planNode) => (planNode.inputs ?? []).filter((input) => boxes.has(input.id)).map((input) =>
+    edge(boxes.get(input.id), boxes.get(planNode.id), input, flows.get(input.id).pressed, down)));
   return h("div", { class: "scroll graph", tabindex: "0", role: "region", "aria-label": "Graph of the job's vertices" },
     h("svg", { width, height, viewBox: `0 0 ${width} ${height}`, class: down ? "down" : "across" },
       h("defs", null, h("marker", { id: "arrow", viewBox: "0 0 8 8", refX: 5, refY: 4, markerWidth: 7, markerHeight: 7, orient: "auto" },
         h("path", { d: "M0 0L8 4L0 8z" }))),
-      ways, nodes.map((one) => node(boxes.get(one.id), vertices.get(one.id), flows.get(one.id), chosen === one.id, choose))));
+      edges, nodes.map((planNode) => node(boxes.get(planNode.id), vertices.get(planNode.id), flows.get(planNode.id), chosen === planNode.id, choose))));
 }

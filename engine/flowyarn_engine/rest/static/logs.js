@@ -1,32 +1,32 @@
-// Log files of the JobManager and of TaskManagers: which there are, and one of them, followed live.
+// The log view: lists the log files of the JobManager or a TaskManager, and tails the open file.
 
-import { get, part, RequestError } from "./api.js";
+import { get, readLog, RequestError } from "./api.js";
 import { draw, h } from "./dom.js";
 import { bytes } from "./format.js";
-import { moment } from "./parts.js";
+import { timestamp } from "./parts.js";
 import { host } from "./taskmanagers.js";
 
-const FIRST_BYTES = 256 * 1024; // of the end of a file, when it is opened
-const LINES_MAX = 20_000; // kept in the page
+const TAIL_BYTES = 256 * 1024; // read from the end of a file when it is opened
+const LINES_MAX = 20_000; // retained in the DOM
 const FOLLOW_MS = 1000;
 const DOWNLOAD_BYTES_MAX = 256 * 1024 * 1024;
 const LEVEL = /\b(ERROR|CRITICAL|FATAL|WARN|WARNING)\b/;
 
-let viewer; // the open file's
+let viewer; // the Viewer of the open file
 
 const filesOf = (source) => (source === "jobmanager" ? "jobmanager/logs" : `taskmanagers/${encodeURIComponent(source)}/logs`);
 const pathOf = (source, name) => `${filesOf(source)}/${encodeURIComponent(name)}`;
 
-/** Follows one file in an element of its own, which the drawing of the page leaves alone. */
+/** Tails a file in an element that it manages itself and that `draw` does not update. */
 class Viewer {
   constructor(path, name) {
     this.path = path;
     this.name = name;
     this.following = true;
-    this.wanted = "";
-    this.onlyFitting = false;
+    this.query = "";
+    this.onlyMatches = false;
     this.abort = new AbortController();
-    this.reset(-FIRST_BYTES);
+    this.reset(-TAIL_BYTES);
   }
 
   reset(start) {
@@ -47,28 +47,29 @@ class Viewer {
 
   async poll() {
     clearTimeout(this.timer);
-    let more = false;
+    let hasMore = false;
     try {
-      const got = await part(this.path, this.next, this.abort.signal);
-      this.told("");
-      if (this.next >= 0 && got.start < this.next) this.reset(got.start); // it was cut
-      const fresh = this.next < 0;
-      this.next = got.start + got.data.length;
-      more = got.data.length > 0 && this.next < got.size;
-      this.add(this.decoder.decode(got.data, { stream: true }), fresh && got.start > 0);
+      const chunk = await readLog(this.path, this.next, this.abort.signal);
+      this.showError("");
+      if (this.next >= 0 && chunk.start < this.next) this.reset(chunk.start); // file truncated
+      const isFirstRead = this.next < 0;
+      this.next = chunk.start + chunk.data.length;
+      hasMore = chunk.data.length > 0 && this.next < chunk.size;
+      this.add(this.decoder.decode(chunk.data, { stream: true }), isFirstRead && chunk.start > 0);
     } catch (error) {
       if (this.abort.signal.aborted) return;
       if (!(error instanceof RequestError)) throw error;
-      this.told(error.message);
+      this.showError(error.message);
     }
-    if (this.following || more) this.timer = setTimeout(() => this.poll(), more ? 0 : FOLLOW_MS);
+    if (this.following || hasMore)
+      this.timer = setTimeout(() => this.poll(), hasMore ? 0 : FOLLOW_MS);
   }
 
-  add(text, cut) {
+  add(text, startsMidLine) {
     if (!text) return;
     const atEnd = this.box.scrollHeight - this.box.scrollTop - this.box.clientHeight < 40;
     const parts = (this.partial + text).split("\n");
-    if (cut) parts.shift(); // the end of a line that was cut
+    if (startsMidLine) parts.shift(); // skip the incomplete first line
     if (this.partial) this.drop(this.lines.length - 1);
     this.partial = parts.at(-1);
     const added = this.partial ? parts : parts.slice(0, -1);
@@ -90,31 +91,31 @@ class Viewer {
     if (level) node.className = level.startsWith("WARN") ? "warn" : "error";
     const entry = { line, node };
     this.lines.push(entry);
-    this.mark(entry);
+    this.highlight(entry);
     return node;
   }
 
-  /** Shows a line, with what is searched for marked in it. */
-  mark({ line, node }) {
+  /** Render a line with the search matches highlighted. */
+  highlight({ line, node }) {
     node.replaceChildren();
     const text = line.toLowerCase();
-    let place = 0;
-    let found = this.wanted ? text.indexOf(this.wanted) : -1;
-    node.hidden = this.onlyFitting && this.wanted !== "" && found < 0;
-    while (found >= 0) {
+    let position = 0;
+    let matchIndex = this.query ? text.indexOf(this.query) : -1;
+    node.hidden = this.onlyMatches && this.query !== "" && matchIndex < 0;
+    while (matchIndex >= 0) {
       const hit = document.createElement("mark");
-      hit.textContent = line.slice(found, found + this.wanted.length);
-      node.append(line.slice(place, found), hit);
-      place = found + this.wanted.length;
-      found = text.indexOf(this.wanted, place);
+      hit.textContent = line.slice(matchIndex, matchIndex + this.query.length);
+      node.append(line.slice(position, matchIndex), hit);
+      position = matchIndex + this.query.length;
+      matchIndex = text.indexOf(this.query, position);
     }
-    node.append(line.slice(place) || (place ? "" : "\u00a0"));
+    node.append(line.slice(position) || (position ? "" : "\u00a0"));
   }
 
-  search(wanted, onlyFitting) {
-    this.wanted = wanted.toLowerCase();
-    this.onlyFitting = onlyFitting;
-    this.lines.forEach((entry) => this.mark(entry));
+  search(query, onlyMatches) {
+    this.query = query.toLowerCase();
+    this.onlyMatches = onlyMatches;
+    this.lines.forEach((entry) => this.highlight(entry));
     this.count();
     const hits = this.list.querySelectorAll("mark");
     (hits[hits.length - 1])?.scrollIntoView({ block: "center" });
@@ -122,13 +123,13 @@ class Viewer {
 
   count() {
     if (!this.status) return;
-    const fitting = this.wanted ? this.lines.filter(({ line }) => line.toLowerCase().includes(this.wanted)).length : null;
-    this.status.textContent = fitting === null ? `${this.lines.length} lines` : `${fitting} of ${this.lines.length} lines`;
+    const matchCount = this.query ? this.lines.filter(({ line }) => line.toLowerCase().includes(this.query)).length : null;
+    this.status.textContent = matchCount === null ? `${this.lines.length} lines` : `${matchCount} of ${this.lines.length} lines`;
   }
 
-  told(problem) {
-    this.problem.textContent = problem;
-    this.problem.hidden = !problem;
+  showError(message) {
+    this.errorNotice.textContent = message;
+    this.errorNotice.hidden = !message;
   }
 
   follow(on) {
@@ -140,17 +141,17 @@ class Viewer {
   }
 
   async download() {
-    const pieces = [];
+    const chunks = [];
     let [start, size] = [0, 0];
     do {
-      const got = await part(this.path, start);
-      if (!got.data.length) break;
-      pieces.push(got.data);
-      start = got.start + got.data.length;
-      size = got.size;
+      const chunk = await readLog(this.path, start);
+      if (!chunk.data.length) break;
+      chunks.push(chunk.data);
+      start = chunk.start + chunk.data.length;
+      size = chunk.size;
     } while (start < size && start < DOWNLOAD_BYTES_MAX);
     const link = document.createElement("a");
-    link.href = URL.createObjectURL(new Blob(pieces, { type: "text/plain" }));
+    link.href = URL.createObjectURL(new Blob(chunks, { type: "text/plain" }));
     link.download = this.name;
     link.click();
     URL.revokeObjectURL(link.href);
@@ -162,11 +163,11 @@ class Viewer {
   }
 }
 
-/** The log that a process writes now, among those of its directory. */
-function own(source, files) {
+/** Return the name of the process's current log, its most recently modified .log file. */
+function currentLog(source, files) {
   const kind = source === "jobmanager" ? "jobmanager" : "taskmanager";
-  const fitting = files.filter((file) => file.name.includes(kind) && file.name.endsWith(".log"));
-  return fitting.sort((a, b) => b.mtime - a.mtime)[0]?.name;
+  const candidates = files.filter((file) => file.name.includes(kind) && file.name.endsWith(".log"));
+  return candidates.sort((a, b) => b.mtime - a.mtime)[0]?.name;
 }
 
 function open(source, name) {
@@ -178,35 +179,35 @@ function open(source, name) {
   return viewer;
 }
 
-function tools(one) {
-  let [text, only] = ["", false];
-  const search = () => one.search(text, only);
+function viewerMount(logViewer) {
+  let [text, onlyMatches] = ["", false];
+  const search = () => logViewer.search(text, onlyMatches);
   return (element) => {
-    const problem = document.createElement("p");
-    problem.className = "notice bad";
-    problem.hidden = true;
+    const errorNotice = document.createElement("p");
+    errorNotice.className = "notice bad";
+    errorNotice.hidden = true;
     const status = document.createElement("span");
     status.className = "quiet";
     status.setAttribute("role", "status");
-    one.problem = problem;
-    one.status = status;
+    logViewer.errorNotice = errorNotice;
+    logViewer.status = status;
     const bar = document.createElement("div");
     bar.className = "row tools";
     draw(bar,
       h("input", { type: "search", placeholder: "Search this file", "aria-label": "Search this file", id: "log-search",
         oninput: (event) => { text = event.target.value; search(); } }),
-      h("label", null, h("input", { type: "checkbox", onchange: (event) => { only = event.target.checked; search(); } }), " only these lines"),
-      h("label", null, h("input", { type: "checkbox", checked: true, id: "follow", onchange: (event) => one.follow(event.target.checked) }), " follow"),
-      h("button", { onclick: () => one.download().catch((error) => one.told(error.message)) }, "Download"));
+      h("label", null, h("input", { type: "checkbox", onchange: (event) => { onlyMatches = event.target.checked; search(); } }), " only matching lines"),
+      h("label", null, h("input", { type: "checkbox", checked: true, id: "follow", onchange: (event) => logViewer.follow(event.target.checked) }), " follow"),
+      h("button", { onclick: () => logViewer.download().catch((error) => logViewer.showError(error.message)) }, "Download"));
     bar.append(status);
     const box = document.createElement("div");
     box.className = "log";
     box.tabIndex = 0;
     box.setAttribute("role", "log");
-    box.setAttribute("aria-label", one.name);
+    box.setAttribute("aria-label", logViewer.name);
     box.setAttribute("aria-live", "off");
-    element.append(bar, problem, box);
-    one.mount(box);
+    element.append(bar, errorNotice, box);
+    logViewer.mount(box);
   };
 }
 
@@ -214,24 +215,24 @@ export const logs = {
   title: ({ name }) => name ?? "Logs",
   load: async ([source = "jobmanager", name], signal) => {
     const [managers, files] = await Promise.all([get("taskmanagers", signal), get(filesOf(source), signal)]);
-    return { managers: managers.taskmanagers, files: files.logs, name: name ?? own(source, files.logs) };
+    return { managers: managers.taskmanagers, files: files.logs, name: name ?? currentLog(source, files.logs) };
   },
   render: ({ managers, files, name }, { args: [source = "jobmanager"] }) => {
-    const address = (id, file) => `#/logs/${encodeURIComponent(id)}${file ? `/${encodeURIComponent(file)}` : ""}`;
-    const sources = [["jobmanager", "JobManager"], ...managers.map((one) => [one.id, `TaskManager ${host(one)} · ${one.id}`])];
-    const choose = (event) => { location.hash = address(event.target.value); };
-    const one = name ? open(source, name) : null;
+    const logUrl = (id, file) => `#/logs/${encodeURIComponent(id)}${file ? `/${encodeURIComponent(file)}` : ""}`;
+    const sources = [["jobmanager", "JobManager"], ...managers.map((manager) => [manager.id, `TaskManager ${host(manager)} · ${manager.id}`])];
+    const selectSource = (event) => { location.hash = logUrl(event.target.value); };
+    const logViewer = name ? open(source, name) : null;
     return [
       h("h1", null, "Logs"),
       h("section", { class: "card" },
-        h("div", { class: "row" }, h("label", { for: "source" }, "Of "),
-          h("select", { id: "source", onchange: choose }, sources.map(([id, text]) =>
+        h("div", { class: "row" }, h("label", { for: "source" }, "Process "),
+          h("select", { id: "source", onchange: selectSource }, sources.map(([id, text]) =>
             h("option", { key: id, value: id, selected: id === source }, text)))),
         files.length ? h("ul", { class: "files", "aria-label": "Files" }, files.map((file) => h("li", { key: file.name },
-          h("a", { href: address(source, file.name), "aria-current": file.name === name ? "true" : null }, file.name),
-          h("span", { class: "quiet" }, ` ${bytes(file.size)}, `, moment(file.mtime)))))
-          : h("p", { class: "empty" }, "This process logs to no file (env.log.dir says where it would).")),
-      one ? h("section", { class: "card viewer", key: one.path, mount: tools(one), "aria-label": name }) : null,
+          h("a", { href: logUrl(source, file.name), "aria-current": file.name === name ? "true" : null }, file.name),
+          h("span", { class: "quiet" }, ` ${bytes(file.size)}, `, timestamp(file.mtime)))))
+          : h("p", { class: "empty" }, "This process has no log files. The option env.log.dir sets the log directory.")),
+      logViewer ? h("section", { class: "card viewer", key: logViewer.path, mount: viewerMount(logViewer), "aria-label": name }) : null,
     ];
   },
   leave: () => {

@@ -1,9 +1,9 @@
-// The cluster in numbers, and its jobs.
+// The overview: cluster statistics and job lists.
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { count, duration, named, short } from "./format.js";
-import { badge, meter, moment, mood, table } from "./parts.js";
+import { count, duration, jobName, truncate } from "./format.js";
+import { badge, meter, timestamp, stateClass, table } from "./parts.js";
 
 const tile = (name, value, detail, href) =>
   h(href ? "a" : "div", { class: "tile", href }, h("span", { class: "label" }, name), h("strong", null, value), detail);
@@ -11,13 +11,14 @@ const tile = (name, value, detail, href) =>
 function tiles(cluster) {
   const total = cluster["slots-total"];
   const used = total - cluster["slots-available"];
-  const ended = ["finished", "cancelled", "failed"].map((how) => [how, cluster[`jobs-${how}`]]);
-  return h("section", { class: "tiles", "aria-label": "The cluster" },
+  const ended = ["finished", "cancelled", "failed"]
+    .map((state) => [state, cluster[`jobs-${state}`]]);
+  return h("section", { class: "tiles", "aria-label": "Cluster summary" },
     tile("TaskManagers", count(cluster.taskmanagers), h("span", { class: "quiet" }, "registered"), "#/taskmanagers"),
     tile("Slots in use", [count(used), h("small", null, ` / ${count(total)}`)], meter(total ? used / total : 0, "Slots in use")),
     tile("Jobs running", count(cluster["jobs-running"]), h("span", { class: "quiet" }, "now")),
     tile("Jobs ended", count(ended.reduce((sum, [, n]) => sum + n, 0)),
-      h("span", { class: "quiet" }, ended.filter(([, n]) => n).map(([how, n]) => `${n} ${how}`).join(", ") || "none yet")));
+      h("span", { class: "quiet" }, ended.filter(([, n]) => n).map(([state, n]) => `${n} ${state}`).join(", ") || "none yet")));
 }
 
 function progress(tasks) {
@@ -27,18 +28,18 @@ function progress(tasks) {
   const text = [...order.map((state) => [state, tasks[state]]), ["starting", rest]].filter(([, n]) => n > 0);
   return h("span", { class: "stack", role: "img", title: text.map(([s, n]) => `${n} ${s}`).join(", "),
     "aria-label": `${tasks.total} subtasks: ${text.map(([s, n]) => `${n} ${s}`).join(", ")}` },
-    text.map(([state, n]) => h("span", { class: mood(state === "starting" ? "" : state.toUpperCase()), "width%": (100 * n) / total })));
+    text.map(([state, n]) => h("span", { class: stateClass(state === "starting" ? "" : state.toUpperCase()), "width%": (100 * n) / total })));
 }
 
 function row(job) {
   return h("tr", { key: job.jid },
-    h("td", { class: "name" }, h("a", { href: `#/jobs/${job.jid}`, title: job.name }, short(named(job))),
+    h("td", { class: "name" }, h("a", { href: `#/jobs/${job.jid}`, title: job.name }, truncate(jobName(job))),
       h("span", { class: "mono quiet sub" }, job.jid),
-      job.diagnosis.map((found) => h("span", { class: "wrong", title: found.advice }, found.sentence))),
+      job.diagnosis.map((finding) => h("span", { class: "wrong", title: finding.advice }, finding.sentence))),
     h("td", null, badge(job.state)),
     h("td", null, progress(job.tasks)),
     h("td", { class: "num" }, duration(job.duration)),
-    h("td", { class: "wide" }, moment(job["start-time"])));
+    h("td", { class: "wide" }, timestamp(job["start-time"])));
 }
 
 const COLUMNS = [["Job"], ["State"], ["Subtasks"], ["Duration", "num"], ["Started", "wide"]];

@@ -1,29 +1,29 @@
-// Small pieces that several pages share.
+// UI components that several views share.
 
 import { h } from "./dom.js";
 import { percent, time } from "./format.js";
 
-const MOOD = {
+const STATE_CLASSES = {
   RUNNING: "good", FINISHED: "done", FAILED: "bad", FAILING: "bad", CANCELED: "off", CANCELLING: "off",
   CANCELING: "off", SUSPENDED: "off", COMPLETED: "done",
 };
 
-/** The colour of a state; the rest is on its way. */
-export const mood = (state) => MOOD[state] ?? "busy";
+/** Return the CSS color class of a state. Transitional states are "busy". */
+export const stateClass = (state) => STATE_CLASSES[state] ?? "busy";
 
-export const badge = (state) => h("span", { class: `badge ${mood(state)}` }, state);
+export const badge = (state) => h("span", { class: `badge ${stateClass(state)}` }, state);
 
-/** A share as a bar; its text is told to who cannot see it. */
+/** Render a ratio as a bar, with a label for screen readers. */
 export function meter(share, label, kind = "") {
   const text = percent(share);
   return h("span", { class: `meter ${kind}`, role: "img", "aria-label": `${label} ${text}`, title: `${label} ${text}` },
     h("span", { "width%": Math.round(Math.min(1, Math.max(0, share)) * 100) }));
 }
 
-export const moment = (ms) =>
+export const timestamp = (ms) =>
   ms > 0 ? h("time", { datetime: new Date(ms).toISOString(), title: new Date(ms).toISOString() }, time(ms)) : "–";
 
-/** A table; a column is [heading, class]. */
+/** Render a table. Each column is [heading, CSS class]. */
 export function table(caption, columns, rows, kind) {
   return h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": caption },
     h("table", { class: kind }, h("caption", null, caption),
@@ -39,34 +39,37 @@ export const tabs = (label, current, entries) =>
 export const facts = (entries) =>
   h("dl", { class: "facts" }, entries.filter(Boolean).map(([name, value]) => h("div", null, h("dt", null, name), h("dd", null, value))));
 
-/** Asks before something is done; `act` gets what was typed, if there is a field. Keyboard and focus are the browser's. */
-export function confirmation(title, text, verb, act, field) {
+/**
+ * Show a confirmation dialog. `onConfirm` receives the value of the optional input `field`.
+ * The native <dialog> element handles the keyboard and the focus.
+ */
+export function confirmation(title, text, buttonText, onConfirm, field) {
   const dialog = document.createElement("dialog");
-  const make = (tag, content, cls) => {
+  const createElement = (tag, content, cls) => {
     const node = document.createElement(tag);
     node.textContent = content;
     if (cls) node.className = cls;
     return node;
   };
-  const keep = make("button", "Back");
-  const go = make("button", verb, field ? "primary" : "danger");
-  const input = make("input", "");
-  const label = make("label", field?.label ?? "", "field");
+  const backButton = createElement("button", "Back");
+  const confirmButton = createElement("button", buttonText, field ? "primary" : "danger");
+  const input = createElement("input", "");
+  const label = createElement("label", field?.label ?? "", "field");
   if (field) Object.assign(input, { type: field.type ?? "text", value: field.value ?? "", placeholder: field.placeholder ?? "", min: "1" });
   label.append(input);
-  const row = make("div", "", "row");
-  row.append(keep, go);
-  const heading = make("h2", title);
+  const row = createElement("div", "", "row");
+  row.append(backButton, confirmButton);
+  const heading = createElement("h2", title);
   heading.id = "question";
   dialog.setAttribute("aria-labelledby", "question");
-  dialog.append(heading, make("p", text), ...(field ? [label] : []), row);
-  keep.onclick = () => dialog.close();
-  go.onclick = () => {
+  dialog.append(heading, createElement("p", text), ...(field ? [label] : []), row);
+  backButton.onclick = () => dialog.close();
+  confirmButton.onclick = () => {
     dialog.close();
-    act(input.value);
+    onConfirm(input.value);
   };
   dialog.onclose = () => dialog.remove();
   document.body.append(dialog);
   dialog.showModal();
-  keep.focus();
+  backButton.focus();
 }

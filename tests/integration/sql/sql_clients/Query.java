@@ -5,7 +5,10 @@ import java.sql.ResultSetMetaData;
 import java.sql.SQLException;
 import java.sql.Statement;
 
-/** Executes statements at a JDBC URL, and prints what they give: names and types, then rows, with tabs. */
+/**
+ * Executes statements against a JDBC URL and prints each result as tab-separated lines: column
+ * names and types first, then the rows.
+ */
 public class Query {
     public static void main(String[] arguments) throws Exception {
         try (Connection connection = DriverManager.getConnection(arguments[0]);

@@ -1,5 +1,5 @@
 <?xml version="1.0"?>
-<!-- Flink's JDBC driver, as its own users get it: `mvn dependency:copy-dependencies`. -->
+<!-- Flink's JDBC driver, fetched the way Flink users do: `mvn dependency:copy-dependencies`. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>flowyarn</groupId>

@@ -20,10 +20,12 @@ import org.apache.flink.streaming.api.windowing.time.Time;
 import org.apache.flink.util.Collector;
 
 /**
- * The benchmarks' workloads on Flink's MiniCluster, in one JVM: Bench WORKLOAD PARALLELISM FILE REPEATS TINY.
+ * Runs the benchmark workloads on Flink's MiniCluster, in one JVM.
  *
- * <p>One line a repeat: wall and process CPU seconds. TINY is a file of ten lines: its last run, warm, is
- * what a job costs apart from its records.
+ * <p>Usage: Bench WORKLOAD PARALLELISM FILE REPEATS TINY
+ *
+ * <p>Prints one line per run with the wall time and process CPU time in seconds. TINY is a file of
+ * ten lines. Its last run, on a warm JVM, measures the fixed overhead of a job.
  */
 public final class Bench {
     private Bench() {}
@@ -99,7 +101,7 @@ public final class Bench {
                                 .withTimestampAssigner((reading, before) -> reading.f1));
     }
 
-    /** Largest, sum and count. */
+    /** Computes the maximum and mean by accumulating the maximum, sum and count. */
     public static final class MaxAndMean
             implements AggregateFunction<
                     Tuple3<String, Long, Double>, Tuple4<String, Double, Double, Long>,
@@ -131,7 +133,7 @@ public final class Bench {
         }
     }
 
-    /** W2: maximum and mean over 10 s by an AggregateFunction. */
+    /** W2: maximum and mean over 10 s windows, with an AggregateFunction. */
     private static void windows(DataStream<String> lines) {
         stamped(lines)
                 .keyBy(reading -> reading.f0)
@@ -140,7 +142,7 @@ public final class Bench {
                 .sinkTo(new DiscardingSink<>());
     }
 
-    /** W2 by reduce. */
+    /** W2 with reduce instead of aggregate. */
     private static void reducedWindows(DataStream<String> lines) {
         stamped(lines)
                 .map(reading -> Tuple4.of(reading.f0, reading.f2, reading.f2, 1L))
@@ -151,7 +153,7 @@ public final class Bench {
                 .sinkTo(new DiscardingSink<>());
     }
 
-    /** W3: map, filter, key_by, reduce by functions. */
+    /** W3: map, filter, key_by and reduce with user functions. */
     private static void readings(DataStream<String> lines) {
         lines.map(line -> {
                     int first = line.indexOf(',');

@@ -21,10 +21,12 @@ import org.apache.flink.streaming.api.functions.source.SourceFunction;
 import org.apache.flink.util.Collector;
 
 /**
- * The job of checkpoints.py on Flink's MiniCluster: Checkpoints DIRECTORY REST-PORT KEYS INTERVAL-S BUSY.
+ * Runs the job of checkpoints.py on Flink's MiniCluster.
  *
- * <p>What it writes to DIRECTORY/log is what that of checkpoints.py writes. It fails once DIRECTORY/fail is there,
- * and says in DIRECTORY/failed when it did.
+ * <p>Usage: Checkpoints DIRECTORY REST-PORT KEYS INTERVAL-S BUSY
+ *
+ * <p>The job writes to DIRECTORY/log in the same format as the job of checkpoints.py. When
+ * DIRECTORY/fail exists, the job fails and writes the time of the failure to DIRECTORY/failed.
  */
 public final class Checkpoints {
     private static final long STEP = 514_229;
@@ -54,7 +56,7 @@ public final class Checkpoints {
         env.execute("checkpoints");
     }
 
-    /** The first numbers have a key each, others any. */
+    /** Maps the first {@code keys} numbers to distinct keys, and later numbers to random keys. */
     private static long keyOf(long number, long keys) {
         if (number < keys) {
             return number * STEP % keys;
@@ -64,7 +66,7 @@ public final class Checkpoints {
         return Long.remainderUnsigned(mixed ^ (mixed >>> 31), keys);
     }
 
-    /** Each key once, and then a hundred records a second. */
+    /** Emits each key once, then 100 records per second. */
     public static final class Trickle implements SourceFunction<Long> {
         private final long keys;
         private volatile boolean runs = true;
@@ -91,7 +93,7 @@ public final class Checkpoints {
         }
     }
 
-    /** Counts the records of each key, and writes down how it goes on. */
+    /** Counts the records per key and logs progress and pauses. */
     public static final class Count extends KeyedProcessFunction<Long, Long, Long> {
         private final String directory;
         private transient ValueState<Long> state;

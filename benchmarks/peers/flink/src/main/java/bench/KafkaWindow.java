@@ -14,14 +14,17 @@ import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
 import org.apache.flink.streaming.api.windowing.assigners.TumblingEventTimeWindows;
 
 /**
- * The job of kafka_window.py on Flink's MiniCluster: KafkaWindow SERVERS PARALLELISM [SOURCE TARGET]...
+ * Runs the job of kafka_window.py on Flink's MiniCluster.
  *
- * <p>Runs it for each pair of topics, in one JVM, and prints wall and process CPU seconds of each.
+ * <p>Usage: KafkaWindow SERVERS PARALLELISM [SOURCE TARGET]...
+ *
+ * <p>Runs the job once per pair of topics, in one JVM, and prints the wall time and process CPU
+ * time of each run in seconds.
  */
 public final class KafkaWindow {
     private KafkaWindow() {}
 
-    /** What is read and written. */
+    /** The input and output record. */
     public static final class Reading {
         public String id;
         public long ts;

@@ -38,8 +38,9 @@ import org.apache.flink.streaming.api.windowing.windows.TimeWindow;
 import org.apache.flink.util.Collector;
 
 /**
- * Nexmark's queries on Flink's MiniCluster, as benchmarks/nexmark.py has them: Nexmark QUERY PARALLELISM FILE
- * REPEATS TINY, as Bench; or Nexmark print QUERY FILE.
+ * Runs the Nexmark queries of benchmarks/nexmark.py on Flink's MiniCluster.
+ *
+ * <p>Usage: Nexmark QUERY PARALLELISM FILE REPEATS TINY (see Bench), or Nexmark print QUERY FILE
  */
 public final class Nexmark {
     private Nexmark() {}
@@ -172,7 +173,7 @@ public final class Nexmark {
                 .returns(new TypeHint<Tuple5<Long, String, String, String, Long>>() {});
     }
 
-    /** What persons of three states sell in category 10; either may come first. */
+    /** Joins sellers from three states with their category 10 auctions, in either arrival order. */
     public static final class LocalItems
             extends KeyedCoProcessFunction<
                     Long, Tuple5<Long, String, String, String, Long>, Tuple5<Long, Long, Long, Long, Long>,
@@ -211,7 +212,10 @@ public final class Nexmark {
         }
     }
 
-    /** An auction, or a bid with -1 for the category: (auction, seller or bidder, category, expires or price, ms). */
+    /**
+     * Returns the winning bids. Auctions and bids are first parsed into one tuple type: (auction,
+     * seller or bidder, category, expiry or price, ms). A bid has the category -1.
+     */
     private static DataStream<Tuple5<Long, Long, Long, Long, Long>> winning(DataStream<String> lines) {
         DataStream<Tuple5<Long, Long, Long, Long, Long>> offers = lines
                 .filter(line -> !line.startsWith("P"))
@@ -228,7 +232,7 @@ public final class Nexmark {
         return timed(offers, 4).keyBy(one -> one.f0).process(new WinningBids());
     }
 
-    /** An auction's highest bid when it ends: (auction, seller, category, bidder, price). */
+    /** Emits the highest bid when an auction ends: (auction, seller, category, bidder, price). */
     public static final class WinningBids
             extends KeyedProcessFunction<
                     Long, Tuple5<Long, Long, Long, Long, Long>, Tuple5<Long, Long, Long, Long, Long>> {
@@ -274,7 +278,7 @@ public final class Nexmark {
         }
     }
 
-    /** How many records there are. */
+    /** Counts records. */
     public static final class Count<T> implements AggregateFunction<T, Long, Long> {
         @Override
         public Long createAccumulator() {
@@ -297,7 +301,7 @@ public final class Nexmark {
         }
     }
 
-    /** (key, what was counted). */
+    /** Emits (key, count). */
     public static final class WithKey extends ProcessWindowFunction<Long, Tuple2<Long, Long>, Long, TimeWindow> {
         @Override
         public void process(Long key, Context context, Iterable<Long> counts, Collector<Tuple2<Long, Long>> out) {
@@ -307,7 +311,7 @@ public final class Nexmark {
         }
     }
 
-    /** (seller, mean of the last ten prices). */
+    /** Emits (seller, mean of the last ten prices). */
     public static final class LastTen
             extends KeyedProcessFunction<Long, Tuple5<Long, Long, Long, Long, Long>, Tuple2<Long, Double>> {
         private transient ValueState<List<Long>> prices;

@@ -7,10 +7,13 @@ import org.apache.flink.table.api.EnvironmentSettings;
 import org.apache.flink.table.api.TableEnvironment;
 
 /**
- * Statements of SQL in Flink's MiniCluster, in one JVM: Sql STATEMENTS PARALLELISM FILE REPEATS TINY.
+ * Runs SQL statements on Flink's MiniCluster, in one JVM.
  *
- * <p>STATEMENTS is a file in which they end in a semicolon and {file} is the input. The last one is an
- * INSERT; or a SELECT, which ends with its first row. Output as of Bench.
+ * <p>Usage: Sql STATEMENTS PARALLELISM FILE REPEATS TINY
+ *
+ * <p>STATEMENTS is a file of semicolon-terminated statements, in which {file} is replaced with the
+ * input path. The last statement is an INSERT, or a SELECT that runs until its first row. The
+ * output has the same format as that of Bench.
  */
 public final class Sql {
     private Sql() {}

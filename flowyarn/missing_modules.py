@@ -25,9 +25,9 @@ _ABSENT_CONNECTORS: Final = {
 
 #: Maps patterns of qualified names, without the `flowyarn.` prefix, to suggested alternatives.
 _INSTEAD: Final = {
-    r"datastream\.connectors\.(?i:mongo).*": "the MongoDB connector is in the package flowyarn-mongodb",
+    r"datastream\.connectors\.(?i:mongo).*": "MongoDB is in the package flowyarn-mongodb",
     r"datastream\.data_stream\._get_\w+_operator": "call map, flat_map or process on the stream",
-    r"datastream\.functions\.Internal\w+": "window functions receive a ProcessWindowFunction.Context",
+    r"datastream\.functions\.Internal\w+": "window functions use ProcessWindowFunction.Context",
     r"datastream\.window\.WindowOperationDescriptor": "call window(...) on a keyed stream",
     r"datastream\.window\.mod_inverse": "use Python's pow(x, -1, modulus)",
     r"table\.(col|lit|call)": "import it from table.expressions",

@@ -71,9 +71,9 @@ def _process_command(name: str, title: str) -> click.Command:
         else:
             daemons.stop(everyone=action == "stop-all")
 
-    help_text = f"""Starts one more {title} on this machine, or stops the one that was started last.
+    help_text = f"""Start another {title} on this machine, or stop the most recently started one.
 
-    start-foreground runs it in place of the command, for service managers.
+    start-foreground runs it in the foreground, for service managers.
     """
     return click.command(name, cls=FlowCommand, help=help_text)(run)
 

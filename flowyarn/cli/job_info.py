@@ -63,14 +63,16 @@ def show_job(job_id: str, cluster: ClusterOptions, yarn: YarnOptions, *, as_json
 
 def _table(vertices: Iterable[Mapping[str, Any]]) -> str:
     """Format the job's vertices as a table with one row per vertex."""
-    lines = [f"{'tasks':>11} {'records in':>14} {'out':>14} {'busy':>6} {'held up':>8}  vertex"]
+    lines = [
+        f"{'tasks':>11} {'records in':>14} {'out':>14} {'busy':>6} {'backpressured':>14}  vertex"
+    ]
     for vertex in vertices:
         running = vertex["tasks"].get("RUNNING", 0)
         tasks = f"{running}/{vertex['parallelism']}" if running else vertex["status"]
         metrics = vertex["metrics"]
         lines.append(
             f"{tasks:>11} {metrics['read-records']:>14,} {metrics['write-records']:>14,}"
-            f" {vertex['busy-max']:>6.0%} {vertex['back-pressured-max']:>8.0%}"
+            f" {vertex['busy-max']:>6.0%} {vertex['back-pressured-max']:>14.0%}"
             f"  {printable(vertex['name'])}"
         )
     return "\n".join(lines)

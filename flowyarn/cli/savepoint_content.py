@@ -59,7 +59,8 @@ def _lines(content: dict[str, Any]) -> Iterator[str]:
     snapshot_kind = "savepoint" if content["savepoint"] else "checkpoint"
     created_at = datetime.fromtimestamp(content["timestamp"] / 1000).strftime("%d.%m.%Y %H:%M:%S")
     yield f"{content['path']}"
-    yield f"{snapshot_kind} {content['checkpoint-id']} of {content['job-name']} ({content['job-id']})"
+    job = f"{content['job-name']} ({content['job-id']})"
+    yield f"{snapshot_kind} {content['checkpoint-id']} of {job}"
     yield f"taken {created_at} by flowyarn {content['flowyarn']} and Python {content['python']}"
     for operator in content["operators"]:
         uid_label = f"uid {operator['uid']}" if operator["uid"] else "no uid"

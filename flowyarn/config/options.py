@@ -360,7 +360,8 @@ for _name, _kind, _value, _why, _old in (
     ("aligned-checkpoint-timeout", _DURATION, _ms(0), _UNALIGNED,
      ("execution.checkpointing.alignment-timeout",)),
 ):
-    _option(f"execution.checkpointing.{_name}", _kind, _value, "See the Flink documentation.", old=_old,
+    _option(f"execution.checkpointing.{_name}", _kind, _value, "See the Flink documentation.",
+            old=_old,
             no_effect=_why)
 
 # ---------------------------------------------------------------------------------------- scaling

@@ -17,24 +17,24 @@ _PAGE = Path(__file__).parents[2] / "docs" / "reference" / "configuration.md"
 _HEAD = """\
 # Configuration
 
-Generated from `flowyarn/config/options.py` by `python -m flowyarn.config.options`: change it there.
+Generated from `flowyarn/config/options.py` by `python -m flowyarn.config.options`. Do not edit.
 
 Options are set in `flow-conf.yaml`, flat (`parallelism.default: 2`) or nested, on the command line
-by `-D key=value`, and in the program through a `Configuration`. The program wins over `-D`, `-D`
-over the file, the file over the defaults. The file is looked for in the directory of `--configDir`,
-in `$FLOW_CONF_DIR`, in `$FLOW_HOME/conf`, in the installation's `share/flowyarn/conf` and in the
-checkout's `conf/`; the first that has one is it.
+by `-D key=value`, and in the program through a `Configuration`. The program overrides `-D`, which
+overrides the file. The file is read from the first of these directories that contains it:
+`--configDir`, `$FLOW_CONF_DIR`, `$FLOW_HOME/conf`, the installation's `share/flowyarn/conf`, and
+the checkout's `conf/`.
 
-Durations are written `10 s`, `1 min`, `500 ms` (a number alone is milliseconds), sizes of memory
-`1600m`, `64 mb` (a number alone is bytes, units are powers of 1024), lists with semicolons, maps
-as `key:value,key:value`.
+Write durations as `10 s`, `1 min` or `500 ms`; the default unit is milliseconds. Write memory sizes
+as `1600m` or `64 mb`; the default unit is bytes, and units are powers of 1024. Separate list items
+with semicolons, and write maps as `key:value,key:value`.
 
-Passwords, tokens and keys belong into the file (`chmod 600`; `--configDir` or `$FLOW_CONF_DIR`
+Passwords, tokens and keys belong in the file (`chmod 600`; `--configDir` or `$FLOW_CONF_DIR`
 names your directory), because other users can see a command line in `ps`. They are hidden
 where the configuration is shown.
 
-An unknown key is warned of, with the nearest known one. A key that Flink knows and that is not on
-this page is refused: it would change nothing. Old spellings are accepted with a warning.
+An unknown key causes a warning that suggests the closest known key. A Flink option that is not on
+this page is rejected, because it would have no effect. Deprecated keys are accepted with a warning.
 """
 
 
@@ -57,7 +57,8 @@ def _row(option: ConfigOption[Any]) -> str:
         text += f" Deprecated keys: {', '.join(f'`{old_key}`' for old_key in option.old_keys)}."
     default = option.default_text()
     default_cell = default if default == "(none)" else f"`{default}`"
-    return f"| `{option.key}` | {option.type.value} | {default_cell} | {text.replace('|', chr(92) + '|')} |\n"
+    text = text.replace("|", "\\|")
+    return f"| `{option.key}` | {option.type.value} | {default_cell} | {text} |\n"
 
 
 def write_page(path: Path = _PAGE) -> None:

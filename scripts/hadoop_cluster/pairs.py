@@ -36,7 +36,9 @@ def hdfs(home: Home, settings: Settings) -> dict[str, object]:
     for index, (name, member) in enumerate(NAME_NODES.items()):
         suffix = f"{_NAMESERVICE}.{member}"
         properties |= {
-            f"dfs.namenode.rpc-address.{suffix}": f"{node_host(index)}:{settings.ports['namenode']}",
+            f"dfs.namenode.rpc-address.{suffix}": (
+                f"{node_host(index)}:{settings.ports['namenode']}"
+            ),
             f"dfs.namenode.http-address.{suffix}": settings.address("namenode-web", index),
             f"dfs.namenode.name.dir.{suffix}": f"file://{home.data}/ha/{name}",
         }

@@ -192,7 +192,7 @@ def test_stopping_detached_job_prints_savepoint_path(user: User) -> None:
 
     def stopped() -> str:
         said = user.flow("stop", "-yid", application_id, job)
-        assert said.returncode == 0 or "do not all run" in said.stderr, said.stderr
+        assert said.returncode == 0 or "not all tasks are running" in said.stderr, said.stderr
         return said.stdout if said.returncode == 0 else ""
 
     said = wait_until(stopped, "the job runs, and is stopped")

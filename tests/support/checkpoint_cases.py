@@ -220,7 +220,7 @@ def test_deposed_leader_cannot_delete_checkpoints(place: Place) -> None:
 
 
 def test_take_over_fails_after_job_has_ended(place: Place) -> None:
-    with pytest.raises(NotLeaderError, match="the job has ended"):
+    with pytest.raises(NotLeaderError, match="the job has terminated"):
         place.store().take_over()
 
 

@@ -160,7 +160,7 @@ def processed(numbers: DataStream) -> DataStream:
     return numbers.process(Process())
 
 
-def sent_aside(numbers: DataStream) -> DataStream:
+def sent_to_side_output(numbers: DataStream) -> DataStream:
     class Aside(Process):
         def process_element(self, value: int, ctx: Any) -> Iterator[Any]:
             yield SIDE, self.give(value)
@@ -378,7 +378,7 @@ STEPS: list[Callable[[DataStream], DataStream]] = [
     reduced,
     reduced_in_place,
     processed,
-    sent_aside,
+    sent_to_side_output,
     timers,
     connected,
     connected_flat,

@@ -209,7 +209,7 @@ class CheckpointCoordinator:
 
     def _asked(self, event: SavepointRequested) -> None:
         if self._job is None:
-            reason = "the job's tasks do not all run"
+            reason = "not all tasks are running"
             self._commands.append(SavepointEnded(event.savepoint, reason))
             return
         self._savepoints.append(event.savepoint)
@@ -289,7 +289,7 @@ class CheckpointCoordinator:
         if pending.last or stopped:
             self._commands.append(EndJob(checkpoint_id, savepoint))
             restarts = savepoint is not None and savepoint.parallelism
-            self._end("the job restarts" if restarts else "the job has ended")
+            self._end("the job is restarting" if restarts else "the job has ended")
             return
         self._pause(pending, event.at_ms)
 
@@ -306,7 +306,7 @@ class CheckpointCoordinator:
         if drains:
             # The sources were drained for the savepoint, and only a restart can resume them.
             self._commands.append(FailJob(f"stop-with-savepoint failed: {reason}", late))
-            self._end("the job restarts")
+            self._end("the job is restarting")
             return
         if pending.savepoint is None:
             self._failures += 1

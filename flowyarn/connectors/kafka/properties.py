@@ -46,16 +46,17 @@ _REFUSED: Final = {
     "interceptor.classes": _NO_JAVA,
     "metric.reporters": _NO_JAVA,
     "partition.assignment.strategy": "remove the property: the source assigns partitions itself",
-    "partitioner.class": "set `partitioner` to a librdkafka partitioner; murmur2_random matches the Java "
+    "partitioner.class": "set `partitioner` to a librdkafka partitioner; "
+    "murmur2_random matches the Java "
     "client",
     "sasl.client.callback.handler.class": _NO_JAVA,
     "sasl.login.callback.handler.class": _NO_JAVA,
     "sasl.login.class": _NO_JAVA,
     "security.providers": _NO_JAVA,
-    "ssl.enabled.protocols": "remove the property: OpenSSL negotiates the best protocol that both sides support",
+    "ssl.enabled.protocols": "remove the property: OpenSSL negotiates the protocol version",
     "ssl.engine.factory.class": _NO_JAVA,
     "ssl.keymanager.algorithm": "remove the property: flowyarn does not use a JVM",
-    "ssl.protocol": "remove the property: OpenSSL negotiates the best protocol that both sides support",
+    "ssl.protocol": "remove the property: OpenSSL negotiates the protocol version",
     "ssl.provider": "remove the property: flowyarn does not use a JVM",
     "ssl.secure.random.implementation": "remove the property: flowyarn does not use a JVM",
     "ssl.trustmanager.algorithm": "remove the property: flowyarn does not use a JVM",

@@ -501,7 +501,7 @@ class KafkaSourceBuilder:
         if self._subscription is None:
             raise _missing("topics", "set_topics('name')")
         if self._schema is None:
-            raise _missing("deserialiser", "set_value_only_deserializer(SimpleStringSchema())")
+            raise _missing("deserializer", "set_value_only_deserializer(SimpleStringSchema())")
         initializers = self._starting, self._stopping
         if any(
             initializer is not None and initializer.needs_group for initializer in initializers

@@ -57,7 +57,8 @@ def task_managers_reason(
         text += f", {starting} starting (a new node fetches the files first)"
     requested_mib = wanted.task_manager_mib
     if queue is not None and queue.free_mib < requested_mib:
-        text += f"; queue {queue.name} is full: requested {requested_mib} MiB, {queue.free_mib} MiB free"
+        text += f"; queue {queue.name} is full: "
+        text += f"requested {requested_mib} MiB, {queue.free_mib} MiB free"
     return text
 
 

@@ -141,4 +141,5 @@ def _least(sets: Iterable[Columns]) -> Family:
 
 def _shown(family: Family) -> str:
     sets = sorted(family, key=lambda column_set: (len(column_set), sorted(column_set)))
-    return f"[{', '.join(['{' + ', '.join(map(str, sorted(column_set))) + '}' for column_set in sets])}]"
+    parts = ["{" + ", ".join(map(str, sorted(column_set))) + "}" for column_set in sets]
+    return f"[{', '.join(parts)}]"

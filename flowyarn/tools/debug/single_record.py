@@ -280,7 +280,7 @@ class SingleRecordRun:
     def _describe_new_key(self) -> str:
         text = "  state     none: the job has no state for this key"
         if self._given.key is not None and isinstance(self._key, int | float):
-            return f"""{text} (a number; the text is --key '"{self._key}"')"""
+            return f"""{text} (parsed as a number; for a string, use --key '"{self._key}"')"""
         return text
 
     def _backend(self) -> Any:

@@ -38,7 +38,7 @@ _PROMPT: Final = "Flow SQL> "
 _CONTINUED: Final = "        > "
 _HISTORY: Final = "~/.flow-sql-history"
 _HELP: Final = """\
-Statements end in a semicolon. Ctrl-C ends a query, Ctrl-D or `quit;` the shell.
+End statements with a semicolon. Ctrl-C cancels a query. Ctrl-D or `quit;` exits.
   SELECT ...; EXPLAIN SELECT ...; INSERT INTO ...;
   CREATE TABLE | VIEW | FUNCTION ...; DROP ...; SHOW TABLES; SHOW FUNCTIONS; DESCRIBE name;
   SET 'key' = 'value'; SET; RESET 'key'; SHOW JOBS; STOP JOB 'id' WITH SAVEPOINT;"""
@@ -261,7 +261,7 @@ def _is_whole(text: str) -> bool:
     try:
         SqlText(text).tokens()
     except SqlError as error:
-        return "closing" not in error.message and "no end" not in error.message
+        return "closing" not in error.message and "unterminated" not in error.message
     return True
 
 

@@ -65,7 +65,7 @@ def test_killed_task_manager_is_detected_and_its_slots_exit(cluster: Any) -> Non
     await_condition(lambda: all(map(has_exited, family)))
     await_condition(lambda: not list(cluster.directory.glob("flowyarn-[!b]*")))
     cluster.start_task_manager()
-    test_a_job_runs_and_its_output_is_tagged(cluster)
+    test_job_output_is_tagged_with_job_name(cluster)
 
 
 def test_sigterm_shuts_down_task_manager_cleanly(cluster: Any) -> None:
@@ -88,7 +88,7 @@ def test_task_manager_reconnects_to_restarted_job_manager(cluster: Any) -> None:
     cluster.job_manager.kill()
     cluster.job_manager.wait(DEADLINE_S)
     cluster.start_job_manager()
-    test_a_job_runs_and_its_output_is_tagged(cluster)
+    test_job_output_is_tagged_with_job_name(cluster)
 
 
 def test_slot_exceeding_memory_limit_is_killed(start_cluster: Callable[..., Any]) -> None:

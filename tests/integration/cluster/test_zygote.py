@@ -161,7 +161,7 @@ def test_slots_and_directories_do_not_outlive_zygote(tmp_path: Path) -> None:
         assert not psutil.pid_exists(child.pid)
         assert not directory.exists()
         child.control.close()
-        with pytest.raises(ClusterError, match="is gone"):
+        with pytest.raises(ClusterError, match="has exited"):
             await zygote.fork(SLOT, [], lambda _: None)
 
     run(test)

@@ -388,9 +388,7 @@ def test_diagnosis_is_shown_on_overview_and_job_page(browser: Browser) -> None:
         browser.open(f"http://localhost:{port}/")
         browser.find("td.name .wrong", told)
         browser.open(f"http://localhost:{port}/#/jobs/{'1' * 32}/checkpoints")
-        browser.find(
-            ".notice", f"{told}. Hint: see Exceptions in the web UI, or run `flow logs`."
-        )
+        browser.find(".notice", f"{told}. Hint: see Exceptions in the web UI, or run `flow logs`.")
 
 
 def with_a_past(manager: JobManager) -> Any:

@@ -134,7 +134,7 @@ def make(name: str) -> None:
             try:
                 savepoint = client.stop_with_savepoint(False, directory).result(DEADLINE_S)
             except ClusterError as error:
-                if "do not all run" not in str(error):
+                if "not all tasks are running" not in str(error):
                     raise
             else:
                 break

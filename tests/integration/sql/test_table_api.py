@@ -370,7 +370,7 @@ def test_tables_and_catalogs_are_managed_by_name(tables: TableEnvironment) -> No
     assert Schema.new_builder().from_resolved_schema(resolved).build() == schema
     assert str(resolved) == "(\n  `n` INT\n)"
     assert tables.drop_table("numbers")
-    with pytest.raises(SqlError, match="there is no table"):
+    with pytest.raises(SqlError, match="does not exist"):
         tables.drop_table("numbers", ignore_if_not_exists=False)
     options = Configuration()
     options.set_string("type", "generic_in_memory")

@@ -457,10 +457,10 @@ def test_records_are_dead_lettered_exactly_once(
     with doubled.execute_and_collect("numbers") as results:
         came = sorted(results)
     directory = calls_and_dead_letters("numbers", tmp_path)
-    aside = [
+    dead_letters = [
         FailedCall.of_file(path) for path in calls_of(directory) if path.parent.name != "calls"
     ]
-    records = sorted(call.said["arguments"][0] for call in aside)
+    records = sorted(call.said["arguments"][0] for call in dead_letters)
     assert records == [n for n in range(count) if n % 70 in (7, 14, 21)]
     assert came == [n for n in range(1, count) if n % 70 not in (7, 14, 21)]
 

@@ -19,8 +19,8 @@ PAGE: Final = Path("docs/internals/states.md")
 _HEAD: Final = """\
 # States
 
-Generated from the tables in `flowyarn_engine/jobmanager` by `scripts/generate`: change them there.
-A move that is not drawn here is refused by the code (`states.move`, `enter`).
+Generated from the tables in `flowyarn_engine/jobmanager` by `scripts/generate`. Do not edit.
+The code rejects any transition that is not shown here (`states.move`, `enter`).
 """
 
 

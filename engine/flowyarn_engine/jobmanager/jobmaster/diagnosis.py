@@ -439,7 +439,7 @@ def _dead_letter(job: JobStats) -> Iterator[Finding]:
     if job.dead_letter:
         records = "1 record was" if job.dead_letter == 1 else f"{job.dead_letter:,} records were"
         yield Finding(
-            "put-aside",
+            "dead-letters",
             f"{records} dead-lettered because a function failed",
             "run `flow debug` to open the last record, or `flow debug --list` to list all records",
             job.now_ms,

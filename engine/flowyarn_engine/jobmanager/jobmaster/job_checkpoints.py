@@ -277,7 +277,7 @@ class JobCheckpoints:
     def ask(self, savepoint: msg.Savepoint, at_ms: int) -> list[Outcome]:
         """Request a savepoint. The request is answered by exactly one `SavepointEnded`."""
         if self._core is None:
-            return [msg.SavepointEnded(savepoint, "the job's tasks do not all run")]
+            return [msg.SavepointEnded(savepoint, "not all tasks are running")]
         return self.handle(msg.SavepointRequested(savepoint, at_ms))
 
     def _when_all_ended(self, at_ms: int) -> list[Outcome]:

@@ -548,7 +548,7 @@ class JobMaster:
         if self.status is not JobStatus.RESTARTING:
             self._enter(JobStatus.RESTARTING, record.at_ms)
         self._commands.append(StartTimer(self._restart_timer(), delay_ms))
-        self._stop_checkpoints("the job restarts", record.at_ms)
+        self._stop_checkpoints("the job is restarting", record.at_ms)
         if self.checkpoints is not None:
             self.checkpoints.forget(self.executions.subtasks() if region is None else region)
         if region is None:

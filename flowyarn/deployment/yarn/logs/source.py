@@ -276,7 +276,7 @@ class YarnLogs:
             where = " or ".join(self._collected.directories)
             raise ClusterError(
                 f"the logs of {self._application_id} are no longer available",
-                detail=f"log aggregation status: {status or 'nothing'}; no logs found in {where}",
+                detail=f"log aggregation status: {status or 'unknown'}; no logs found in {where}",
                 hint="yarn.log-aggregation.retain-seconds sets how long logs are retained",
             )
 

@@ -38,7 +38,9 @@ def test_writer_stops_using_file_after_failure() -> None:
     file = remote.writer("s3://a/b", full)
     file.write(b"a")
     for change in (file.flush, file.flush, file.close):
-        with pytest.raises(ClusterError, match="s3://a/b cannot be .*\nValueError: no space"):
+        with pytest.raises(
+            ClusterError, match="cannot access or modify s3://a/b\nValueError: no space"
+        ):
             change()
     assert full.asked == 1
     assert not full.closed

@@ -51,7 +51,7 @@ def test_file_descriptor_exhaustion_is_reported_to_job(tmp_path: Path) -> None:
         ended: asyncio.Future[pb.Failure] = asyncio.get_running_loop().create_future()
         host(tmp_path, ended.set_result)
         reason = await asyncio.wait_for(ended, DEADLINE_S)
-        assert reason.message.endswith("cannot be started: Too many open files")
+        assert reason.message.endswith("coordinator process: Too many open files")
 
     asyncio.run(check())
     assert list(tmp_path.iterdir()) == []

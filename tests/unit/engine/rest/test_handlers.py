@@ -70,7 +70,7 @@ async def _chunks() -> Any:
     ("request_", "status", "word"),
     [
         ({"files": {"jobgraph": b"x" * 2000}}, 413, "rest.server.max-content-length"),
-        ({"content": _chunks()}, 411, "how long"),
+        ({"content": _chunks()}, 411, "Content-Length"),
         ({"files": {"other": b"x"}}, 400, "other"),
     ],
 )

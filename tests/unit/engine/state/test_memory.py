@@ -162,7 +162,7 @@ def test_superseded_snapshot_cannot_be_resumed() -> None:
     one.key = "k"
     _states(one)[0].update(1)
     first, second = one.snapshot(), one.snapshot()
-    with pytest.raises(AssertionError, match="given up"):
+    with pytest.raises(AssertionError, match="was aborted"):
         list(first)
     assert len(list(second)) == 1
 

@@ -105,7 +105,7 @@ def test_kubernetes_session_requires_valid_cluster_id_and_kubeconfig(capsys, mon
     assert flow(["list", "-t", "kubernetes-session", "-Dkubernetes.cluster-id=x"]) == 1
     assert "no Kubernetes cluster is configured" in said(capsys)[1]
     assert kubernetes_session(["-Dkubernetes.cluster-id=Not_A_Name"]) == 1
-    assert "'Not_A_Name' is not allowed" in said(capsys)[1]
+    assert "invalid cluster ID 'Not_A_Name'" in said(capsys)[1]
 
 
 def test_yarn_session(capsys):

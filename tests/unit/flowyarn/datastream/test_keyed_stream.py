@@ -56,7 +56,7 @@ def test_sum_of_basic_type_aggregates_whole_value(env):
 
 @pytest.mark.parametrize("field", [2, -1, "nothing"])
 def test_sum_rejects_unknown_field(keyed, field):
-    with pytest.raises(ValueError, match="no field"):
+    with pytest.raises(ValueError, match="unknown field"):
         keyed.sum(field)
 
 

@@ -98,7 +98,7 @@ class TestBackends:
         assert backend.is_incremental_checkpoints_enabled()
         with pytest.raises(ValueError, match="local"):
             backend.set_db_storage_paths("hdfs:///a")
-        with pytest.raises(ValueError, match="above 0"):
+        with pytest.raises(ValueError, match="must be positive"):
             backend.set_number_of_transfer_threads(0)
         configuration = Configuration()
         backend._configure(configuration)
@@ -176,7 +176,7 @@ class TestDescriptors:
             ReducingStateDescriptor("r", 3, Types.INT())
         with pytest.raises(TypeError, match="AggregateFunction"):
             AggregatingStateDescriptor("a", AggregateFunction, Types.INT())
-        with pytest.raises(TypeError, match="not empty"):
+        with pytest.raises(TypeError, match="non-empty"):
             ValueStateDescriptor("", Types.INT())
 
     def test_ttl_builder_stores_settings(self):

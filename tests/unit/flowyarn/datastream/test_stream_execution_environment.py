@@ -334,7 +334,7 @@ class TestOptions:
         assert pipeline.python_archives == archives
         assert pipeline.python_requirements == ("r.txt", "cache")
         assert pipeline.cached_files["f"].path == str(tmp_path / "f")
-        with pytest.raises(ValueError, match="twice"):
+        with pytest.raises(ValueError, match="already registered"):
             env.register_cached_file(str(tmp_path / "f"), "f")
         with pytest.raises(ProgramError, match="does not exist"):
             env.register_cached_file(str(tmp_path / "g"), "g")

@@ -149,7 +149,7 @@ def test_operation_waits_for_safe_mode_until_timeout(
     mkdir = hdfs._translating(NameNode.mkdir)
     assert mkdir(NameNode(), "/x") == "/x"
     assert pauses == [1, 1]
-    assert capsys.readouterr().err.count("HDFS is in safe mode: waiting") == 1
+    assert capsys.readouterr().err.count("HDFS is in safe mode; waiting") == 1
     with pytest.raises(SafeModeError, match="cannot modify hdfs://h/never because"):
         mkdir(NameNode(), "/never")
     assert sum(pauses) == 2 + hdfs.SAFE_MODE_TIMEOUT_S

@@ -150,7 +150,7 @@ def test_compatible_records_are_converted():
         (Types.TUPLE([Types.STRING()]), [(1,)], "1"),
         (Types.ROW([Types.BIG_INT()]), [Row("x")], "'x'"),
         (Types.TUPLE([Types.STRING()]), [("a", "b")], "TupleTypeInfo"),
-        (Types.ROW([Types.INT()]), [Row.of_kind(RowKind.DELETE, 1)], "deletes"),
+        (Types.ROW([Types.INT()]), [Row.of_kind(RowKind.DELETE, 1)], "update or delete"),
         (Types.ROW([Types.INT()]), [Row(3_000_000_000)], "3000000000 in f0"),
         (Types.FLOAT(), [1.5, 1e300], "1e\\+300"),
         (Types.TUPLE([Types.LIST(Types.FLOAT())]), [([1e300],)], r"in f0\[0\]"),

@@ -120,7 +120,9 @@ def test_unknown_connector_or_format_error_lists_available_names(tables: TableEn
 
 
 def test_plugin_load_error_names_package(tables: TableEnvironment) -> None:
-    with pytest.raises(ConfigurationError, match="letters-of-others has 'broken'") as caught:
+    with pytest.raises(
+        ConfigurationError, match="letters-of-others provides the plugin 'broken'"
+    ) as caught:
         tables.execute_sql("CREATE TABLE box (a STRING) WITH ('connector'='broken')")
     assert "letters_of_others:Nothing" in str(caught.value.detail)
     assert caught.value.hint == "pip install --upgrade letters-of-others"

@@ -42,7 +42,7 @@ def test_file_catalog_store_persists_catalog_definitions(tmp_path: Path) -> None
 
 
 def test_catalog_store_requires_existing_directory(tmp_path: Path) -> None:
-    with pytest.raises(FlowyarnError, match="there is no directory"):
+    with pytest.raises(FlowyarnError, match="directory .* does not exist"):
         session(tmp_path / "none").list_catalogs()
 
 

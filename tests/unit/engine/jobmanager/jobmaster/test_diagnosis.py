@@ -251,7 +251,10 @@ def reading(pending: float, least: float, since: float, records: float = 100) ->
 def test_growing_source_backlog_is_reported() -> None:
     [found] = findings(reading(90_000, 30_000, since=20))
     assert found.rule == "falls-behind" and found.since_ms == ago(20)
-    told = "orders has been falling behind for 20 min: 90,000 records are pending, an increase of 60,000"
+    told = (
+        "orders has been falling behind for 20 min: "
+        "90,000 records are pending, an increase of 60,000"
+    )
     assert found.sentence == told
 
 

@@ -204,8 +204,8 @@ def test_overdue_checkpoint_finding_names_the_pending_subtask() -> None:
     assert job.look() == []
     [told] = job.look()
     assert (
-        told
-        == "No checkpoint has completed for 1 min: the pending checkpoint is waiting for count (1/1)"
+        told == "No checkpoint has completed for 1 min: "
+        "the pending checkpoint is waiting for count (1/1)"
     )
 
 

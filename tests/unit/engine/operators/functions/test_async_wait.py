@@ -127,7 +127,7 @@ def test_error_timeout_or_invalid_result_fails_job() -> None:
         return 5
 
     harness = waiting(no_list).open()
-    with pytest.raises(ProgramError, match="should be of list type\nit is 5"):
+    with pytest.raises(ProgramError, match="should be of list type\ngot 5"):
         harness.process_elements(1)
         harness.end_input()
 
@@ -135,7 +135,7 @@ def test_error_timeout_or_invalid_result_fails_job() -> None:
         return None
 
     harness = waiting(nothing).open()
-    with pytest.raises(ProgramError, match="cannot be none\nthe record: 1"):
+    with pytest.raises(ProgramError, match="cannot be none\nrecord: 1"):
         harness.process_elements(1)
         harness.end_input()
 

@@ -405,7 +405,7 @@ def test_window_and_global_state() -> None:
 def test_session_windows_reject_per_window_state() -> None:
     harness = windows(ASSIGNERS[3], function=Described()).open()
     harness.process_element(("a", 1), 3)
-    with pytest.raises(StateError, match="merge"):
+    with pytest.raises(StateError, match="merging window"):
         harness.process_watermark(100)
 
 

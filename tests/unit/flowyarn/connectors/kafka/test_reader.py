@@ -251,7 +251,7 @@ def test_columnar_batches_respect_poll_limit_and_track_offset() -> None:
 def test_deserialization_error_reports_partition_and_offset() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 3, 0), schema=json_schema())
     fetcher.fetched = [[Message(3, i, b"{}" if i != 30 else b"{") for i in range(60)]]
-    with pytest.raises(InputError, match="offset 30 of t, partition 3, cannot be read: a JSON"):
+    with pytest.raises(InputError, match="offset 30 of t, partition 3, cannot be read: JSON"):
         reader.poll_next(60)
 
 

@@ -103,7 +103,7 @@ def test_request_exceeding_queue_limit_is_detected() -> None:
     started = replace(REPORT, state="RUNNING", containers=3)
     small = replace(QUEUE, limit_mib=6144)
     assert beyond_queue(2, started, small, WANTED) == (
-        "the cluster needs 7168 MiB, and queue default has 6144 MiB at most"
+        "the cluster needs 7168 MiB, but queue default has 6144 MiB at most"
     )
     assert not beyond_queue(1, started, small, WANTED)  # A TaskManager is still starting.
     assert not beyond_queue(2, started, replace(small, free_mib=2048), WANTED)

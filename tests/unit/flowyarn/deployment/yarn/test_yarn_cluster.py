@@ -269,7 +269,7 @@ def test_task_manager_wait_reports_insufficient_queue_capacity(
     assert (
         start_up(cluster, "1h")
         .wait_for_task_managers()
-        .endswith("; the cluster needs 2048 MiB, and queue default has 1100 MiB at most")
+        .endswith("; the cluster needs 2048 MiB, but queue default has 1100 MiB at most")
     )
 
 

@@ -295,7 +295,7 @@ def test_writer_formats_numbers_like_java():
 def test_schema_builder_rejects_invalid_settings():
     with pytest.raises(ConfigurationError, match="at least one column"):
         CsvSchema.builder().build()
-    with pytest.raises(ConfigurationError, match="'a' already"):
+    with pytest.raises(ConfigurationError, match="already has a column named 'a'"):
         CsvSchema.builder().add_string_column("a").add_string_column("a")
     with pytest.raises(ConfigurationError, match="must differ"):
         CsvSchema.builder().add_string_column("a").set_quote_char(",").build()

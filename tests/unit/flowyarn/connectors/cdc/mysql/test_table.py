@@ -47,7 +47,7 @@ def table(**options: str) -> TableDescriptor:
         ({"server-id": "a"}, "server-id must be a number or a range"),
         ({"server-id": "9-5"}, "server-id must be a number or a range"),
         ({"server-time-zone": "Mars/Base"}, "unknown time zone 'Mars/Base'"),
-        ({"scan.startup.mode": "committed-offset"}, "scan.startup.mode is one of initial"),
+        ({"scan.startup.mode": "committed-offset"}, "scan.startup.mode must be one of initial"),
         ({"scan.startup.mode": "timestamp"}, "requires 'scan.startup.timestamp-millis'"),
         ({"scan.startup.mode": "specific-offset"}, "requires 'scan.startup.specific-offset.file'"),
         ({"jdbc.properties.useCursorFetch": "true"}, "has no option 'jdbc.properties.useCursor"),

@@ -43,8 +43,8 @@ def table(*left_out: str, **options: str) -> TableDescriptor:
         ({"slot.name": "Flow-1"}, "lowercase letters, digits or underscores, got 'Flow-1'"),
         ({"decoding.plugin.name": "wal2json"}, "'wal2json' is not supported"),
         ({"changelog-mode": "upsert"}, "changelog-mode must be 'all'"),
-        ({"scan.startup.mode": "timestamp"}, "scan.startup.mode is one of initial"),
-        ({"debezium.slot.drop.on.stop": "yes"}, "is one of false, true"),
+        ({"scan.startup.mode": "timestamp"}, "scan.startup.mode must be one of initial"),
+        ({"debezium.slot.drop.on.stop": "yes"}, "must be one of false, true"),
         ({"debezium.snapshot.mode": "never"}, "has no option 'debezium.snapshot.mode'"),
     ],
 )

@@ -1,7 +1,7 @@
 """Client for the Hive Metastore, which stores table definitions and file locations.
 
-The client uses the Thrift interface of Hive 2.3 to 4.0 and needs no additional package.
-`hive-site.xml` specifies the server address and whether Kerberos is required.
+The client uses the Thrift interface of Hive 2.3 to 4.0. `hive-site.xml` specifies the server
+address and whether Kerberos is required.
 """
 
 from __future__ import annotations
@@ -373,9 +373,9 @@ class Metastore:
                 self._asked("getStatus", result=I32)
                 return thrift.call(self._opened(), call, *arguments, result=result)
             except thrift.RefusedError as error:
-                error_class = {absent: NoSuchObjectError, exists: AlreadyExistsError}.get(
-                    error.number, MetastoreError
-                )
+                declared = {absent: NoSuchObjectError, exists: AlreadyExistsError}
+                declared.pop(0, None)  # 0 marks an undeclared exception
+                error_class = declared.get(error.number, MetastoreError)
                 reason = (
                     str(error).removeprefix("java.lang.RuntimeException: ") or "no reason given"
                 )

@@ -1,22 +1,19 @@
-"""The client side of Thrift's binary protocol: structs, calls and replies.
+"""Thrift calls with dataclasses as structs, on top of Apache Thrift's binary protocol.
 
-A struct is a dataclass whose fields declare their IDs and types. Unknown fields are preserved as
-raw bytes and sent back unchanged, so fields added by a newer server survive a read-modify-write.
+A struct is a dataclass whose fields declare their IDs and types. Unlike generated Thrift code, it
+preserves unknown fields, so the fields that a newer server adds survive a read-modify-write.
 """
 
 from __future__ import annotations
 
-import struct
-from collections.abc import Callable, Mapping
+import functools
+import io
+from collections.abc import Callable
 from dataclasses import dataclass, field, fields
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, Self
 
-S = TypeVar("S", bound="Struct")
-
-_CALL, _ANSWER, _EXCEPTION = 1, 2, 3
-_VERSION: Final = 0x8001
-_STOP, _STRUCT = 0, 12
-_UNKNOWN_METHOD: Final = 1
+from thrift.protocol.TBinaryProtocol import TBinaryProtocol
+from thrift.Thrift import TApplicationException, TException, TMessageType, TType
 
 #: A longer string or list indicates that the peer is not a Metastore.
 _SIZE_MAX: Final = 1 << 30
@@ -57,116 +54,52 @@ class Channel(Protocol):
         """
 
 
-class _Reader:
-    """A buffered message reader that receives more data on demand."""
+class _Transport:
+    """A Thrift transport that buffers a request, and retains the response as it is read."""
 
     def __init__(self, receive: Callable[[], bytes]) -> None:
         self._receive = receive
-        self._data = bytearray()
-        self.place = 0
+        self.request = io.BytesIO()
+        self.write = self.request.write
+        self.response = bytearray()
+        self.position = 0
 
-    def take(self, size: int) -> bytes:
-        """Read exactly `size` bytes."""
-        end = self.place + size
-        while len(self._data) < end:
-            self._data += self._receive()
-        data = bytes(self._data[self.place : end])
-        self.place = end
-        return data
-
-    def since(self, place: int) -> bytes:
-        """Return the bytes read since the offset `place`."""
-        return bytes(self._data[place : self.place])
-
-    def size(self) -> int:
-        """Read the length of a string or a collection."""
-        length: int = struct.unpack(">i", self.take(4))[0]
-        if not 0 <= length <= _SIZE_MAX:
-            raise ThriftError(f"invalid length of {length} bytes")
-        return length
+    def readAll(self, size: int) -> bytes:
+        start, self.position = self.position, self.position + size
+        while len(self.response) < self.position:
+            self.response += self._receive()
+        return bytes(self.response[start : self.position])
 
 
-@dataclass(frozen=True)
-class Codec:
-    """The functions that read and write values of one Thrift type.
+class Codec(NamedTuple):
+    """A Thrift type, in the form that `TProtocolBase.readFieldByTType` accepts.
 
     Attributes:
-        code: The Thrift type ID.
+        code: The `TType` constant.
+        spec: The element types of a container, or the class of a struct.
     """
 
     code: int
-    read: Callable[[_Reader], Any]
-    write: Callable[[bytearray, Any], None]
+    spec: Any = None
 
 
-def _plain(code: int, form: str) -> Codec:
-    packed = struct.Struct(form)
-    return Codec(
-        code,
-        lambda reader: packed.unpack(reader.take(packed.size))[0],
-        lambda out, value: out.extend(packed.pack(value)),
-    )
-
-
-def _read_text(reader: _Reader) -> str:
-    return reader.take(reader.size()).decode(errors="replace")
-
-
-def _write_text(out: bytearray, value: str) -> None:
-    data = value.encode()
-    out += struct.pack(">i", len(data)) + data
-
-
-BOOL: Final = _plain(2, ">?")
-BYTE: Final = _plain(3, ">b")
-DOUBLE: Final = _plain(4, ">d")
-I16: Final = _plain(6, ">h")
-I32: Final = _plain(8, ">i")
-I64: Final = _plain(10, ">q")
-TEXT: Final = Codec(11, _read_text, _write_text)
+BOOL: Final = Codec(TType.BOOL)
+I16: Final = Codec(TType.I16)
+I32: Final = Codec(TType.I32)
+I64: Final = Codec(TType.I64)
+TEXT: Final = Codec(TType.STRING)
+#: The codec for `map<string, string>`.
+TEXTS: Final = Codec(TType.MAP, (*TEXT, *TEXT, False))
 
 
 def list_of(element: Codec) -> Codec:
     """Return the codec for lists of `element`."""
-
-    def read(reader: _Reader) -> list[Any]:
-        _expect(element.code, reader.take(1)[0])
-        return [element.read(reader) for _ in range(reader.size())]
-
-    def write(out: bytearray, values: Any) -> None:
-        out += struct.pack(">bi", element.code, len(values))
-        for value in values:
-            element.write(out, value)
-
-    return Codec(15, read, write)
+    return Codec(TType.LIST, (*element, False))
 
 
-def _read_texts(reader: _Reader) -> dict[str, str]:
-    codes = reader.take(2)
-    size = reader.size()
-    if size:
-        _expect(TEXT.code, codes[0])
-        _expect(TEXT.code, codes[1])
-    return {_read_text(reader): _read_text(reader) for _ in range(size)}
-
-
-def _write_texts(out: bytearray, values: Mapping[str, str]) -> None:
-    out += struct.pack(">bbi", TEXT.code, TEXT.code, len(values))
-    for key, value in values.items():
-        _write_text(out, key)
-        _write_text(out, value)
-
-
-#: The codec for `map<string, string>`.
-TEXTS: Final = Codec(13, _read_texts, _write_texts)
-
-
-def _expect(wanted: int, code: int) -> None:
-    if code != wanted:
-        raise ThriftError(f"expected a value of type {wanted}, got type {code}")
-
-
-# ------------------------------------------------------------------------------------- structs
+def struct_of(kind: type[Struct]) -> Codec:
+    """Return the codec for a struct class."""
+    return Codec(TType.STRUCT, (kind, None))
 
 
 def numbered(number: int, codec: Codec) -> Any:
@@ -184,76 +117,56 @@ class Struct:
 
     others: bytes = field(default=b"", kw_only=True, repr=False)
 
+    @classmethod
+    def read(cls, protocol: TBinaryProtocol) -> Self:
+        """Decode a struct."""
+        declared, transport = _fields_by_id(cls), protocol.trans
+        values: dict[str, Any] = {}
+        unknown = bytearray()
+        while True:
+            start = transport.position
+            _, code, number = protocol.readFieldBegin()
+            if code == TType.STOP:
+                return cls(**values, others=bytes(unknown))
+            if number in declared and declared[number][1].code == code:
+                name, codec = declared[number]
+                values[name] = protocol.readFieldByTType(*codec)
+            else:
+                protocol.skip(code)
+                unknown += transport.response[start : transport.position]
 
-#: Maps the `id()` of each struct class to its field names and codecs, by field ID.
-_known: dict[int, dict[int, tuple[str, Codec]]] = {}
-
-
-def _numbers(kind: type[Struct]) -> dict[int, tuple[str, Codec]]:
-    if id(kind) not in _known:
-        _known[id(kind)] = {
-            attribute.metadata["number"]: (attribute.name, attribute.metadata["codec"])
-            for attribute in fields(kind)
-            if attribute.metadata
-        }
-    return _known[id(kind)]
-
-
-def struct_of(kind: type[Struct]) -> Codec:
-    """Return the codec for a struct class."""
-    return Codec(_STRUCT, lambda reader: _read_struct(reader, kind), _write_struct)
-
-
-def _read_struct(reader: _Reader, kind: type[S]) -> S:
-    declared_fields, unknown_fields = _numbers(kind), bytearray()
-    values: dict[str, Any] = {}
-    while True:
-        start = reader.place
-        code = reader.take(1)[0]
-        if code == _STOP:
-            return kind(**values, others=bytes(unknown_fields))
-        number = struct.unpack(">h", reader.take(2))[0]
-        name, codec = declared_fields.get(number, ("", None))
-        if codec is not None and codec.code == code:
-            values[name] = codec.read(reader)
-        else:
-            _skip(reader, code)
-            unknown_fields += reader.since(start)
+    def write(self, protocol: TBinaryProtocol) -> None:
+        """Encode this struct."""
+        for number, (name, codec) in _fields_by_id(type(self)).items():
+            if (value := getattr(self, name)) is not None:
+                _write_field(protocol, number, codec, value)
+        protocol.trans.write(self.others)
+        protocol.writeFieldStop()
 
 
-def _write_struct(out: bytearray, value: Struct) -> None:
-    for number, (name, codec) in _numbers(type(value)).items():
-        content = getattr(value, name)
-        if content is not None:
-            out += struct.pack(">bh", codec.code, number)
-            codec.write(out, content)
-    out += value.others
-    out.append(_STOP)
+def _declared_fields(kind: type[Struct]) -> dict[int, tuple[str, Codec]]:
+    """Return the name and codec of each field of a struct class, by field ID."""
+    return {
+        attribute.metadata["number"]: (attribute.name, attribute.metadata["codec"])
+        for attribute in fields(kind)
+        if attribute.metadata
+    }
 
 
-def _skip(reader: _Reader, code: int, depth: int = 0) -> None:
-    """Read and discard a value of any type."""
-    if depth > 64:  # the limit of Apache Thrift
-        raise ThriftError("value is nested too deeply")
-    sizes = {2: 1, 3: 1, 4: 8, 6: 2, 8: 4, 10: 8}
-    if code in sizes:
-        reader.take(sizes[code])
-    elif code == TEXT.code:
-        reader.take(reader.size())
-    elif code == _STRUCT:
-        while inner := reader.take(1)[0]:
-            reader.take(2)
-            _skip(reader, inner, depth + 1)
-    elif code in (13, 14, 15):
-        codes = reader.take(2 if code == 13 else 1)
-        for _ in range(reader.size()):
-            for inner in codes:
-                _skip(reader, inner, depth + 1)
-    else:
-        raise ThriftError(f"unknown value type {code}")
+_fields_by_id: Callable[[type[Struct]], dict[int, tuple[str, Codec]]]
+_fields_by_id = functools.cache(_declared_fields)
 
 
-# --------------------------------------------------------------------------------------- calls
+def _write_field(protocol: TBinaryProtocol, number: int, codec: Codec, value: Any) -> None:
+    protocol.writeFieldBegin("", codec.code, number)
+    protocol.writeFieldByTType(codec.code, value, codec.spec)
+
+
+class _Protocol(TBinaryProtocol):  # type: ignore[misc]
+    """The binary protocol, tolerating invalid UTF-8 as Hive's own client does."""
+
+    def readString(self) -> str:
+        return str(self.readBinary(), errors="replace")
 
 
 def call(channel: Channel, name: str, *arguments: tuple[Codec, Any], result: Codec | None) -> Any:
@@ -271,18 +184,19 @@ def call(channel: Channel, name: str, *arguments: tuple[Codec, Any], result: Cod
         ThriftError: If the response is malformed.
         OSError: If the connection is lost.
     """
-    out = bytearray(struct.pack(">HHi", _VERSION, _CALL, len(name)) + name.encode() + bytes(4))
+    transport = _Transport(channel.receive)
+    protocol = _Protocol(
+        transport, strictRead=True, string_length_limit=_SIZE_MAX, container_length_limit=_SIZE_MAX
+    )
+    protocol.writeMessageBegin(name, TMessageType.CALL, 0)
     for number, (codec, value) in enumerate(arguments, 1):
-        out += struct.pack(">bh", codec.code, number)
-        codec.write(out, value)
-    out.append(_STOP)
-    channel.send(bytes(out))
-    reader = _Reader(channel.receive)
-    version, kind = struct.unpack(">HH", reader.take(4))
-    if version != _VERSION or kind not in (_ANSWER, _EXCEPTION):
-        raise ThriftError(f"invalid response header {version:04x}{kind:04x}")
-    reader.take(reader.size() + 4)
-    return _result(reader, kind, result)
+        _write_field(protocol, number, codec, value)
+    protocol.writeFieldStop()
+    channel.send(transport.request.getvalue())
+    try:
+        return _read_result(protocol, result)
+    except TException as error:
+        raise ThriftError(str(error)) from error
 
 
 @dataclass
@@ -293,22 +207,28 @@ class _Error(Struct):
     kind: int | None = numbered(2, I32)
 
 
-def _result(reader: _Reader, kind: int, result: Codec | None) -> Any:
-    if kind == _EXCEPTION:
-        error = _read_struct(reader, _Error)
-        if error.kind == _UNKNOWN_METHOD:
+def _read_result(protocol: TBinaryProtocol, result: Codec | None) -> Any:
+    _, message_type, _ = protocol.readMessageBegin()
+    if message_type == TMessageType.EXCEPTION:
+        error = _Error.read(protocol)
+        if error.kind == TApplicationException.UNKNOWN_METHOD:
             raise UnknownMethodError(error.message)
         raise RefusedError(0, error.message or "")
+    if message_type != TMessageType.REPLY:
+        raise ThriftError(f"expected a reply, got message type {message_type}")
     value, remote_error = None, None
-    while code := reader.take(1)[0]:
-        number = struct.unpack(">h", reader.take(2))[0]
+    while True:
+        _, code, number = protocol.readFieldBegin()
+        if code == TType.STOP:
+            break
         if number:
-            remote_error = RefusedError(number, _read_struct(reader, _Error).message or "")
+            remote_error = RefusedError(number, _Error.read(protocol).message or "")
         elif result is None:
-            _skip(reader, code)
+            protocol.skip(code)
+        elif code == result.code:
+            value = protocol.readFieldByTType(*result)
         else:
-            _expect(result.code, code)
-            value = result.read(reader)
+            raise ThriftError(f"expected a result of type {result.code}, got type {code}")
     if remote_error is not None:
         raise remote_error
     return value

@@ -39,9 +39,9 @@ class _Older(Struct):
 
 
 def _sent(value: Struct) -> bytes:
-    out = bytearray()
-    struct_of(type(value)).write(out, value)
-    return bytes(out)
+    channel = _Answering(2, b"")
+    thrift.call(channel, "f", (struct_of(type(value)), value), result=None)
+    return channel.sent[16:-1]  # without the message header, the field header and the stop byte
 
 
 def test_unknown_fields_survive_modification() -> None:

@@ -1,17 +1,20 @@
 """Cluster metrics in the Prometheus text format, named as in Flink's PrometheusReporter.
 
 A name consists of the scope and the metric name, as in `flink_taskmanager_job_task_numRecordsIn`.
-Labels identify the component. There are two differences from Flink. Label values are only escaped,
-whereas Flink replaces many characters with `_`. There is also no attempt label, so a task that is
-restarted in place continues its time series.
+Labels identify the component. As in Flink, every metric is a gauge, because the name of a
+Prometheus counter must end in `_total`.
+
+There are two differences from Flink. Label values are only escaped, whereas Flink replaces many
+characters with `_`. There is also no attempt label, so a task that is restarted in place continues
+its time series.
 """
 
 from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Mapping
-from typing import Final
+from collections.abc import AsyncIterator, Iterator, Mapping
+from typing import TYPE_CHECKING, Final
 
 from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import JobNotFoundError
@@ -20,71 +23,63 @@ from flowyarn_engine.jobmanager.monitoring.views import AttemptView, JobSummary,
 from flowyarn_engine.metrics.registry import plain
 from flowyarn_engine.rest.metrics import attempt_metrics, job_metrics, task_manager_metrics
 
+if TYPE_CHECKING:
+    from prometheus_client import Metric
+
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
-#: Metrics that only increase while a task or job runs, so that Prometheus's `rate()` applies. All
-#: others are gauges, including user counters, which can decrease.
-_COUNTERS: Final = frozenset(
-    ("numRecordsIn", "numRecordsOut", "numBytesIn", "numBytesOut", "numRestarts", "fullRestarts")
-    + ("accumulateBusyTimeMs", "accumulateIdleTimeMs", "accumulateBackPressuredTimeMs")
-    + ("numberOfCompletedCheckpoints", "numberOfFailedCheckpoints", "totalNumberOfCheckpoints")
-)
 #: Job statuses exported as `<status>State` metrics with the value 1 or 0, as Flink does with
 #: `metrics.job.status.enable`.
 _STATES: Final = (JobStatus.RUNNING, JobStatus.RESTARTING, JobStatus.FAILED)
 
+_INVALID_CHARACTER: Final = re.compile("[^a-zA-Z0-9_:]")
 _TASK: Final = "taskmanager_job_task"
 _OPERATOR: Final = f"{_TASK}_operator"
+
+
+#: The labels of a time series, as pairs of name and value.
+_Labels = tuple[tuple[str, str], ...]
 
 
 class MetricsPage:
     """A collection of samples, grouped by metric family for output."""
 
     def __init__(self) -> None:
-        #: Maps each metric name to its header and its values by label string.
-        self._families: dict[str, tuple[str, dict[str, float]]] = {}
-        self._found: dict[tuple[str, str], dict[str, float]] = {}
+        self._families: dict[str, _Family] = {}
 
-    def add(self, scope: str, labels: str, values: Mapping[str, float]) -> None:
-        """Add metrics that share the same labels, which are formatted by `label_text`."""
+    def add(self, scope: str, labels: Mapping[str, str], values: Mapping[str, float]) -> None:
+        """Add metrics that share the same labels. A later value replaces an earlier one."""
+        series = tuple(labels.items())
         for name, value in values.items():
-            samples = self._found.get((scope, name))
-            if samples is None:
-                samples = self._found[scope, name] = self._family(scope, name)
-            samples[labels] = value
-
-    def _family(self, scope: str, name: str) -> dict[str, float]:
-        full = re.sub("[^a-zA-Z0-9_:]", "_", f"flink_{scope}_{name}")
-        if full not in self._families:
-            help_text = f"{name} (scope: {scope})".replace("\\", r"\\").replace("\n", r"\n")
-            metric_type = "counter" if name in _COUNTERS else "gauge"
-            self._families[full] = f"# HELP {full} {help_text}\n# TYPE {full} {metric_type}\n", {}
-        return self._families[full][1]
+            full_name = _INVALID_CHARACTER.sub("_", f"flink_{scope}_{name}")
+            if full_name not in self._families:
+                self._families[full_name] = _Family(full_name, f"{name} (scope: {scope})")
+            self._families[full_name].values[series] = value
 
     async def text(self) -> AsyncIterator[str]:
-        """Yield the page one metric family at a time, letting other asyncio tasks run in
-        between.
-        """
-        for full, (head, samples) in self._families.items():
-            lines = [f"{full}{{{labels}}} {_number(value)}\n" for labels, value in samples.items()]
-            yield head + "".join(lines)
+        """Yield the page one metric family at a time, so that other asyncio tasks can run."""
+        from prometheus_client import generate_latest
+
+        for family in self._families.values():
+            yield generate_latest(family).decode()
             await asyncio.sleep(0)
 
 
-def _number(value: float) -> str:
-    text = repr(value)
-    return _NO_NUMBERS.get(text, text)
+class _Family:
+    """The time series of one metric, as a prometheus-client collector."""
 
+    def __init__(self, name: str, description: str) -> None:
+        self._name = name
+        self._description = description
+        self.values: dict[_Labels, float] = {}
 
-_NO_NUMBERS: Final = {"nan": "NaN", "inf": "+Inf", "-inf": "-Inf"}
+    def collect(self) -> Iterator[Metric]:
+        from prometheus_client import Metric
 
-
-def label_text(labels: Mapping[str, str]) -> str:
-    """Format labels as they appear between the braces of a sample."""
-    return ",".join(f'{name}="{value.translate(_ESCAPES)}"' for name, value in labels.items())
-
-
-_ESCAPES: Final = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
+        metric = Metric(self._name, self._description, "gauge")
+        for labels, value in self.values.items():
+            metric.add_sample(self._name, dict(labels), value)
+        yield metric
 
 
 async def metrics_page(
@@ -98,9 +93,9 @@ async def metrics_page(
         own_metrics: The JobManager's metrics.
     """
     page = MetricsPage()
-    page.add("jobmanager", label_text({"host": host}), own_metrics)
+    page.add("jobmanager", {"host": host}, own_metrics)
     for task_manager in job_manager.task_managers():
-        labels = label_text({"host": task_manager.host, "tm_id": task_manager.id})
+        labels = {"host": task_manager.host, "tm_id": task_manager.id}
         page.add("taskmanager", labels, task_manager_metrics(task_manager))
     for job in job_manager.jobs():
         if not job.status.is_terminal_state():
@@ -123,8 +118,8 @@ def add_job(page: MetricsPage, job: JobView, host: str) -> None:
                 _add_task(page, job, vertex, subtask.current)
 
 
-def _labels_of(job: JobSummary, host: str) -> str:
-    return label_text({"host": host, "job_id": job.id, "job_name": job.name})
+def _labels_of(job: JobSummary, host: str) -> dict[str, str]:
+    return {"host": host, "job_id": job.id, "job_name": job.name}
 
 
 def _states(job: JobSummary) -> dict[str, float]:
@@ -142,7 +137,7 @@ def _add_task(page: MetricsPage, job: JobView, vertex: VertexView, task: Attempt
         "subtask_index": str(task.subtask),
     }
     values = attempt_metrics(task)
-    page.add(_TASK, label_text(labels), {n: v for n, v in values.items() if "." not in n})
+    page.add(_TASK, labels, {n: v for n, v in values.items() if "." not in n})
     by_operator: dict[str, dict[str, float]] = {}
     # Several names can map to the same Prometheus name. Sort so that the same metric always wins.
     for full, value in sorted(task.metrics.items()):
@@ -153,10 +148,10 @@ def _add_task(page: MetricsPage, job: JobView, vertex: VertexView, task: Attempt
     for operator, metrics in by_operator.items():
         labels["operator_name"] = names.get(operator, operator)
         keyed = {name: metrics.pop(name) for name in list(metrics) if ":" in name}
-        page.add(_OPERATOR, label_text(labels), metrics)
+        page.add(_OPERATOR, labels, metrics)
         for full, value in keyed.items():
             name, keys = _without_keys(full, labels)
-            page.add(_OPERATOR, label_text(labels | keys), {name: value})
+            page.add(_OPERATOR, labels | keys, {name: value})
 
 
 def _without_keys(full: str, taken: Mapping[str, str]) -> tuple[str, dict[str, str]]:

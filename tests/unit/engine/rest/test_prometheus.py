@@ -18,7 +18,7 @@ from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.monitoring.views import ClusterView, job_view, task_manager_views
 from flowyarn_engine.metrics.registry import OperatorMetricGroup, plain
 from flowyarn_engine.rest.metrics import job_manager_metrics, task_manager_metrics
-from flowyarn_engine.rest.prometheus import MetricsPage, add_job, label_text
+from flowyarn_engine.rest.prometheus import MetricsPage, add_job
 from flowyarn_engine.rest.server import create_app
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.auth import view_token
@@ -70,8 +70,7 @@ def test_names_and_labels_match_flink_reporter() -> None:
     assert samples[f"{OPERATOR}_numRecordsIn"] == {tuple(sorted(of_operator.items())): 7}
     assert samples.of("flink_jobmanager_job_runningState") == [1]
     assert samples.of("flink_jobmanager_job_failedState") == [0]
-    assert samples.types[f"{TASK}_numRecordsIn"] == "counter"
-    assert samples.types[f"{TASK}_numRecordsInPerSecond"] == "gauge"
+    assert set(samples.types.values()) == {"gauge"}
 
 
 def test_user_metrics_are_exported() -> None:
@@ -130,9 +129,11 @@ def test_alert_rules_and_grafana_dashboard_reference_existing_metrics() -> None:
     for name in ("pendingRecords", LATE_RECORDS):
         group.counter(name)
     page = MetricsPage()
-    page.add("jobmanager", "", job_manager_metrics(ClusterView(*[0] * 7), 0, 0))
+    page.add("jobmanager", {"host": "h"}, job_manager_metrics(ClusterView(*[0] * 7), 0, 0))
     cluster = FakeCluster(1, 1)
-    page.add("taskmanager", "", task_manager_metrics(task_manager_views(cluster.plane)[0]))
+    page.add(
+        "taskmanager", {"host": "h"}, task_manager_metrics(task_manager_views(cluster.plane)[0])
+    )
     there = page_of(group).keys() | read(page).keys()
     for name in ("prometheus-rules.yml", "grafana-board.json"):
         asked = set(re.findall(r"\bflink_\w+", (CONF / name).read_text()))
@@ -143,7 +144,7 @@ def test_alert_rules_and_grafana_dashboard_reference_existing_metrics() -> None:
 def test_duplicate_series_keeps_last_value() -> None:
     page = MetricsPage()
     for value in (1, 2):
-        page.add("jobmanager", label_text({"host": "h"}), {"numRunningJobs": value})
+        page.add("jobmanager", {"host": "h"}, {"numRunningJobs": value})
     assert read(page) == {"flink_jobmanager_numRunningJobs": {(("host", "h"),): 2}}
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import re
 import sys
-import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 #: Printed column width by data type, for rows that are printed as they arrive.
 _WIDTHS: Final = {"TINYINT": 4, "SMALLINT": 6, "INT": 11, "BIGINT": 20, "BOOLEAN": 5, "DATE": 10}
+_CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 _NULL: Final = "<NULL>"
 
 
@@ -205,7 +206,12 @@ def _shown(row: Row, texts: Sequence[Callable[[Any], str]]) -> list[str]:
 
 def _columns(text: str) -> int:
     """Return the display width of a string in terminal columns."""
-    return sum([2 if unicodedata.east_asian_width(char) in "WF" else 1 for char in text])
+    if text.isascii():
+        return len(text)
+    from wcwidth import wcswidth
+
+    # Control characters have no defined width, so each counts as one column.
+    return wcswidth(_CONTROL_CHARACTER.sub(" ", text))
 
 
 def _cut(text: str, width: int) -> str:

@@ -6,11 +6,14 @@ import ast
 import json
 import os
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from importlib import metadata
 from pathlib import Path
 from typing import Final
+
+from packaging.requirements import InvalidRequirement, Requirement
+from packaging.utils import canonicalize_name
 
 #: Large development tools that no job imports. Their dependencies are also excluded, unless they
 #: were installed explicitly or an included package needs them.
@@ -21,8 +24,6 @@ _TOOLS: Final = re.compile(
 )
 #: Installers that create a REQUESTED file for each explicitly installed package.
 _MARKING_INSTALLERS: Final = ("pip", "uv")
-_REQUIREMENT: Final = re.compile(r"\s*([A-Za-z0-9][A-Za-z0-9._-]*)")
-_EXTRA: Final = re.compile(r"""extra == ["']([\w-]+)["']""")
 #: Extras of flowyarn that are of no use in YARN's containers; the Kubernetes client is large.
 _EXTRAS_ELSEWHERE: Final = {"dev", "docs", "kubernetes"}
 _FINDER: Final = re.compile(r"import (__editable___\w+_finder)\b")
@@ -74,7 +75,7 @@ def look_at(site_directories: Sequence[Path]) -> Distributions:
         path=[str(directory) for directory in site_directories]
     ):
         if isinstance(distribution, metadata.PathDistribution):
-            installed.setdefault(_normal(distribution.name), distribution)
+            installed.setdefault(canonicalize_name(distribution.name), distribution)
     excluded = _left_out(installed)
     for name, distribution in installed.items():
         info = _info_directory(distribution)
@@ -138,28 +139,29 @@ def _needed_elsewhere(installed: Mapping[str, metadata.PathDistribution]) -> set
     """Return flowyarn's dependencies that only `_EXTRAS_ELSEWHERE` need, unless installed
     explicitly.
     """
-    flowyarn_distribution = installed.get("flowyarn")
-    extras: dict[str, set[str]] = {}
-    for text in (
-        flowyarn_distribution.requires if flowyarn_distribution is not None else None
-    ) or ():
-        name, extra = _REQUIREMENT.match(text), _EXTRA.search(text)
-        if name:
-            extras.setdefault(_normal(name[1]), set()).add(extra[1] if extra else "")
+    if "flowyarn" not in installed:
+        return set()
+    distribution = installed["flowyarn"]
+    extras = {"", *distribution.metadata.get_all("Provides-Extra", ())}
+    needed_here = set(_requirements(distribution, extras - _EXTRAS_ELSEWHERE))
     return {
         name
-        for name, extra_names in extras.items()
-        if extra_names <= _EXTRAS_ELSEWHERE
-        and name in installed
-        and not _requested(installed[name])
+        for name in _requirements(distribution, _EXTRAS_ELSEWHERE)
+        if name not in needed_here and name in installed and not _requested(installed[name])
     }
 
 
-def _requirements(one: metadata.PathDistribution) -> Iterator[str]:
+def _requirements(one: metadata.PathDistribution, extras: Collection[str] = ("",)) -> Iterator[str]:
+    """Yield the names of the distributions that `one` needs on this platform with `extras`."""
     for text in one.requires or ():
-        match = _REQUIREMENT.match(text)
-        if match and "extra ==" not in text:
-            yield _normal(match[1])
+        try:
+            requirement = Requirement(text)
+        except InvalidRequirement:
+            # Old releases have version specifiers that only old versions of pip accepted.
+            requirement = Requirement(re.split(r"[^\w.-]", text.strip())[0])
+        marker = requirement.marker
+        if marker is None or any(marker.evaluate({"extra": extra}) for extra in extras):
+            yield canonicalize_name(requirement.name)
 
 
 def _requested(one: metadata.PathDistribution) -> bool:
@@ -176,10 +178,6 @@ def _info_directory(one: metadata.PathDistribution) -> Path:
     path = one._path  # there is no public attribute for the path
     assert isinstance(path, Path), "a distribution in a directory has a path"
     return path
-
-
-def _normal(name: str) -> str:
-    return re.sub(r"[-_.]+", "-", name).lower()
 
 
 def _finder_mapping(finder: Path) -> dict[str, Path]:

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 from flowyarn.deployment.yarn.environment.distributions import (
@@ -16,6 +17,8 @@ def install(
     info.mkdir(parents=True)
     (site / f"{name}.py").touch()
     requires = "".join(f"Requires-Dist: {one}\n" for one in needs)
+    for extra in set(re.findall(r"extra == .(\w+)", requires)):
+        requires += f"Provides-Extra: {extra}\n"
     (info / "METADATA").write_text(f"Metadata-Version: 2.1\nName: {name}\nVersion: 1\n{requires}")
     (info / "INSTALLER").write_text("pip\n")
     (info / "RECORD").write_text(f"{name}.py,,\n{info.name}/METADATA,,\n")
@@ -61,6 +64,14 @@ def test_dev_and_kubernetes_extras_are_excluded_unless_requested_or_required(
     for name in ("driver", "avro", "shared", "core", "pods"):
         install(tmp_path, name)
     assert look_at([tmp_path]).left_out == ["browser", "driver", "pods"]
+
+
+def test_requirement_markers_are_evaluated_and_invalid_specifiers_tolerated(tmp_path: Path) -> None:
+    install(tmp_path, "pytest", "Old_Style", "colors")
+    install(tmp_path, "mine", "old.style (>=1.0.*foo)", "colors; sys_platform == 'win32'")
+    install(tmp_path, "old_style")
+    install(tmp_path, "colors")
+    assert look_at([tmp_path]).left_out == ["colors", "pytest"]
 
 
 def test_distribution_cache_is_refreshed_after_install(tmp_path: Path) -> None:

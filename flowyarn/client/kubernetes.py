@@ -8,12 +8,12 @@ replaced at any time.
 from __future__ import annotations
 
 import base64
-import http.client
 import secrets
-from collections.abc import Mapping
+import socket
+from collections.abc import Iterator, Mapping
 from functools import cached_property
 
-from flowyarn.client.rest_client import RestClient
+from flowyarn.client.rest_client import RestClient, Route
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ClusterError, ClusterUnreachableError, ConfigurationError
@@ -21,6 +21,7 @@ from flowyarn.hadoop.application_directory import SECRET_FILE
 from flowyarn.kubernetes.api import KubernetesApi
 from flowyarn.kubernetes.layout import OWNER_PORT, REST_PORT, options_of, selector_of
 from flowyarn.kubernetes.pods import end_reason, is_ready, waiting_reason
+from flowyarn.system.http import HttpClient
 from flowyarn_engine.rpc.auth import rest_token
 
 
@@ -60,8 +61,9 @@ class KubernetesRestClient(RestClient):
         assert self._cluster_id
         return options_of(self._cluster_id, self._api.namespace)
 
-    def _connected(self) -> tuple[http.client.HTTPConnection, str | None, bool]:
-        return _ForwardedConnection(self), self._owners_token, True
+    def _routes(self) -> Iterator[Route]:
+        client = HttpClient(self.url, self._timeout_s, open_socket=self._forward)
+        yield Route(client, self._owners_token, authenticated=True)
 
     @cached_property
     def _owners_token(self) -> str | None:
@@ -72,13 +74,12 @@ class KubernetesRestClient(RestClient):
     def page(self) -> str:
         return forwarded_page()
 
-    def forward(self, connection: http.client.HTTPConnection) -> None:
-        """Connect to the JobManager's pod."""
+    def _forward(self) -> socket.socket:
+        """Return a socket that the API server forwards to the JobManager's pod."""
         if not self._pod:
             self._pod = self._find_pod()
         try:
-            connection.sock = self._api.connect(self._pod, OWNER_PORT)
-            connection.sock.settimeout(self._timeout_s)
+            return self._api.connect(self._pod, OWNER_PORT)
         except ClusterError as error:
             self._pod = ""  # another pod may have replaced this one
             raise self._unreachable(error.detail or error.message) from error
@@ -121,14 +122,3 @@ def token_of(api: KubernetesApi, cluster_id: str) -> str | None:
         return rest_token(base64.b64decode(secret["data"][SECRET_FILE]).strip())
     except (ClusterError, KeyError):
         return None
-
-
-class _ForwardedConnection(http.client.HTTPConnection):
-    """An HTTP connection tunneled through the Kubernetes API server."""
-
-    def __init__(self, client: KubernetesRestClient) -> None:
-        super().__init__("localhost", OWNER_PORT)
-        self._client = client
-
-    def connect(self) -> None:
-        self._client.forward(self)

@@ -1,4 +1,4 @@
-"""A JobManager REST client, built on the standard library to keep `flow list` fast.
+"""Client for the JobManager's REST API.
 
 Paths and JSON follow Flink's REST API, except for job submission (a multipart POST /jobs). `_send`
 converts every HTTP and connection error into a flowyarn error.
@@ -10,15 +10,14 @@ With any other server, the client can only read, and cancel jobs if the server a
 
 from __future__ import annotations
 
-import http.client
 import json
 import socket
 import ssl
-import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import urlsplit, urlunsplit
 
 from flowyarn.errors import (
@@ -30,6 +29,9 @@ from flowyarn.errors import (
     UsageError,
 )
 from flowyarn.system.addresses import is_loopback
+from flowyarn.system.http import HttpClient, InvalidResponseError, encode_files
+
+T = TypeVar("T")
 
 #: The default of `rest.port`, as in Flink.
 DEFAULT_REST_PORT = 8081
@@ -84,6 +86,20 @@ class ServerVerification:
 
     context: Callable[[], ssl.SSLContext]
     token: str | None
+
+
+@dataclass(frozen=True)
+class Route:
+    """A way to reach the server.
+
+    Attributes:
+        token: The token to send, or None.
+        authenticated: Whether a successful connection establishes the server's identity.
+    """
+
+    client: HttpClient
+    token: str | None
+    authenticated: bool
 
 
 class RestClient:
@@ -160,8 +176,7 @@ class RestClient:
         """
         from flowyarn_engine.rpc.auth import page_token, view_token
 
-        connection, token, _ = self._connected()
-        connection.close()
+        token = self._first_verified(self._probe)
         if token is None:
             raise AuthenticationError(
                 f"no credentials available for {self.url}",
@@ -207,10 +222,8 @@ class RestClient:
         """
         parts = {"jobgraph": job_graph}
         parts.update((f"blob-{digest}", data) for digest, data in blobs.items())
-        boundary = f"flowyarn-{uuid.uuid4().hex}"
-        body = b"".join(_multipart(parts, boundary))
-        headers = {"Content-Type": f"multipart/form-data; boundary={boundary}"}
-        answer = self._send("POST", "/jobs", body, headers).json()
+        body, content_type = encode_files(parts)
+        answer = self._send("POST", "/jobs", body, {"Content-Type": content_type}).json()
         return str(answer["jobUrl"])
 
     # ----------------------------------------------------------------------------------- transport
@@ -229,7 +242,7 @@ class RestClient:
                 "file, or set security.ssl.rest.truststore if the cluster has its own "
                 "certificate",
             ) from error
-        except (http.client.BadStatusLine, ConnectionResetError, ssl.SSLError) as error:
+        except (InvalidResponseError, ConnectionResetError, ssl.SSLError) as error:
             # The server does not speak HTTP. The port may be the RPC port or belong to another
             # program.
             if self._resolved:
@@ -248,57 +261,58 @@ class RestClient:
             raise self._unreachable("connection refused") from error
         except socket.gaierror as error:
             raise self._unreachable("unknown host name") from error
-        except (OSError, http.client.HTTPException) as error:
+        except OSError as error:
             raise self._unreachable(str(error) or type(error).__name__) from error
 
     def _exchange(
         self, method: str, path: str, body: bytes | None, headers: Mapping[str, str]
     ) -> Response:
-        connection, token, authenticated = self._connected()
-        if not authenticated and method in ("POST", "DELETE"):
-            # Connecting raises the more helpful error if there is no server at all.
-            connection.connect()
-            connection.close()
-            raise self._unproved()
-        request_headers = dict(headers)
-        if token:
-            request_headers["Authorization"] = f"Bearer {token}"
-        base = urlsplit(self.url).path
-        try:
-            connection.request(method, f"{base}/v1{path}", body, request_headers)
-            answer = connection.getresponse()
-            response = Response(answer.status, dict(answer.headers.items()), answer.read())
-        finally:
-            connection.close()
+        def exchange(route: Route) -> Response:
+            if not route.authenticated and method in ("POST", "DELETE"):
+                route.client.probe()  # raises the more helpful error if there is no server at all
+                raise self._unproved()
+            authorization = {"Authorization": f"Bearer {route.token}"} if route.token else {}
+            target = f"{urlsplit(self.url).path}/v1{path}"
+            with route.client.request(method, target, body, {**headers, **authorization}) as reply:
+                return Response(reply.status, reply.headers, reply.read())
+
+        response = self._first_verified(exchange)
         # The server speaks HTTP, so a truncated response from now on means that it has died.
         self._resolved = True
         if response.status >= 400:
             raise _refusal(method, path, response, self.url)
         return response
 
-    def _connected(self) -> tuple[http.client.HTTPConnection, str | None, bool]:
-        """Return a connection, the token to send, and whether the server is authenticated."""
-        parts = urlsplit(self.url)
-        assert parts.hostname is not None
-        if self._socket_path is not None:
-            return _UnixConnection(self._socket_path, self._timeout_s), self._token, True
-        if parts.scheme == "http":
-            plain = http.client.HTTPConnection(parts.hostname, parts.port, timeout=self._timeout_s)
-            return plain, self._trusted_token, self._trusted_token is not None
-        verification_error: ssl.SSLCertVerificationError | None = None
-        for proof in self._proofs or (ServerVerification(ssl.create_default_context, None),):
-            secure = http.client.HTTPSConnection(
-                parts.hostname, parts.port, timeout=self._timeout_s, context=proof.context()
-            )
-            try:
-                secure.connect()
-            except ssl.SSLCertVerificationError as error:
-                secure.close()
-                verification_error = error
-            else:
-                return secure, proof.token, True
-        assert verification_error is not None
+    def _probe(self, route: Route) -> str | None:
+        """Return the route's token, after verifying the server's certificate if it has one."""
+        if self._socket_path is None and self.url.startswith("https"):
+            route.client.probe()
+        return route.token
+
+    def _first_verified(self, action: Callable[[Route], T]) -> T:
+        """Call `action` with each route until the server's certificate passes verification."""
+        for route in self._routes():
+            with route.client:
+                try:
+                    return action(route)
+                except ssl.SSLCertVerificationError as error:
+                    verification_error = error
         raise verification_error
+
+    def _routes(self) -> Iterator[Route]:
+        """Yield the ways to reach the server, in order of preference."""
+        timeout_s = self._timeout_s
+        if self._socket_path is not None:
+            open_socket = partial(_open_unix_socket, self._socket_path, timeout_s)
+            client = HttpClient("http://localhost", timeout_s, open_socket=open_socket)
+            yield Route(client, self._token, authenticated=True)
+        elif urlsplit(self.url).scheme == "http":
+            token = self._trusted_token
+            yield Route(HttpClient(self.url, timeout_s), token, authenticated=token is not None)
+        else:
+            for proof in self._proofs or (ServerVerification(ssl.create_default_context, None),):
+                client = HttpClient(self.url, timeout_s, ssl_context=proof.context())
+                yield Route(client, proof.token, authenticated=True)
 
     def _unproved(self) -> AuthenticationError:
         return AuthenticationError(
@@ -320,20 +334,17 @@ class RestClient:
         )
 
 
-class _UnixConnection(http.client.HTTPConnection):
-    """HTTP over a Unix socket."""
-
-    def __init__(self, path: Path, timeout_s: float) -> None:
-        super().__init__("localhost", timeout=timeout_s)
-        self._path = path
-
-    def connect(self) -> None:
-        self.sock = socket.socket(socket.AF_UNIX)
-        self.sock.settimeout(self.timeout)
-        try:
-            self.sock.connect(str(self._path))
-        except FileNotFoundError as error:  # the server deleted the socket on shutdown
+def _open_unix_socket(path: Path, timeout_s: float) -> socket.socket:
+    unix_socket = socket.socket(socket.AF_UNIX)
+    try:
+        unix_socket.settimeout(timeout_s)
+        unix_socket.connect(str(path))
+    except OSError as error:
+        unix_socket.close()
+        if isinstance(error, FileNotFoundError):  # the server deleted the socket on shutdown
             raise ConnectionRefusedError(str(error)) from error
+        raise
+    return unix_socket
 
 
 def parse_address(address: str, *, tls: bool | None = None) -> str:
@@ -381,18 +392,6 @@ def _json_body(body: Any) -> tuple[bytes | None, Mapping[str, str]]:
     if body is None:
         return None, {}
     return json.dumps(body).encode(), {"Content-Type": "application/json"}
-
-
-def _multipart(parts: Mapping[str, bytes], boundary: str) -> Iterator[bytes]:
-    for name, data in parts.items():
-        yield (
-            f"--{boundary}\r\n"
-            f'Content-Disposition: form-data; name="{name}"; filename="{name}"\r\n'
-            "Content-Type: application/octet-stream\r\n\r\n"
-        ).encode()
-        yield data
-        yield b"\r\n"
-    yield f"--{boundary}--\r\n".encode()
 
 
 def _refusal(method: str, path: str, response: Response, url: str) -> FlowyarnError:

@@ -6,13 +6,11 @@ import getpass
 import json
 import os
 import subprocess
-import urllib.error
-import urllib.request
 from collections.abc import Iterator, Mapping
 from typing import Any
 
 from flowyarn.hadoop.security.gssapi import GssError, ticket
-from flowyarn.hadoop.security.kerberos import cluster_opener
+from flowyarn.hadoop.web_client import HadoopWebClient
 from hadoop_cluster.errors import HadoopError
 from hadoop_cluster.home import Home, Settings
 from hadoop_cluster.kerberos import STRANGER, USER, Realm
@@ -31,7 +29,7 @@ class Probe:
         self._home, self._settings = home, settings
         if settings.https:
             Authority(home).trust()
-        self._opener = cluster_opener()
+        self._client = HadoopWebClient()
         if settings.kerberos:
             Realm(home).log_in()
 
@@ -143,8 +141,8 @@ class Probe:
 
     def _get(self, url: str) -> dict[str, Any]:
         try:
-            with self._opener.open(url, timeout=_REQUEST_TIMEOUT) as response:
-                answer = json.load(response)
+            with self._client.request("GET", url, _REQUEST_TIMEOUT) as response:
+                answer = json.load(response) if response.status == 200 else {}
         except (OSError, ValueError):
             return {}
         return answer if isinstance(answer, dict) else {}
@@ -153,6 +151,8 @@ class Probe:
         address = self._active_name_node()
         url = f"{address}/webhdfs/v1{directory}?{query}&user.name={getpass.getuser()}"
         try:
-            self._opener.open(urllib.request.Request(url, method="PUT"), timeout=30).close()
+            with self._client.request("PUT", url, 30) as response:
+                if response.status >= 300:
+                    raise OSError(f"HTTP status {response.status} {response.reason}")
         except (OSError, ValueError) as error:
             raise HadoopError(f"cannot write to HDFS: {error}") from error

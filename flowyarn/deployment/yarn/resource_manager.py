@@ -6,8 +6,6 @@ import json
 import re
 import subprocess
 import time
-import urllib.error
-import urllib.request
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -17,8 +15,9 @@ from urllib.parse import quote, urlencode
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachableError
 from flowyarn.hadoop.security.gssapi import GssError
-from flowyarn.hadoop.security.kerberos import cluster_opener, refused
+from flowyarn.hadoop.security.kerberos import refused
 from flowyarn.hadoop.security.tokens import Token
+from flowyarn.hadoop.web_client import HadoopWebClient
 from flowyarn.system.standard_streams import say
 
 #: Timeout of one request, in seconds.
@@ -341,8 +340,8 @@ class _NotActiveError(Exception):
     """The ResourceManager is unreachable or in standby."""
 
 
-#: All requests share one opener, because its cookies avoid repeated Kerberos authentication.
-_OPENER = cluster_opener()
+#: All requests share one client, because its cookies avoid repeated Kerberos authentication.
+_CLIENT = HadoopWebClient(headers={"Accept": "application/json"})
 
 
 def _asked(url: str, missing: bool, method: str, body: bytes | None) -> Any:
@@ -352,55 +351,48 @@ def _asked(url: str, missing: bool, method: str, body: bytes | None) -> Any:
         _NotActiveError: If the caller should try another ResourceManager.
         ClusterError: If the ResourceManager rejects the request.
     """
-    headers = {"Accept": "application/json", "Content-Type": "application/json"}
-    request = urllib.request.Request(url, data=body, method=method, headers=headers)
     try:
-        with _OPENER.open(request, timeout=TIMEOUT_S) as answer:
-            if answer.status == HTTPStatus.ACCEPTED:
-                return None
-            if answer.headers.get_content_type() != "application/json":
-                # A ResourceManager in standby answers with an HTML page.
-                raise _NotActiveError("not the active ResourceManager")
-            text = answer.read()
-            return json.loads(text) if text else None
-    except urllib.error.HTTPError as error:
-        if error.code == HTTPStatus.NOT_FOUND and missing:
-            return None
-        message = _message(error)
-        # A redirect without a target or an empty 503 indicates a ResourceManager that is in standby
-        # or in transition.
-        if error.code == HTTPStatus.TEMPORARY_REDIRECT or (
-            error.code == HTTPStatus.SERVICE_UNAVAILABLE and not message
-        ):
-            raise _NotActiveError(
-                f"not the active ResourceManager (HTTP status {error.code})"
-            ) from error
-        raise _refused(error, message, url) from error
+        with _CLIENT.request(method, url, TIMEOUT_S, body) as response:
+            content = response.read()
     except GssError as error:
         raise refused(error) from error
     except OSError as error:
-        reason = getattr(error, "reason", error)
-        raise _NotActiveError(str(getattr(reason, "strerror", None) or reason)) from error
+        raise _NotActiveError(error.strerror or str(error)) from error
+    status = response.status
+    if status == HTTPStatus.ACCEPTED or (status == HTTPStatus.NOT_FOUND and missing):
+        return None
+    if status < HTTPStatus.MULTIPLE_CHOICES:
+        if not response.headers.get("Content-Type", "").lower().startswith("application/json"):
+            # A ResourceManager in standby responds with an HTML page.
+            raise _NotActiveError("not the active ResourceManager")
+        return json.loads(content) if content else None
+    message = _message(content)
+    # A redirect that cannot be followed or an empty 503 indicates a ResourceManager that is in
+    # standby or in transition.
+    if status == HTTPStatus.TEMPORARY_REDIRECT or (
+        status == HTTPStatus.SERVICE_UNAVAILABLE and not message
+    ):
+        raise _NotActiveError(f"not the active ResourceManager (HTTP status {status})")
+    raise _refused(status, f"{url}: {message or response.reason}")
 
 
-def _message(error: urllib.error.HTTPError) -> str:
+def _message(content: bytes) -> str:
     """Return YARN's error message, or "" if the web server itself generated the error."""
     try:
-        return str(json.loads(error.read())["RemoteException"]["message"])
-    except (ValueError, KeyError, TypeError, OSError):
+        return str(json.loads(content)["RemoteException"]["message"])
+    except (ValueError, KeyError, TypeError):
         return ""
 
 
-def _refused(error: urllib.error.HTTPError, said: str, url: str) -> ClusterError:
-    detail = f"{url}: {said or error.reason}"
-    if error.code == HTTPStatus.UNAUTHORIZED:
+def _refused(status: int, detail: str) -> ClusterError:
+    if status == HTTPStatus.UNAUTHORIZED:
         return AuthenticationError(
             "authentication with YARN's web interface failed",
             detail=detail,
             hint="the web interface must use Kerberos or no authentication; gateways are not "
             "supported",
         )
-    return ClusterError(f"YARN rejected a request (HTTP status {error.code})", detail=detail)
+    return ClusterError(f"YARN rejected a request (HTTP status {status})", detail=detail)
 
 
 def _kill_by_command(application_id: str) -> None:

@@ -1,23 +1,19 @@
-"""Kerberos login and SPNEGO authentication with a cluster's web servers."""
+"""Kerberos login, and errors that explain why authentication failed."""
 
 from __future__ import annotations
 
 import atexit
 import functools
-import http.client
 import os
 import shutil
 import tempfile
-import urllib.request
 from pathlib import Path
-from typing import IO, Final
-from urllib.parse import urlsplit
+from typing import Final
 
 from flowyarn.errors import AuthenticationError, ConfigurationError
 from flowyarn.hadoop.security import gssapi
 
 KEYTAB_KEY: Final = "security.kerberos.login.keytab"
-_NEGOTIATE: Final = "negotiate"
 
 
 @functools.cache
@@ -98,62 +94,4 @@ def _without_ticket(why: gssapi.GssError) -> AuthenticationError:
         "you have no Kerberos ticket, but this cluster requires one",
         detail=str(why),
         hint=f"run `kinit` to get a ticket and `klist` to check it, or set {KEYTAB_KEY}",
-    )
-
-
-def wants_ticket(headers: http.client.HTTPMessage) -> bool:
-    """Return whether the headers of a 401 response request Kerberos authentication."""
-    challenges = headers.get_all("WWW-Authenticate") or ()
-    return any(challenge.partition(" ")[0].lower() == _NEGOTIATE for challenge in challenges)
-
-
-class NegotiateHandler(urllib.request.BaseHandler):
-    """A urllib handler that responds to SPNEGO challenges. Raises `GssError` without a ticket.
-
-    The server's cookie avoids further challenges (see `cluster_opener`).
-
-    Args:
-        keytab: The keytab to log in with, or None to use the existing ticket.
-    """
-
-    def __init__(self, keytab: gssapi.Keytab | None = None) -> None:
-        self._keytab = keytab
-
-    def http_error_401(
-        self,
-        request: urllib.request.Request,
-        answer: IO[bytes],
-        code: int,
-        text: str,
-        headers: http.client.HTTPMessage,
-    ) -> http.client.HTTPResponse | None:
-        """Retry the request with SPNEGO, or return None to let urllib handle the 401."""
-        if not wants_ticket(headers) or request.has_header("Authorization"):
-            return None
-        answer.read()
-        retry_request = urllib.request.Request(
-            request.full_url,
-            data=request.data,
-            headers=dict(request.headers),
-            method=request.get_method(),
-        )
-        # Do not forward the header on redirects. Each server needs its own token.
-        host = urlsplit(request.full_url).hostname or ""
-        authorization = gssapi.authorization(host, self._keytab)
-        retry_request.add_unredirected_header("Authorization", authorization)
-        response: http.client.HTTPResponse = self.parent.open(
-            retry_request, timeout=request.timeout
-        )
-        return response
-
-
-def cluster_opener(keytab: gssapi.Keytab | None = None) -> urllib.request.OpenerDirector:
-    """Return a URL opener for a Hadoop cluster that uses Kerberos when challenged.
-
-    The opener ignores the proxy environment variables, which are meant for external hosts.
-    """
-    return urllib.request.build_opener(
-        urllib.request.ProxyHandler({}),
-        urllib.request.HTTPCookieProcessor(),
-        NegotiateHandler(keytab),
     )

@@ -5,8 +5,6 @@ from __future__ import annotations
 import gc
 import os
 import threading
-import urllib.error
-import urllib.request
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -21,6 +19,7 @@ from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.skein_client import SkeinDriver
 from flowyarn.errors import AuthenticationError, ClusterError, ConfigurationError
 from flowyarn.hadoop.security import gssapi, kerberos
+from flowyarn.hadoop.web_client import HadoopWebClient
 
 # skein leaks an open file if its JVM fails to start.
 pytestmark = [
@@ -140,20 +139,19 @@ class Guarded(BaseHTTPRequestHandler):
         pass
 
 
-def test_cluster_opener_answers_spnego_challenge(kdc: Kdc) -> None:
+def test_web_client_answers_spnego_challenge(kdc: Kdc) -> None:
     server = HTTPServer(("127.0.0.1", 0), Guarded)
     thread = threading.Thread(target=server.serve_forever, args=(0.01,))
     thread.start()
     try:
         url = f"http://127.0.0.1:{server.server_port}/"
-        request = urllib.request.Request(url, data=b"body", method="PUT")
         with pytest.raises(gssapi.GssError):
-            kerberos.cluster_opener().open(request, timeout=DEADLINE_S)
+            HadoopWebClient().request("PUT", url, DEADLINE_S, b"body")
         assert kdc.log_in("alice", os.environ["KRB5CCNAME"]) == 0
-        with kerberos.cluster_opener().open(request, timeout=DEADLINE_S) as answer:
+        with HadoopWebClient().request("PUT", url, DEADLINE_S, b"body") as answer:
             assert answer.read() == b"body"
         keytab = gssapi.Keytab(str(kdc.realm.keytab("bob")), "", f"{os.environ['KRB5CCNAME'][5:]}2")
-        with kerberos.cluster_opener(keytab).open(request, timeout=DEADLINE_S) as answer:
+        with HadoopWebClient(keytab).request("PUT", url, DEADLINE_S, b"body") as answer:
             assert answer.read() == b"body"
     finally:
         server.shutdown()

@@ -10,8 +10,6 @@ import json
 import os
 import re
 import signal
-import urllib.error
-import urllib.request
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final
@@ -19,8 +17,8 @@ from typing import Any, Final
 from flowyarn.errors import ConfigurationError
 from flowyarn.hadoop import site_files
 from flowyarn.hadoop.security.gssapi import Keytab
-from flowyarn.hadoop.security.kerberos import cluster_opener
 from flowyarn.hadoop.security.tokens import RESOURCE_MANAGER_KIND, container_credentials
+from flowyarn.hadoop.web_client import HadoopWebClient
 
 #: The timeout for a request to YARN, in seconds.
 TIMEOUT_S: Final = 2.0
@@ -49,8 +47,9 @@ _MEMORY = re.compile(
 #: The output of the check in `flowyarn.deployment.yarn.environment.glibc`.
 _GLIBC = re.compile(r"node \S+ has glibc .*")
 
+_ACCEPT_JSON: Final = {"Accept": "application/json"}
 
-_opener = cluster_opener()
+_client = HadoopWebClient(headers=_ACCEPT_JSON)
 
 
 def log_in(keytab: Keytab | None) -> None:
@@ -59,11 +58,12 @@ def log_in(keytab: Keytab | None) -> None:
     Only ResourceManagers accept the token. Without a keytab, NodeManagers that require Kerberos
     cannot be queried.
     """
-    global _opener
-    _opener = cluster_opener(keytab)
+    global _client
+    headers = dict(_ACCEPT_JSON)
     token = container_credentials().of_kind(RESOURCE_MANAGER_KIND)
     if keytab is None and token is not None:
-        _opener.addheaders.append(("X-Hadoop-Delegation-Token", token.url_string))
+        headers["X-Hadoop-Delegation-Token"] = token.url_string
+    _client = HadoopWebClient(keytab, headers)
 
 
 def container_end(node_url: str, container_id: str) -> str | None:
@@ -76,8 +76,8 @@ def container_end(node_url: str, container_id: str) -> str | None:
     """
     try:
         response = _ask(f"{node_url}/ws/v1/node/containers/{container_id}")
-    except urllib.error.URLError as error:
-        return None if isinstance(error.reason, ConnectionRefusedError) else ""
+    except ConnectionRefusedError:
+        return None
     except (OSError, ValueError):
         return ""
     container = response.get("container")
@@ -122,8 +122,8 @@ def has_ended(resource_managers: list[str], application_id: str) -> bool | None:
         try:
             report = _ask(f"{address}/ws/v1/cluster/apps/{application_id}")["app"]
             return report["state"] in ("FINISHED", "FAILED", "KILLED")
-        except urllib.error.HTTPError as error:
-            if error.code == HTTPStatus.NOT_FOUND:
+        except _StatusError as error:
+            if error.status == HTTPStatus.NOT_FOUND:
                 return True
         except (OSError, ValueError, KeyError):
             continue
@@ -224,7 +224,16 @@ def _get(url: str) -> dict[str, Any]:
 
 
 def _ask(url: str) -> dict[str, Any]:
-    request = urllib.request.Request(url, headers={"Accept": "application/json"})
-    with _opener.open(request, timeout=TIMEOUT_S) as response:
-        body = json.load(response)
-    return body if isinstance(body, dict) else {}
+    with _client.request("GET", url, TIMEOUT_S) as response:
+        if response.status != HTTPStatus.OK:
+            raise _StatusError(response.status)
+        document = json.load(response)
+    return document if isinstance(document, dict) else {}
+
+
+class _StatusError(OSError):
+    """The server responded with an error status."""
+
+    def __init__(self, status: int) -> None:
+        super().__init__(f"HTTP status {status}")
+        self.status = status

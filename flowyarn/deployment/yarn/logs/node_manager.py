@@ -7,18 +7,20 @@ response shows how much the file has grown in the meantime.
 
 from __future__ import annotations
 
-import http.client
 import json
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import quote, urlencode, urlsplit
 
 from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachableError
-from flowyarn.hadoop.security.gssapi import GssError, authorization
-from flowyarn.hadoop.security.kerberos import refused, wants_ticket
+from flowyarn.hadoop.security.gssapi import GssError
+from flowyarn.hadoop.security.kerberos import refused
+from flowyarn.hadoop.web_client import HadoopWebClient
+from flowyarn.system.http import Response
 
 #: The timeout for a response or its next part, in seconds.
 TIMEOUT_S: Final = 10.0
@@ -59,7 +61,8 @@ class NodeManager:
 
     def __init__(self, url: str, user: str) -> None:
         parts = urlsplit(url)
-        self._tls = parts.scheme == "https"
+        self._url = f"{parts.scheme or 'http'}://{parts.netloc}/ws/v1/node"
+        self._client = HadoopWebClient()
         self.address = parts.netloc
         self._user = user
 
@@ -116,37 +119,29 @@ class NodeManager:
                 yield from self._body(response, offset - start, length - start)
                 return
 
-    def _body(self, answer: http.client.HTTPResponse, skip: int, size: int) -> Iterator[bytes]:
+    def _body(self, answer: Response, skip: int, size: int) -> Iterator[bytes]:
         """Yield the file content after the first `skip` bytes, without the response's trailer."""
-        try:
-            while size > 0:
-                data = answer.read(min(size, _READ_BYTES))
-                if not data:
-                    raise OSError("the response was truncated")
-                size -= len(data)
-                yield data[skip:]
-                skip = max(0, skip - len(data))
-        except (OSError, http.client.HTTPException) as error:
-            raise self._unreachable(error) from error
+        while size > 0:
+            data = answer.read(min(size, _READ_BYTES))
+            if not data:
+                raise OSError("the response was truncated")
+            size -= len(data)
+            yield data[skip:]
+            skip = max(0, skip - len(data))
 
-    def _ask(self, path: str, parameters: dict[str, str]) -> _Answer:
-        connection_class = http.client.HTTPSConnection if self._tls else http.client.HTTPConnection
-        connection = connection_class(self.address, timeout=TIMEOUT_S)
-        query = urlencode({**parameters, "user.name": self._user})
+    @contextmanager
+    def _ask(self, path: str, parameters: dict[str, str]) -> Iterator[Response]:
+        """Yield the response to a GET request, and convert errors in sending or reading it."""
+        url = f"{self._url}/{path}?{urlencode({**parameters, 'user.name': self._user})}"
         try:
-            response = _asked(connection, f"/ws/v1/node/{path}?{query}")
+            with self._client.request("GET", url, TIMEOUT_S, follow_redirects=False) as response:
+                if response.status != HTTPStatus.OK:
+                    raise self._refused(response.status, response.read())
+                yield response
         except GssError as error:
-            connection.close()
             raise refused(error) from error
-        except (OSError, http.client.HTTPException) as error:
-            connection.close()
+        except OSError as error:
             raise self._unreachable(error) from error
-        if response.status == 200:
-            return _Answer(connection, response)
-        try:
-            raise self._refused(response.status, response.read())
-        finally:
-            connection.close()
 
     def _unreachable(self, error: Exception) -> ClusterUnreachableError:
         reason = "the request timed out" if isinstance(error, TimeoutError) else str(error)
@@ -176,33 +171,7 @@ class NodeManager:
         return ClusterError(f"the NodeManager at {self.address} rejected the request", detail=text)
 
 
-def _asked(connection: http.client.HTTPConnection, path: str) -> http.client.HTTPResponse:
-    """Send a GET request, and retry with a Kerberos token if the server requires authentication."""
-    connection.request("GET", path)
-    response = connection.getresponse()
-    if response.status == HTTPStatus.UNAUTHORIZED and wants_ticket(response.headers):
-        response.read()
-        connection.request("GET", path, headers={"Authorization": authorization(connection.host)})
-        response = connection.getresponse()
-    return response
-
-
-class _Answer:
-    """A context manager for an HTTP response that closes the connection on exit."""
-
-    def __init__(
-        self, connection: http.client.HTTPConnection, answer: http.client.HTTPResponse
-    ) -> None:
-        self._connection, self._answer = connection, answer
-
-    def __enter__(self) -> http.client.HTTPResponse:
-        return self._answer
-
-    def __exit__(self, *_: object) -> None:
-        self._connection.close()
-
-
-def _length(answer: http.client.HTTPResponse) -> int:
+def _length(answer: Response) -> int:
     """Consume the header that precedes the file content, and return the file's length.
 
     An empty file has no header.

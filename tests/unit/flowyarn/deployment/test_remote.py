@@ -66,8 +66,9 @@ def test_submit_uploads_job_graph_and_notifies_listener(server, listener):
         f"JobManager Web Interface: {web}",
         f"Output: flow logs -m {web} {JOB}",
     ]
-    ((_, _, _, body),) = server.requests
-    graph = pb.JobGraph.FromString(body.split(b"\r\n\r\n", 1)[1].split(b"\r\n--flowyarn-")[0])
+    ((_, _, headers, body),) = server.requests
+    boundary = headers["Content-Type"].split("boundary=")[1].encode()
+    graph = pb.JobGraph.FromString(body.split(b"\r\n\r\n", 1)[1].split(b"\r\n--" + boundary)[0])
     assert (graph.name, len(graph.vertices), graph.format_version) == ("job", 1, 1)
     assert graph.owner
     for digest in graph.blobs:

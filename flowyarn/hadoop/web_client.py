@@ -1,0 +1,92 @@
+"""HTTP client for the web servers of Hadoop's daemons, with SPNEGO authentication."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Final
+from urllib.parse import urljoin, urlsplit, urlunsplit
+
+from flowyarn.hadoop.security import gssapi
+from flowyarn.system.http import HttpClient, Response
+
+_MAX_REDIRECTS: Final = 4
+_REDIRECT_STATUSES: Final = frozenset({301, 302, 303, 307, 308})
+
+
+class HadoopWebClient:
+    """A thread-safe HTTP client that authenticates with Kerberos when a server requests it.
+
+    The client stores each server's cookies, which avoid further authentication.
+
+    Args:
+        keytab: The keytab to log in with, or None to use the existing ticket.
+        headers: The headers to send with every request.
+    """
+
+    def __init__(
+        self, keytab: gssapi.Keytab | None = None, headers: Mapping[str, str] = {}
+    ) -> None:
+        self._keytab = keytab
+        self._headers = dict(headers)
+        self._cookies: dict[str, str] = {}
+
+    def request(
+        self,
+        method: str,
+        url: str,
+        timeout_s: float,
+        body: bytes | None = None,
+        *,
+        follow_redirects: bool = True,
+    ) -> Response:
+        """Send a request and return the response, whatever its status.
+
+        Args:
+            body: A JSON document.
+            follow_redirects: Whether a GET request follows redirects, such as that of a standby
+                ResourceManager to the active one. Other methods never do.
+
+        Raises:
+            GssError: If the server requires Kerberos and there is no valid ticket.
+            OSError: If the server is unreachable or does not respond within `timeout_s`.
+        """
+        response = self._request_with_spnego(method, url, timeout_s, body)
+        for _ in range(_MAX_REDIRECTS if follow_redirects and method == "GET" else 0):
+            location = response.headers.get("Location")
+            if response.status not in _REDIRECT_STATUSES or not location:
+                break
+            response.close()
+            url = urljoin(url, location)
+            response = self._request_with_spnego(method, url, timeout_s, body)
+        return response
+
+    def _request_with_spnego(
+        self, method: str, url: str, timeout_s: float, body: bytes | None
+    ) -> Response:
+        address = urlsplit(url)
+        path = urlunsplit(("", "", address.path or "/", address.query, ""))
+        headers = dict(self._headers)
+        if body is not None:
+            headers["Content-Type"] = "application/json"
+        if address.netloc in self._cookies:
+            headers["Cookie"] = self._cookies[address.netloc]
+        with HttpClient(url, timeout_s) as client:
+            response = client.request(method, path, body, headers)
+            if _requests_kerberos(response):
+                response.close()
+                headers.pop("Cookie", None)  # it has expired
+                headers["Authorization"] = gssapi.authorization(
+                    address.hostname or "", self._keytab
+                )
+                response = client.request(method, path, body, headers)
+        if cookies := response.headers.getlist("Set-Cookie"):
+            self._cookies[address.netloc] = "; ".join(text.partition(";")[0] for text in cookies)
+        return response
+
+
+def _requests_kerberos(response: Response) -> bool:
+    return response.status == HTTPStatus.UNAUTHORIZED and any(
+        challenge.partition(" ")[0].lower() == "negotiate"
+        for challenge in response.headers.getlist("WWW-Authenticate")
+    )

@@ -9,6 +9,7 @@ coordinator's state and are committed when that state is restored.
 from __future__ import annotations
 
 import logging
+import math
 import pickle
 import queue
 import threading
@@ -19,6 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from flowyarn.datastream.operator_specs import SinkSpec
 from flowyarn.io.base import Committer, Sink
+from flowyarn.io.retry import Backoff, retry
 from flowyarn.system.pause_detector import before_writing
 from flowyarn_engine.coordination.contract import OperatorCoordinator
 from flowyarn_engine.operators.sinks.operator import LAST, OF_STATE, sink_id
@@ -188,6 +190,10 @@ class _Commit(NamedTuple):
 _Action = _Commit | Callable[[], None]
 
 
+class _CommitIncomplete(Exception):
+    """The committer returned committables to retry."""
+
+
 class _CommitterThread:
     """Runs queued actions in order until one fails.
 
@@ -246,16 +252,25 @@ class _CommitterThread:
         """Commit, retrying with exponential backoff until done or stopped."""
         committer = self._made()
         committables: Sequence[Any] = _unpickled(data)
-        pause_s = RETRY_PAUSE_S
-        while committables := committer.commit(committables):
-            logger.warning(
+
+        def attempt() -> None:
+            nonlocal committables
+            if self._stopped.is_set():
+                return
+            if committables := committer.commit(committables):
+                raise _CommitIncomplete
+
+        retry(
+            attempt,
+            _CommitIncomplete,
+            Backoff(math.inf, RETRY_PAUSE_S, RETRY_PAUSE_S_MAX),
+            on_retry=lambda _: logger.warning(
                 "Results are not committed yet; retrying count=%d operator=%s",
                 len(committables),
                 self._name,
-            )
-            if self._stopped.wait(pause_s):
-                return
-            pause_s = min(2 * pause_s, RETRY_PAUSE_S_MAX)
+            ),
+            sleep=self._stopped.wait,
+        )
 
     def _made(self) -> Committer:
         if self._committer is None:

@@ -19,6 +19,7 @@ from typing import Final
 
 from flowyarn.errors import ClusterError, ClusterUnreachableError, FlowyarnError
 from flowyarn.hadoop.security.tokens import replace_tokens
+from flowyarn.io.retry import Backoff, retry_async
 from flowyarn.native.compiled import say_if_missing
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.certificates import Certificates
@@ -124,22 +125,19 @@ class TaskExecutor:
 
     async def _connected(self) -> JobManagerLink:
         """Connect to the JobManager, retrying with exponential backoff until the timeout."""
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + self._settings.registration_timeout_s
-        backoff_s = self._settings.registration_backoff_s
-        level = logging.INFO
-        while True:
-            try:
-                return await self._connect()
-            except ClusterError as error:
-                if loop.time() + backoff_s > deadline or not isinstance(
-                    error, ClusterUnreachableError
-                ):
-                    raise
-                logger.log(level, "Cannot reach the JobManager yet, retrying: %s", error.message)
-                level = logging.DEBUG
-            await asyncio.sleep(backoff_s)
-            backoff_s = min(backoff_s * 2, self._settings.registration_backoff_max_s)
+        settings, level = self._settings, logging.INFO
+
+        def log(error: ClusterUnreachableError) -> None:
+            nonlocal level
+            logger.log(level, "Cannot reach the JobManager yet, retrying: %s", error.message)
+            level = logging.DEBUG
+
+        backoff = Backoff(
+            settings.registration_timeout_s,
+            settings.registration_backoff_s,
+            settings.registration_backoff_max_s,
+        )
+        return await retry_async(self._connect, ClusterUnreachableError, backoff, on_retry=log)
 
     async def close(self, reason: str = "the TaskManager was stopped") -> None:
         """Deregister, stop all slots and release all resources. Repeated calls also wait for

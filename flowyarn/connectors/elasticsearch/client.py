@@ -6,14 +6,11 @@ version.
 
 from __future__ import annotations
 
-import http.client
 import json
 import logging
-import socket
 import ssl
 import threading
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 from urllib.parse import SplitResult
@@ -22,9 +19,11 @@ from flowyarn.errors import OutputError
 from flowyarn.io.retry import (
     RETRY_TIMEOUT_S,
     START_RETRY_TIMEOUT_S,
+    Backoff,
     OutageLog,
-    exponential_backoff,
+    retry,
 )
+from flowyarn.system.http import HttpClient
 
 #: The response is filtered to each document's status and error, which suffice to identify failures.
 _BULK: Final = "/_bulk?filter_path=errors,items.*.status,items.*.error"
@@ -49,7 +48,7 @@ class Cluster:
         socket_timeout_s: The maximum time to wait for data from the server.
         ca_certificates: The trusted CA certificates in PEM format, or None for the system's CAs.
         allow_insecure: Whether to skip certificate verification.
-        pauses: The delays between attempts in seconds, or None to use `exponential_backoff`.
+        backoff: The schedule of retries, or None for the default.
     """
 
     product: str
@@ -61,7 +60,7 @@ class Cluster:
     socket_timeout_s: float
     ca_certificates: str | None = field(repr=False)
     allow_insecure: bool
-    pauses: tuple[float, ...] | None
+    backoff: Backoff | None
 
 
 class PermanentFailure(NamedTuple):
@@ -84,12 +83,14 @@ class _Unavailable(Exception):
     Args:
         state: A phrase that describes the cluster's state, such as "cannot be reached".
         cause: The underlying reason.
+        progress: Whether the server accepted part of the request.
     """
 
-    def __init__(self, state: str, cause: str) -> None:
+    def __init__(self, state: str, cause: str, progress: bool = False) -> None:
         super().__init__(state, cause)
         self.state = state
         self.cause = cause
+        self.progress = progress
 
 
 class BulkClient:
@@ -106,7 +107,7 @@ class BulkClient:
         self._cluster = cluster
         self.product = cluster.product
         self._host = first_host % len(cluster.hosts)
-        self._connection: http.client.HTTPConnection | None = None
+        self._client: HttpClient | None = None
         self._closed = threading.Event()
         self._outages = OutageLog(logging.getLogger(__name__))
 
@@ -116,15 +117,8 @@ class BulkClient:
         Raises:
             OutputError: If no server is reachable or authentication fails.
         """
-        pauses = self._pauses(START_RETRY_TIMEOUT_S)
-        while True:
-            try:
-                # A user with only write permission gets an error status here, but has still
-                # authenticated.
-                self._request("GET", "/")
-                return
-            except _Unavailable as error:
-                self._pause(pauses, error, "")
+        # A user with only write permission gets an error status here, but has still authenticated.
+        self._retry(lambda: self._request("GET", "/"), START_RETRY_TIMEOUT_S)
 
     def bulk(self, operations: Sequence[bytes]) -> list[PermanentFailure]:
         """Execute operations in order, retrying transient failures.
@@ -136,21 +130,19 @@ class BulkClient:
             OutputError: If the server rejects the whole request or the retries are exhausted.
         """
         rejected: list[PermanentFailure] = []
-        pauses = self._pauses(RETRY_TIMEOUT_S)
-        while True:
-            try:
-                status, content = self._request("POST", _BULK, b"".join(operations))
-                if status != 200 or b'"errors"' not in content:
-                    raise self._refusal(status, content)
-                retryable, cause = self._judge(operations, json.loads(content), rejected)
-                if not retryable:
-                    return rejected
-                if len(retryable) < len(operations):
-                    pauses = self._pauses(RETRY_TIMEOUT_S)
-                operations, error = retryable, _Unavailable(_FULL, cause)
-            except _Unavailable as unavailable:
-                error = unavailable
-            self._pause(pauses, error, f": {len(operations)} documents pending")
+
+        def attempt() -> None:
+            nonlocal operations
+            status, content = self._request("POST", _BULK, b"".join(operations))
+            if status != 200 or b'"errors"' not in content:
+                raise self._refusal(status, content)
+            retryable, cause = self._judge(operations, json.loads(content), rejected)
+            progress, operations = len(retryable) < len(operations), retryable
+            if retryable:
+                raise _Unavailable(_FULL, cause, progress)
+
+        self._retry(attempt, RETRY_TIMEOUT_S, lambda: f": {len(operations)} documents pending")
+        return rejected
 
     def _judge(
         self, operations: Sequence[bytes], answer: Any, refused: list[PermanentFailure]
@@ -173,23 +165,29 @@ class BulkClient:
 
     # ------------------------------------------------------------------------------------- retries
 
-    def _pauses(self, retry_timeout_s: float) -> Iterator[float]:
-        if self._cluster.pauses is None:
-            return exponential_backoff(retry_timeout_s)
-        return iter(self._cluster.pauses)
-
-    def _pause(self, pauses: Iterator[float], error: _Unavailable, what: str) -> None:
-        pause_s = None if self._closed.is_set() else next(pauses, None)
-        if pause_s is None:
+    def _retry(
+        self, action: Callable[[], object], timeout_s: float, backlog: Callable[[], str] = str
+    ) -> None:
+        """Call `action` until it succeeds. `backlog` describes the pending work for the log."""
+        try:
+            retry(
+                action,
+                _Unavailable,
+                self._cluster.backoff or Backoff(timeout_s),
+                is_transient=lambda _: not self._closed.is_set(),
+                is_progress=lambda error: error.progress,
+                on_retry=lambda error: self._outages.warn(
+                    "%s %s%s reason=%s", self.product, error.state, backlog(), error.cause
+                ),
+                sleep=self._closed.wait,
+            )
+        except _Unavailable as error:
             raise OutputError(
                 f"{self.product} at {self._addresses()} {error.state}",
                 detail=error.cause,
                 hint="check that the cluster is up and that set_hosts() uses the right scheme "
-                "(http:// or https://); use set_bulk_flush_backoff_strategy() to retry for "
-                "longer",
+                "(http:// or https://); use set_bulk_flush_backoff_strategy() to retry for longer",
             ) from error
-        self._outages.warn("%s %s%s reason=%s", self.product, error.state, what, error.cause)
-        self._closed.wait(pause_s)
 
     def _addresses(self) -> str:
         return ", ".join(host.geturl() + self._cluster.path_prefix for host in self._cluster.hosts)
@@ -205,9 +203,9 @@ class BulkClient:
         """
         # The server may have closed an idle connection. Allow one extra attempt for that case,
         # without switching hosts or waiting.
-        tries = len(self._cluster.hosts) + (self._connection is not None)
+        tries = len(self._cluster.hosts) + (self._client is not None)
         while True:
-            used = self._connection is not None
+            used = self._client is not None
             try:
                 status, content = self._exchange(method, path, body)
                 break
@@ -217,8 +215,8 @@ class BulkClient:
                     detail=error.verify_message,
                     hint="pass the certificate of the issuing CA to set_ca_certificates()",
                 ) from error
-            except (OSError, http.client.HTTPException) as error:
-                cause = f"{self._address()}: {error or type(error).__name__}"
+            except OSError as error:
+                cause = f"{self._address()}: {str(error) or type(error).__name__}"
                 self._disconnect()
                 if not used:
                     self._host = (self._host + 1) % len(self._cluster.hosts)
@@ -232,35 +230,33 @@ class BulkClient:
         return status, content
 
     def _exchange(self, method: str, path: str, body: bytes | None) -> tuple[int, bytes]:
-        # `sock` is None if the server has closed the connection.
-        if self._connection is None or self._connection.sock is None:
-            self._connection = self._connected()
+        if self._client is None:
+            self._client = self._new_client()
         headers = {"Content-Type": "application/x-ndjson", **self._cluster.headers}
-        self._connection.request(method, self._cluster.path_prefix + path, body, headers)
-        response = self._connection.getresponse()
-        return response.status, response.read()
+        target = self._cluster.path_prefix + path
+        with self._client.request(method, target, body, headers) as response:
+            return response.status, response.read()
 
-    def _connected(self) -> http.client.HTTPConnection:
+    def _new_client(self) -> HttpClient:
         host, cluster = self._cluster.hosts[self._host], self._cluster
-        assert host.hostname is not None
-        connection: http.client.HTTPConnection
+        context = None
         if host.scheme == "https":
             context = ssl.create_default_context(cadata=cluster.ca_certificates)
             if cluster.allow_insecure:
                 context.check_hostname = False
                 context.verify_mode = ssl.CERT_NONE
-            connection = http.client.HTTPSConnection(host.hostname, host.port, context=context)
-        else:
-            connection = http.client.HTTPConnection(host.hostname, host.port)
-        connection.timeout = cluster.connect_timeout_s
-        connection.connect()
-        connection.sock.settimeout(cluster.socket_timeout_s)
-        return connection
+        return HttpClient(
+            host.geturl(),
+            cluster.socket_timeout_s,
+            connect_timeout_s=cluster.connect_timeout_s,
+            ssl_context=context,
+            keep_alive=True,
+        )
 
     def _disconnect(self) -> None:
-        connection, self._connection = self._connection, None
-        if connection is not None:
-            connection.close()
+        client, self._client = self._client, None
+        if client is not None:
+            client.close()
 
     def _address(self) -> str:
         return self._cluster.hosts[self._host].geturl() + self._cluster.path_prefix
@@ -295,10 +291,8 @@ class BulkClient:
     def abort(self) -> None:
         """Fail the in-flight request and all later requests. Can be called from any thread."""
         self._closed.set()
-        sock = self._connection and self._connection.sock
-        if sock:
-            with suppress(OSError):
-                sock.shutdown(socket.SHUT_RDWR)  # wakes the thread that is waiting for a response
+        if (client := self._client) is not None:
+            client.abort()
 
     def close(self) -> None:
         """Close the connection. No request may be in flight."""

@@ -25,6 +25,7 @@ from flowyarn.io.base import (
     SinkWriter,
     SinkWriterContext,
 )
+from flowyarn.io.retry import Backoff
 
 #: Flink's defaults, which are those of Elasticsearch's own bulk processor.
 ACTIONS_MAX: Final = 1_000
@@ -90,7 +91,7 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
         self._actions_max: float = ACTIONS_MAX
         self._bytes_max: float = SIZE_MB_MAX << 20
         self._interval_ms: int | None = INTERVAL_MS
-        self._pauses: tuple[float, ...] | None = None
+        self._backoff: Backoff | None = None
         self._username: str | None = None
         self._password: str | None = None
         self._headers: dict[str, str] = {}
@@ -213,20 +214,17 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
                 `delay_millis` is negative.
         """
         if flush_backoff_type is FlushBackoffType.NONE:
-            self._pauses = ()
+            self._backoff = Backoff(max_retries=0)
             return self
         if max_retries <= 0 or delay_millis < 0:
             raise ConfigurationError(
                 f"backoff requires at least 1 retry and a non-negative delay, got {max_retries} "
                 f"retries and {delay_millis} ms"
             )
-        pause_s = delay_millis / 1000
-        pauses = [pause_s]
-        while len(pauses) < max_retries:
-            if flush_backoff_type is FlushBackoffType.EXPONENTIAL:
-                pause_s = max(pause_s, min(2 * pause_s, PAUSE_S_MAX))
-            pauses.append(pause_s)
-        self._pauses = tuple(pauses)
+        delay_s = max_delay_s = delay_millis / 1000
+        if flush_backoff_type is FlushBackoffType.EXPONENTIAL:
+            max_delay_s = max(delay_s, PAUSE_S_MAX)
+        self._backoff = Backoff(math.inf, delay_s, max_delay_s, max_retries, jitter=False)
         return self
 
     def set_connection_username(self, username: str) -> Self:
@@ -356,7 +354,7 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
             socket_timeout_s=self._socket_timeout_ms / 1000,
             ca_certificates=self._ca_certificates,
             allow_insecure=self._allow_insecure,
-            pauses=self._pauses,
+            backoff=self._backoff,
         )
         writing = WriterOptions(
             emitter=self._emitter,

@@ -8,7 +8,6 @@ from __future__ import annotations
 import importlib.util
 import logging
 import ssl
-import time
 from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
@@ -17,7 +16,7 @@ from flowyarn.connectors.jdbc.options import JdbcConnectionOptions
 from flowyarn.connectors.jdbc.urls import DRIVERS, parse_url
 from flowyarn.connectors.postgres_errors import refusal_may_pass
 from flowyarn.errors import ConfigurationError, FlowyarnError
-from flowyarn.io.retry import OutageLog, exponential_backoff, sleep
+from flowyarn.io.retry import Backoff, OutageLog, retry
 from flowyarn.system.read_only import is_read_only
 from flowyarn.system.text import printable, shortened
 
@@ -141,30 +140,35 @@ class Database:
         if self.kind in _PACKAGES:
             keywords.setdefault("connect_timeout", _CONNECT_TIMEOUT_S)
         keywords.update(self._learned, **self._url.arguments)
-        outage, delays = OutageLog(logger), exponential_backoff(self._timeout_s)
-        deadline = time.monotonic() + self._timeout_s  # the timeout covers both attempts and delays
-        while True:
-            try:
-                connection = dialect.connect(*arguments, **keywords)
-                if self.driver.__name__ == "pymysql" and not _says_tls(keywords):
-                    self._learned = _mysql_tls(connection)
-                if is_read_only() and self.enforces_read_only:
-                    connection.cursor().execute(_READ_ONLY_SESSION[self.kind])
-                    connection.commit()
-                return connection
-            except self.driver.Error as error:
-                if not self._may_be_back(error):
-                    raise ConfigurationError(
-                        f"the {self.address} refuses the connection: {reason_of(error)}",
-                        hint="check the user name, the password and the database name",
-                    ) from error
-                delay_s = next(delays, None)
-                if delay_s is None or time.monotonic() > deadline:
-                    raise self._failure(
-                        f"the {self.address} is not responding: {reason_of(error)}"
-                    ) from error
-                outage.warn("waiting for the %s reason=%s", self.address, reason_of(error))
-            sleep(delay_s)
+        outage = OutageLog(logger)
+
+        def attempt() -> Any:
+            connection = dialect.connect(*arguments, **keywords)
+            if self.driver.__name__ == "pymysql" and not _says_tls(keywords):
+                self._learned = _mysql_tls(connection)
+            if is_read_only() and self.enforces_read_only:
+                connection.cursor().execute(_READ_ONLY_SESSION[self.kind])
+                connection.commit()
+            return connection
+
+        try:
+            return retry(
+                attempt,
+                self.driver.Error,
+                Backoff(self._timeout_s),
+                is_transient=self._may_be_back,
+                on_retry=lambda error: outage.warn(
+                    "Waiting for the %s reason=%s", self.address, reason_of(error)
+                ),
+            )
+        except self.driver.Error as error:
+            if self._may_be_back(error):
+                message = f"the {self.address} is not responding: {reason_of(error)}"
+                raise self._failure(message) from error
+            raise ConfigurationError(
+                f"the {self.address} refuses the connection: {reason_of(error)}",
+                hint="check the user name, the password and the database name",
+            ) from error
 
     @property
     def enforces_read_only(self) -> bool:

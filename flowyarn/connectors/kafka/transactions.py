@@ -25,6 +25,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
 
 from flowyarn.errors import OutputError
+from flowyarn.io.retry import Backoff, retry
 
 logger = logging.getLogger(__name__)
 
@@ -232,15 +233,8 @@ class TransactionClient:
         return self._with_retry(ask)
 
     def _with_retry(self, call: Callable[[], T]) -> T:
-        end, pause_s = self._now() + RETRY_TIMEOUT_S, _PAUSE_S
-        while True:
-            try:
-                return call()
-            except Unavailable:
-                if self._now() >= end:
-                    raise
-            self._sleep(pause_s)
-            pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+        backoff = Backoff(RETRY_TIMEOUT_S, _PAUSE_S, _PAUSE_S_MAX)
+        return retry(call, Unavailable, backoff, sleep=self._sleep, now=self._now)
 
 
 def _refused(answer: int, name: str) -> OutputError:

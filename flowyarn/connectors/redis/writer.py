@@ -22,9 +22,9 @@ from flowyarn.io.base import SinkWriter
 from flowyarn.io.retry import (
     RETRY_TIMEOUT_S,
     START_RETRY_TIMEOUT_S,
+    Backoff,
     OutageLog,
-    exponential_backoff,
-    sleep,
+    retry,
 )
 from flowyarn.records.batch import RecordBatch
 
@@ -81,24 +81,31 @@ class RedisWriter(SinkWriter):
             OutputError: If an error is not transient, or no command succeeds for `retry_timeout_s`
                 seconds.
         """
-        pauses = exponential_backoff(retry_timeout_s)
-        while True:
-            done, error = self._try(commands)
-            if error is None:
-                return
-            if done:
-                pauses = exponential_backoff(retry_timeout_s)
-            commands = commands[done:]
-            pause_s = next(pauses, None) if _is_passing(error) else None
-            if pause_s is None:
-                raise self._explained(error, commands[0]) from error
-            self._outages.warn(
-                "Cannot write to Redis at %s; retrying %d commands reason=%s",
-                self._address,
-                len(commands),
-                error,
+        accepted = 0
+
+        def attempt() -> None:
+            nonlocal commands, accepted
+            accepted, error = self._try(commands)
+            if error is not None:
+                commands = commands[accepted:]
+                raise error
+
+        try:
+            retry(
+                attempt,
+                exceptions.RedisError,
+                Backoff(retry_timeout_s),
+                is_transient=_is_passing,
+                is_progress=lambda _: accepted > 0,
+                on_retry=lambda error: self._outages.warn(
+                    "Cannot write to Redis at %s; retrying %d commands reason=%s",
+                    self._address,
+                    len(commands),
+                    error,
+                ),
             )
-            sleep(pause_s)
+        except exceptions.RedisError as error:
+            raise self._explained(error, commands[0]) from error
 
     def _try(self, commands: Sequence[Command]) -> tuple[int, exceptions.RedisError | None]:
         """Send one pipeline and return the success count before the first error, and that error."""

@@ -7,12 +7,12 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from decimal import Decimal
-from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from typing import Final, TypeVar
 from urllib.parse import urlencode, urlsplit
 
 from flowyarn.errors import ConfigurationError, FlowyarnError, ServiceError
-from flowyarn.io.retry import RETRY_TIMEOUT_S, OutageLog, exponential_backoff, sleep
+from flowyarn.io.retry import RETRY_TIMEOUT_S, Backoff, OutageLog, retry
+from flowyarn.system.http import HttpClient, Response
 
 T = TypeVar("T")
 
@@ -61,7 +61,7 @@ class ClickHouse:
                 hint="http://localhost:8123",
             )
 
-    def ask(self, query: str, data: bytes | None = None, **settings: object) -> HTTPResponse:
+    def ask(self, query: str, data: bytes | None = None, **settings: object) -> Response:
         """Send a query and return the response, which the caller must read and close.
 
         Args:
@@ -71,34 +71,25 @@ class ClickHouse:
 
         Raises:
             RefusedError: If the server rejects the query.
-            OSError, HTTPException: If the server is unreachable.
+            OSError: If the server is unreachable.
         """
         address = urlsplit(self.url)
         parameters = {"database": self.database, **settings}
         if data is not None:
             parameters["query"] = query
-        connection_class = HTTPSConnection if address.scheme == "https" else HTTPConnection
-        port = address.port or (8443 if address.scheme == "https" else 8123)
-        connection = connection_class(str(address.hostname), port, timeout=TIMEOUT_S)
-        try:
-            connection.request(
+        default_port = ":8443" if address.scheme == "https" else ":8123"
+        server = f"{address.scheme}://{address.netloc}{'' if address.port else default_port}"
+        with HttpClient(server, TIMEOUT_S) as client:
+            response = client.request(
                 "POST",
                 f"{address.path or '/'}?{urlencode(parameters)}",
                 query.encode() if data is None else data,
-                {
-                    "X-ClickHouse-User": self.username,
-                    "X-ClickHouse-Key": self.password,
-                    "Connection": "close",  # the response then owns the connection
-                },
+                {"X-ClickHouse-User": self.username, "X-ClickHouse-Key": self.password},
             )
-            response = connection.getresponse()
-            if response.status != 200:
-                with response:
-                    raise RefusedError(response.read().decode(errors="replace").strip())
-            return response
-        except BaseException:
-            connection.close()
-            raise
+        if response.status != 200:
+            with response:
+                raise RefusedError(response.read().decode(errors="replace").strip())
+        return response
 
     def lines(self, query: str) -> list[str]:
         """Run a query with a small, single-column result and return the values as strings."""
@@ -120,30 +111,27 @@ class ClickHouse:
         Raises:
             kind: If the server rejects the request or is unavailable for `retry_timeout_s` seconds.
         """
-        pauses = exponential_backoff(retry_timeout_s)
-        while True:
-            try:
-                return action()
-            except RefusedError as error:
-                pause_s = next(pauses, None) if error.code in _PASSING else None
-                if pause_s is None:
-                    raise kind(
-                        f"ClickHouse at {self.url} rejected the request", detail=str(error)
-                    ) from error
-                reason: Exception = error
-            except (OSError, HTTPException) as error:
-                pause_s = next(pauses, None)
-                if pause_s is None:
-                    raise kind(
-                        f"ClickHouse at {self.url} cannot be reached",
-                        detail=str(error) or type(error).__name__,
-                        hint="check the URL and that the server is running",
-                    ) from error
-                reason = error
-            _outages.warn(
-                "Request to ClickHouse at %s failed; retrying reason=%s", self.url, reason
+        try:
+            return retry(
+                action,
+                (RefusedError, OSError),
+                Backoff(retry_timeout_s),
+                is_transient=lambda error: (
+                    not isinstance(error, RefusedError) or error.code in _PASSING
+                ),
+                on_retry=lambda error: _outages.warn(
+                    "Request to ClickHouse at %s failed; retrying reason=%s", self.url, error
+                ),
             )
-            sleep(pause_s)
+        except RefusedError as error:
+            message = f"ClickHouse at {self.url} rejected the request"
+            raise kind(message, detail=str(error)) from error
+        except OSError as error:
+            raise kind(
+                f"ClickHouse at {self.url} cannot be reached",
+                detail=str(error) or type(error).__name__,
+                hint="check the URL and that the server is running",
+            ) from error
 
 
 def quoted(name: str) -> str:

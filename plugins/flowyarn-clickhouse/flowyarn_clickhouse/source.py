@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from http.client import HTTPException, HTTPResponse
 from typing import Any, Final
 
 import pyarrow as pa
@@ -17,6 +16,7 @@ from flowyarn.io.split_assigner import FixedSplitEnumerator
 from flowyarn.records.arrow import cast_column
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import DataType, RowType
+from flowyarn.system.http import Response
 from flowyarn_clickhouse.server import ClickHouse, literal, quoted
 
 #: SQL type name -> ClickHouse type to which the server casts the column.
@@ -151,7 +151,7 @@ class _PartitionReader(SplitReader[Partition]):
         self._source = source
         self._split = split
         self._rows = split.position or 0
-        self._answer: HTTPResponse | None = None
+        self._answer: Response | None = None
         self._batches: Any = None
 
     def fetch(self) -> Block:
@@ -178,7 +178,7 @@ class _PartitionReader(SplitReader[Partition]):
                 )
                 self._batches = pa.ipc.open_stream(self._answer)
             return next(self._batches, None)
-        except (OSError, HTTPException, pa.ArrowInvalid) as error:
+        except (OSError, pa.ArrowInvalid) as error:
             self.close()
             raise ConnectionError(f"the response was interrupted: {error}") from error
 

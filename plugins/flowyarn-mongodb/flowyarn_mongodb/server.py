@@ -12,7 +12,7 @@ from pymongo.collection import Collection
 from pymongo.errors import BulkWriteError, ConnectionFailure, OperationFailure, PyMongoError
 
 from flowyarn.errors import ConfigurationError, FlowyarnError
-from flowyarn.io.retry import RETRY_TIMEOUT_S, OutageLog, exponential_backoff, sleep
+from flowyarn.io.retry import RETRY_TIMEOUT_S, Backoff, OutageLog, retry
 
 T = TypeVar("T")
 
@@ -76,25 +76,24 @@ class MongoCollection:
             FlowyarnError: An instance of `kind`, if the server rejects the request or remains
                 unavailable for `retry_timeout_s` seconds.
         """
-        delays = exponential_backoff(retry_timeout_s)
-        while True:
-            try:
-                return action()
-            except PyMongoError as error:
-                delay_s = next(delays, None) if _passes(error) else None
-                if delay_s is None:
-                    problem = (
-                        "cannot be reached" if isinstance(error, ConnectionFailure) else "refuses"
-                    )
-                    raise kind(
-                        f"MongoDB {problem}: collection {self.database}.{self.name}",
-                        detail=_told(error),
-                        hint="check the URI and make sure that the server is running"
-                        if _passes(error)
-                        else None,
-                    ) from error
-                _outages.warn("Retrying MongoDB request reason=%s", _told(error))
-            sleep(delay_s)
+        try:
+            return retry(
+                action,
+                PyMongoError,
+                Backoff(retry_timeout_s),
+                is_transient=_passes,
+                on_retry=lambda error: _outages.warn(
+                    "Request to MongoDB failed; retrying reason=%s", _told(error)
+                ),
+            )
+        except PyMongoError as error:
+            is_down = isinstance(error, ConnectionFailure)
+            problem = "cannot be reached" if is_down else "rejected the request"
+            raise kind(
+                f"MongoDB {problem}: collection {self.database}.{self.name}",
+                detail=_told(error),
+                hint="check the URI and that the server is running" if _passes(error) else None,
+            ) from error
 
 
 def _passes(error: PyMongoError) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import Final
@@ -18,6 +19,7 @@ from flowyarn.hadoop.metastore.client import TOKEN_KIND, Metastore, MetastoreSet
 from flowyarn.hadoop.metastore.tokens import new_token, renew_token
 from flowyarn.hadoop.security.gssapi import Keytab
 from flowyarn.hadoop.security.tokens import Token, container_credentials
+from flowyarn.io.retry import Backoff, retry_async
 from flowyarn.system.clock import SystemClock
 
 logger = logging.getLogger(__name__)
@@ -40,20 +42,27 @@ async def keep_metastore_token(
         hand_out: Distributes new tokens to all containers. None if there is no keytab.
     """
     first = container_credentials().of_kind(TOKEN_KIND)
-    retry_s = PAUSE_MIN_S
-    while first is not None:
-        try:
-            with closing(Metastore(MetastoreSettings.of(), keytab)) as metastore:
-                token = first
-                if hand_out is not None:
-                    token = await asyncio.to_thread(new_token, metastore, user)
-                    hand_out([token])
-                # Only a renewal reports the token's expiration time.
-                end_ms = await asyncio.to_thread(renew_token, metastore, token)
-            logger.info("Refreshed the Hive Metastore token (%s)", "new" if hand_out else "renewed")
-            pause_s = (end_ms - SystemClock().now_ms()) / 1000 * RENEWAL_SHARE
-            retry_s = PAUSE_MIN_S
-        except FlowyarnError as error:
-            logger.warning("Cannot renew the Hive Metastore token; retrying: %s", error)
-            pause_s = retry_s = min(retry_s * 2, PAUSE_MAX_S)
+    if first is None:
+        return
+
+    async def refresh() -> int:
+        with closing(Metastore(MetastoreSettings.of(), keytab)) as metastore:
+            token = first
+            if hand_out is not None:
+                token = await asyncio.to_thread(new_token, metastore, user)
+                hand_out([token])
+            # Only a renewal reports the token's expiration time.
+            return await asyncio.to_thread(renew_token, metastore, token)
+
+    while True:
+        end_ms = await retry_async(
+            refresh,
+            FlowyarnError,
+            Backoff(math.inf, 2 * PAUSE_MIN_S, PAUSE_MAX_S),
+            on_retry=lambda error: logger.warning(
+                "Cannot renew the Hive Metastore token; retrying: %s", error
+            ),
+        )
+        logger.info("Refreshed the Hive Metastore token (%s)", "new" if hand_out else "renewed")
+        pause_s = (end_ms - SystemClock().now_ms()) / 1000 * RENEWAL_SHARE
         await asyncio.sleep(min(max(pause_s, PAUSE_MIN_S), PAUSE_MAX_S))

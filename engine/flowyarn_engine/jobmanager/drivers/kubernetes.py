@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import threading
 from collections.abc import Mapping
 from contextlib import suppress
@@ -15,6 +16,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from flowyarn.errors import ClusterError
+from flowyarn.io.retry import Backoff, retry, retry_async
 from flowyarn.kubernetes.api import KubernetesApi
 from flowyarn.kubernetes.pods import end_reason, node_of, waiting_reason
 from flowyarn_engine.jobmanager.drivers.driver import WorkerListener
@@ -25,8 +27,7 @@ logger = logging.getLogger(__name__)
 #: container's exit after a second or two.
 EXPLAIN_S: Final = 10.0
 #: The initial and maximum delay in seconds for retries with exponential backoff.
-RETRY_FIRST_S: Final = 0.5
-RETRY_LAST_S: Final = 30.0
+_BACKOFF: Final = Backoff(math.inf, first_delay_s=0.5, max_delay_s=30.0)
 #: The maximum number of pod termination reasons retained for `explain`.
 _REASONS_MAX: Final = 100
 
@@ -148,32 +149,36 @@ class KubernetesDriver:
         }
 
     async def _delete(self, name: str) -> None:
-        pause_s = RETRY_FIRST_S
-        while True:
-            try:
-                await asyncio.to_thread(self._api.delete, "pod", name)
-                return
-            except ClusterError as error:
-                logger.warning("Cannot delete pod %s: %s", name, error)
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, RETRY_LAST_S)
+        await retry_async(
+            lambda: asyncio.to_thread(self._api.delete, "pod", name),
+            ClusterError,
+            _BACKOFF,
+            on_retry=lambda error: logger.warning("Cannot delete pod %s: %s", name, error),
+        )
 
     def _watch(self, loop: asyncio.AbstractEventLoop) -> None:
         """Forward pod events to the event loop. Runs in a dedicated thread."""
-        pause_s = RETRY_FIRST_S
-        while not self._closed.is_set():
-            try:
+        received_event = False
+
+        def watch() -> None:
+            nonlocal received_event
+            received_event = False
+            while not self._closed.is_set():
                 for event, resource in self._api.watch("pod", self._selector):
                     if self._closed.is_set():
                         return
-                    pause_s = RETRY_FIRST_S
+                    received_event = True
                     asyncio.run_coroutine_threadsafe(self._saw(event, resource), loop)
-            except ClusterError as error:
-                logger.warning("Cannot watch Kubernetes pods: %s", error)
-                self._closed.wait(pause_s)
-                pause_s = min(2 * pause_s, RETRY_LAST_S)
-            except RuntimeError:  # the event loop has ended meanwhile
-                return
+
+        with suppress(RuntimeError):  # the event loop has ended
+            retry(
+                watch,
+                ClusterError,
+                _BACKOFF,
+                is_progress=lambda _: received_event,
+                on_retry=lambda error: logger.warning("Cannot watch Kubernetes pods: %s", error),
+                sleep=self._closed.wait,
+            )
 
     async def _saw(self, event: str, seen: dict[str, Any]) -> None:
         if event == "LIST":

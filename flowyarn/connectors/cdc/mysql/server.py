@@ -6,7 +6,6 @@ import logging
 import random
 import re
 import ssl
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -14,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 from flowyarn.connectors.cdc.mysql.connection import BinlogServerError
 from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
-from flowyarn.io.retry import OutageLog, exponential_backoff, sleep
+from flowyarn.io.retry import Backoff, OutageLog, retry
 
 if TYPE_CHECKING:
     from pymysql.connections import Connection
@@ -74,25 +73,27 @@ class Server:
         """
         import pymysql
 
-        outage, pauses = OutageLog(logger), exponential_backoff(self.retry_timeout_s)
-        end = (
-            time.monotonic() + self.retry_timeout_s
-        )  # the limit covers both the attempts and the backoff delays
-        while True:
-            try:
-                return self._connected()
-            except (pymysql.Error, RuntimeError) as error:
-                reason = _reason(error)
-                if isinstance(error, RuntimeError) or error.args[0] in _LASTING:
-                    raise ConfigurationError(
-                        f"{self.address} rejected the connection: {reason}",
-                        hint="check the 'username' and 'password' options",
-                    ) from error
-                pause_s = next(pauses, None)
-                if pause_s is None or time.monotonic() > end:
-                    raise InputError(f"cannot connect to {self.address}: {reason}") from error
-                outage.warn("cannot connect to %s; retrying reason=%s", self.address, reason)
-            sleep(pause_s)
+        def is_transient(error: Exception) -> bool:
+            return not isinstance(error, RuntimeError) and error.args[0] not in _LASTING
+
+        outage = OutageLog(logger)
+        try:
+            return retry(
+                self._connected,
+                pymysql.Error,
+                Backoff(self.retry_timeout_s),
+                is_transient=is_transient,
+                on_retry=lambda error: outage.warn(
+                    "Cannot connect to %s; retrying reason=%s", self.address, _reason(error)
+                ),
+            )
+        except (pymysql.Error, RuntimeError) as error:
+            if is_transient(error):
+                raise InputError(f"cannot connect to {self.address}: {_reason(error)}") from error
+            raise ConfigurationError(
+                f"{self.address} rejected the connection: {_reason(error)}",
+                hint="check the 'username' and 'password' options",
+            ) from error
 
     def _connected(self) -> Connection[Any]:
         import pymysql

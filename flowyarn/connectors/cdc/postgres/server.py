@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime
 import logging
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -13,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.connectors.postgres_errors import refusal_may_pass
 from flowyarn.errors import ConfigurationError, InputError
-from flowyarn.io.retry import OutageLog, exponential_backoff, sleep
+from flowyarn.io.retry import Backoff, OutageLog, retry
 
 if TYPE_CHECKING:
     from psycopg import Connection
@@ -88,23 +87,25 @@ class Server:
         """
         import psycopg
 
-        outage, pauses = OutageLog(logger), exponential_backoff(self.retry_timeout_s)
-        end = time.monotonic() + self.retry_timeout_s  # attempts take time too
-        while True:
-            try:
-                return psycopg.connect(self.conninfo, autocommit=True, context=ValueContext())
-            except psycopg.OperationalError as error:
-                reason = str(error).strip()
-                if not refusal_may_pass(reason):
-                    raise ConfigurationError(
-                        f"the {self.address} rejected the connection: {reason}",
-                        hint="check 'username', 'password' and 'database-name'",
-                    ) from error
-                pause_s = next(pauses, None)
-                if pause_s is None or time.monotonic() > end:
-                    raise InputError(f"cannot connect to the {self.address}: {reason}") from error
-                outage.warn("Waiting for the %s reason=%s", self.address, reason)
-            sleep(pause_s)
+        outage = OutageLog(logger)
+        try:
+            return retry(
+                lambda: psycopg.connect(self.conninfo, autocommit=True, context=ValueContext()),
+                psycopg.OperationalError,
+                Backoff(self.retry_timeout_s),
+                is_transient=lambda error: refusal_may_pass(str(error).strip()),
+                on_retry=lambda error: outage.warn(
+                    "Waiting for the %s reason=%s", self.address, str(error).strip()
+                ),
+            )
+        except psycopg.OperationalError as error:
+            reason = str(error).strip()
+            if refusal_may_pass(reason):
+                raise InputError(f"cannot connect to the {self.address}: {reason}") from error
+            raise ConfigurationError(
+                f"the {self.address} rejected the connection: {reason}",
+                hint="check 'username', 'password' and 'database-name'",
+            ) from error
 
     @contextmanager
     def session(self) -> Iterator[Connection[Any]]:

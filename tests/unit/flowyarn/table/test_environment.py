@@ -16,6 +16,7 @@ from flowyarn.datastream.operator_specs import LegacySourceSpec, SourceSpec
 from flowyarn.datastream.stream_execution_environment import effective_options
 from flowyarn.datastream.transformations import walk
 from flowyarn.errors import ConfigurationError, ProgramError, SqlError
+from flowyarn.io.retry import Backoff
 from flowyarn.table import (
     DataTypes,
     EnvironmentSettings,
@@ -440,7 +441,7 @@ def test_elasticsearch_bulk_flush_options_configure_builder():
     assert builder._bytes_max == 42 << 20
     assert builder._actions_max == math.inf
     assert builder._interval_ms == 1000
-    assert builder._pauses == (1, 2, 4, 8, 16, 32, 60, 60)
+    assert builder._backoff == Backoff(math.inf, 1, 60, max_retries=8, jitter=False)
     with pytest.raises(SqlError, match="whole number of megabytes"):
         set_flushing(builder, elasticsearch(**{"max-size": "1000"}))
 

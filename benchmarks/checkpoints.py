@@ -191,12 +191,12 @@ class Job(ABC):
     def end(self) -> None:
         """Stop the job."""
 
-    def log(self, what: str) -> list[list[float]]:
+    def log(self, kind: str) -> list[list[float]]:
         """Return the entries of one kind from the log of the newest function instance."""
         logs = [log.read_text().splitlines() for log in (self.directory / "log").iterdir()]
         nonempty_logs = [log for log in logs if log]
         newest = max(nonempty_logs, key=lambda log: float(log[0].split()[1]), default=[])
-        return [[float(word) for word in line.split()[1:]] for line in newest if what in line]
+        return [[float(word) for word in line.split()[1:]] for line in newest if kind in line]
 
     def lines(self) -> list[Line]:
         """Return the function's progress entries."""
@@ -238,7 +238,7 @@ def await_condition(condition: Callable[[], Any], timeout_s: float = 600) -> Non
         time.sleep(0.02)
 
 
-class OurJob(Job):
+class FlowyarnJob(Job):
     """A flowyarn job on a standalone cluster."""
 
     def __init__(self, directory: Path, case: Case, cluster: run.Cluster) -> None:
@@ -315,7 +315,9 @@ def running(system: str, case: Case, cluster: run.Cluster) -> Iterator[Job]:
     """Start a job, and yield it once every key has state."""
     directory = Path(tempfile.mkdtemp(prefix="fy-bench-"))
     (directory / "log").mkdir()
-    job = OurJob(directory, case, cluster) if system == "flowyarn" else FlinkJob(directory, case)
+    job = (
+        FlowyarnJob(directory, case, cluster) if system == "flowyarn" else FlinkJob(directory, case)
+    )
     try:
         job.await_keys(case.keys)
         yield job
@@ -330,16 +332,16 @@ def running(system: str, case: Case, cluster: run.Cluster) -> Iterator[Job]:
 Figures = dict[str, float]
 
 
-def longest_gaps(job: Job, begun_s: float, seconds: Iterable[float]) -> list[float]:
+def longest_gaps(job: Job, start_s: float, seconds: Iterable[float]) -> list[float]:
     """Return the longest gap (ms) in the second after each of the monotonic times `seconds`.
 
-    Times before `begun_s` are skipped.
+    Times before `start_s` are skipped.
     """
     gaps = [(at_s - length_s, length_s) for at_s, length_s in job.log("gap")]
     return [
         1000 * max((length for at_s, length in gaps if 0 <= at_s - second < 1), default=0)
         for second in seconds
-        if second >= begun_s
+        if second >= start_s
     ]
 
 

@@ -83,12 +83,12 @@ def fill(kind: str, execute: Callable[[str], Any], rows: int) -> None:
     )
 
 
-def copied(database: Database, table: Any) -> Iterator[int]:
+def read_snapshot(database: Database, table: Any) -> Iterator[int]:
     for rows in database.read_chunk(table, None, None):
         yield len(RECORDS.copied(table, rows.rows))
 
 
-def followed(database: Database, tables: Any, position: Any) -> Iterator[int]:
+def read_log(database: Database, tables: Any, position: Any) -> Iterator[int]:
     with closing(database.open_log(tables, position)) as log:
         while True:
             log.keep_alive(None)
@@ -116,8 +116,8 @@ def main() -> None:
         fill(kind, execute, rows)
         start = database.prepare(Startup())
         execute("UPDATE bench SET price = price + 1")
-        copy = per_cpu_second(copied(database, start.tables[0]), rows)
-        log = per_cpu_second(followed(database, start.tables, start.position), rows)
+        copy = per_cpu_second(read_snapshot(database, start.tables[0]), rows)
+        log = per_cpu_second(read_log(database, start.tables, start.position), rows)
         database.release()
         print(f"{kind:<11} {copy:>9,.0f} rows copied, {log:>9,.0f} updates read per CPU-second")
 

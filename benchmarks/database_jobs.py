@@ -44,7 +44,7 @@ _UPDATES_AT_ONCE = 1000
 _KINDS = ("postgresql", "mariadb")
 
 
-def statements(kind: str, what: str, **options: str) -> str:
+def statements(kind: str, phase: str, **options: str) -> str:
     """Write a job's SQL script for both systems and return its path.
 
     In the script, `{file}` is a placeholder for the input.
@@ -63,19 +63,19 @@ def statements(kind: str, what: str, **options: str) -> str:
     table = _TABLE.replace(
         "{options}", ", ".join(f"'{name}' = '{value}'" for name, value in options.items())
     )
-    path = data.DIRECTORY / f"{kind}_{what}.sql"
+    path = data.DIRECTORY / f"{kind}_{phase}.sql"
     path.touch(0o600)  # contains the password
-    path.write_text(table + (_COPY if what == "copy" else _FOLLOW))
+    path.write_text(table + (_COPY if phase == "copy" else _FOLLOW))
     return str(path)
 
 
-def changed(kind: str, execute: Callable[[str], Any], rows: int) -> tuple[str, str]:
+def update_all_rows(kind: str, execute: Callable[[str], Any], rows: int) -> tuple[str, str]:
     """Update all rows, insert a marker, and return the log positions around the updates."""
-    before = place(kind, execute, "bench_log")
+    before = log_position(kind, execute, "bench_log")
     for low in range(0, rows, _UPDATES_AT_ONCE):
         high = low + _UPDATES_AT_ONCE
         execute(f"UPDATE bench SET price = price + 1 WHERE id > {low} AND id <= {high}")
-    after = place(kind, execute, "bench_end")
+    after = log_position(kind, execute, "bench_end")
     execute(
         "INSERT INTO bench SELECT -1, customer, amount, at, name, city, price, note "
         "FROM bench WHERE id = 1"
@@ -83,7 +83,7 @@ def changed(kind: str, execute: Callable[[str], Any], rows: int) -> tuple[str, s
     return before, after
 
 
-def place(kind: str, execute: Callable[[str], Any], name: str) -> str:
+def log_position(kind: str, execute: Callable[[str], Any], name: str) -> str:
     """Return the current end of the log.
 
     For PostgreSQL, this is a new replication slot called `name`. For MariaDB, it is the offset in
@@ -102,7 +102,7 @@ def log_end(execute: Callable[[str], Any]) -> tuple[str, int]:
     return file, offset
 
 
-def compare(what: str, script: str, rows: int, inputs: tuple[str, str], rounds: int) -> None:
+def compare(title: str, script: str, rows: int, inputs: tuple[str, str], rounds: int) -> None:
     """Print the CPU time per row of both systems, and their ratio."""
     command = (sys.executable, str(run.HERE / "sql.py"), "--job", script)
     directories = os.pathsep.join(map(str, (run.HERE, run.HERE.parent, run.HERE.parent / "engine")))
@@ -117,7 +117,7 @@ def compare(what: str, script: str, rows: int, inputs: tuple[str, str], rounds: 
     for _ in range(rounds):
         for contender in contenders:
             measured[contender.name].append(contender.run())
-    print(f"\n{what}", flush=True)
+    print(f"\n{title}", flush=True)
     run.report(contenders, measured)
 
 
@@ -153,7 +153,7 @@ def main() -> None:
             log["scan.startup.mode"] = "specific-offset"
             log |= {"scan.startup.specific-offset.file": log_end(execute)[0]}
             log |= {"scan.startup.specific-offset.pos": "{file}"}
-        script, positions = statements(kind, "log", **log), changed(kind, execute, rows)
+        script, positions = statements(kind, "log", **log), update_all_rows(kind, execute, rows)
         compare(f"{kind}: updates read", script, rows, positions, arguments.rounds)
 
 

@@ -17,12 +17,12 @@ from run import HERE, Cluster, cluster
 OPTION = "taskmanager.network.memory.buffer-debloat.enabled"
 
 
-def run_job(on: Cluster, enabled: bool, *program: str) -> tuple[float, float]:
+def run_job(target_cluster: Cluster, enabled: bool, *program: str) -> tuple[float, float]:
     """Run a program and return the wall time and the cluster's CPU time, in seconds."""
-    flow = [str(HERE.parent / "scripts" / "flow"), "run", "-m", on.rest, "-p", "2"]
-    cpu_before_s = on.cpu_s()
-    client = measure.run([*flow, f"-D{OPTION}={enabled}", *program], **on.environment)
-    return client.wall_s, on.cpu_s() - cpu_before_s
+    flow = [str(HERE.parent / "scripts" / "flow"), "run", "-m", target_cluster.rest, "-p", "2"]
+    cpu_before_s = target_cluster.cpu_s()
+    client = measure.run([*flow, f"-D{OPTION}={enabled}", *program], **target_cluster.environment)
+    return client.wall_s, target_cluster.cpu_s() - cpu_before_s
 
 
 def main() -> None:

@@ -41,7 +41,7 @@ from flowyarn_engine.graph import job_graph_pb2 as jg
 from flowyarn_engine.network.connect import DataPlane
 from flowyarn_engine.network.elements import EndOfInput
 from flowyarn_engine.rpc import control_pb2 as pb
-from flowyarn_engine.rpc.certificates import certificates_of
+from flowyarn_engine.rpc.certificates import issue_certificates
 from flowyarn_engine.taskmanager.process.slot import GC_THRESHOLD
 from flowyarn_engine.taskmanager.process.zygote_client import child_environment
 from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox
@@ -62,7 +62,7 @@ WAYS: dict[str, dict[str, Any]] = {
     "tcp": {"bind_host": "127.2"},
     "tls": {
         "bind_host": "127.0.0.2",
-        "certificates": pb.Certificates(**vars(certificates_of(b"s" * 32))),
+        "certificates": pb.Certificates(**vars(issue_certificates(b"s" * 32))),
     },
 }
 

@@ -40,7 +40,7 @@ PARALLELISM: Final = (2, 3)
 #: Coprime with any round number of keys, so the first `keys` numbers map to distinct keys.
 STEP: Final = 514_229
 #: Once all keys have state, the source pauses after this many records to keep the load low.
-CALM_RECORDS: Final = 50
+RECORDS_PER_PAUSE: Final = 50
 RETRY_TIMEOUT_S: Final = 120.0
 
 
@@ -56,7 +56,7 @@ class Numbers(SourceFunction):
         while self.running:
             ctx.collect(number * STEP % self.keys)
             number += 1
-            if number > self.keys and number % CALM_RECORDS == 0:
+            if number > self.keys and number % RECORDS_PER_PAUSE == 0:
                 time.sleep(0.001)
 
     def cancel(self) -> None:
@@ -108,15 +108,15 @@ class Job:
         seen = self._completed()
         self._await(lambda: self._completed() > seen + 1)  # one started after all keys had state
 
-    def ask(self, path: str = "") -> Any:
+    def rest_get(self, path: str = "") -> Any:
         """Return the response of the job's REST endpoint at `path`."""
         return connect(self._options).get(f"/jobs/{self.id}{path}")
 
     def _counted(self) -> int:
-        return int(self.ask()["vertices"][1]["metrics"]["read-records"])
+        return int(self.rest_get()["vertices"][1]["metrics"]["read-records"])
 
     def _completed(self) -> int:
-        return int(self.ask("/checkpoints")["counts"]["completed"])
+        return int(self.rest_get("/checkpoints")["counts"]["completed"])
 
     def await_records(self, since_s: float, parallelism: int) -> float:
         """Return the seconds from `since_s` until every restarted task has received a record."""

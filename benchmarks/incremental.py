@@ -52,11 +52,11 @@ class State:
             value.update(value_of(backend.key))
 
 
-def timed(what: str, call: Callable[[], T]) -> T:
+def timed(label: str, call: Callable[[], T]) -> T:
     """Run `call`, print this thread's CPU time for it, and return its result."""
     start_s = time.thread_time()
     result = call()
-    print(f"| {what} | {time.thread_time() - start_s:.3f} s |", flush=True)
+    print(f"| {label} | {time.thread_time() - start_s:.3f} s |", flush=True)
     return result
 
 

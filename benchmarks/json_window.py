@@ -31,8 +31,8 @@ class EventTime(TimestampAssigner):
         return value[1]
 
 
-def hotter(one, other):
-    return one if one[2] >= other[2] else other
+def hotter(first, second):
+    return first if first[2] >= second[2] else second
 
 
 def main():

@@ -32,7 +32,7 @@ from flowyarn.datastream.state import ValueStateDescriptor
 from flowyarn.io.discard import DiscardingSink
 
 
-class Slowly(MapFunction):
+class Throttle(MapFunction):
     """Passes each key once at full speed, then throttles to 100 records per second."""
 
     def __init__(self, keys: int) -> None:
@@ -44,7 +44,7 @@ class Slowly(MapFunction):
         return value
 
 
-class Keep(KeyedProcessFunction):
+class StoreAndVerify(KeyedProcessFunction):
     """Stores a value for each key and verifies that the value is not lost."""
 
     def __init__(self, keys: int, value_bytes: int, directory: Path) -> None:
@@ -92,11 +92,11 @@ def measured(directory: Path, gigabytes: float, value_bytes: int, cluster: run.C
     )
     source = NumberSequenceSource(0, 1 << 60)
     numbers = env.from_source(source, WatermarkStrategy.no_watermarks(), "numbers")
-    throttled = numbers.set_parallelism(1).map(Slowly(keys), output_type=Types.LONG())
+    throttled = numbers.set_parallelism(1).map(Throttle(keys), output_type=Types.LONG())
     verified = (
         throttled.set_parallelism(1)
         .key_by(lambda value: value % keys)
-        .process(Keep(keys, value_bytes, log))
+        .process(StoreAndVerify(keys, value_bytes, log))
     )
     verified.sink_to(DiscardingSink())
     client = env.execute_async("large state")
@@ -111,12 +111,12 @@ def measured(directory: Path, gigabytes: float, value_bytes: int, cluster: run.C
             3_000,
         )
 
-    def told(what: str) -> None:
+    def report_phase(phase: str) -> None:
         nonlocal start_s
         size_gb = (
             sum(entry.stat().st_size for entry in directory.rglob("checkpoints/*/shared/*")) / 1e9
         )
-        print(f"{what}: {time.monotonic() - start_s:.1f} s; checkpoint size {size_gb:.2f} GB")
+        print(f"{phase}: {time.monotonic() - start_s:.1f} s; checkpoint size {size_gb:.2f} GB")
         history = client._rest.get(f"/jobs/{client.get_job_id()}/checkpoints")["history"]
         completed = [entry for entry in reversed(history) if entry["status"] == "COMPLETED"][-4:]
         sizes = [round(entry["checkpointed_size"] / 1e6, 1) for entry in completed]
@@ -130,19 +130,19 @@ def measured(directory: Path, gigabytes: float, value_bytes: int, cluster: run.C
         await_condition(lambda: client._rest.get(path)["counts"]["completed"] >= target, 3_000)
 
     await_tasks(2)
-    told(f"{keys:,} keys written")
+    report_phase(f"{keys:,} keys written")
     await_checkpoints(4)
-    told("four checkpoints")
+    report_phase("four checkpoints")
     os.kill(int(next(log.iterdir()).name.partition("-")[0]), signal.SIGKILL)
     await_tasks(2)
-    told("recovery after killing a slot process")
+    report_phase("recovery after killing a slot process")
     await_checkpoints(2)
     start_s = time.monotonic()
     client._rest.patch(f"/jobs/{client.get_job_id()}/rescaling?parallelism=3")
     await_tasks(3)
-    told("parallelism 3")
+    report_phase("parallelism 3")
     await_checkpoints(2)
-    told("two checkpoints")
+    report_phase("two checkpoints")
     client.cancel().result()
     await_condition(lambda: not list((directory / "checkpoints").iterdir()))
 

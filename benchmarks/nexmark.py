@@ -310,7 +310,7 @@ def contenders(name: str, path: Path, records: float) -> list[run.Contender]:
     return [ours, run.flink(name, path, tiny, 1, records, program="Nexmark")]
 
 
-def _printed(line: str) -> str:
+def _normalize_output(line: str) -> str:
     """Normalize a printed record, because untyped tuples are printed in Python's format."""
     parts = [part.strip(" '()") for part in line.split(",")]
     return ",".join(repr(float(part)) if "." in part else part for part in parts)
@@ -323,7 +323,9 @@ def results(name: str, path: Path) -> tuple[list[str], list[str]]:
     printed = io.StringIO()
     with contextlib.redirect_stdout(printed):
         execute(name, str(path), show=True)
-    both = [sorted(map(_printed, text.splitlines())) for text in (printed.getvalue(), theirs)]
+    both = [
+        sorted(map(_normalize_output, text.splitlines())) for text in (printed.getvalue(), theirs)
+    ]
     if name in ("q4", "q6"):  # auctions that expire together may do so in any order
         both = [[str(len(lines))] for lines in both]
     return both[0], both[1]

@@ -35,7 +35,7 @@ import measure
 import pyarrow as pa
 import pyarrow.csv
 import pyarrow.parquet
-from people import PEOPLE
+from people import USER_JOBS
 
 from flowyarn.common import Duration, Row, Time, Types, WatermarkStrategy
 from flowyarn.common.watermark_strategy import TimestampAssigner
@@ -724,7 +724,7 @@ def _written() -> list[Any]:
 # --------------------------------------------------------------------------------- user-style jobs
 
 
-def _of_people(job: Any, loop: Any) -> tuple[Any, Any]:
+def _adapt_user_job(job: Any, loop: Any) -> tuple[Any, Any]:
     """Adapt a job and its loop from `people.py` to the signatures used in this module."""
 
     def run(env: Any, count: int) -> list[Any]:
@@ -758,14 +758,14 @@ JOBS: dict[str, tuple[Callable[[Any, int], list[Any]], Callable[[int], list[Any]
         (wide_csv, wide_csv_loop),
         (parquet_copy, parquet_copy_loop),
         (every_second, every_second_loop),
-        *[_of_people(*pair) for pair in PEOPLE],
+        *[_adapt_user_job(*pair) for pair in USER_JOBS],
     )
 }
 
 
 #: Last measured CPU ratio of each job to its loop (see RESULTS.md). The joins were measured with
 #: 120,000 records.
-KNOWN = {
+EXPECTED_RATIOS = {
     "side_outputs": 1.6,
     "sessions": 1.7,
     "sliding": 1.1,
@@ -806,14 +806,14 @@ def answers(name: str, count: int) -> tuple[list[str], list[str]]:
     streams = job(env, count)
     if not streams:
         env.execute(name)
-        return sorted(map(_shown, _written())), sorted(map(_shown, loop(count)))
+        return sorted(map(_format_record, _written())), sorted(map(_format_record, loop(count)))
     merged = streams[0].union(*streams[1:]) if len(streams) > 1 else streams[0]
     with merged.execute_and_collect() as results:
-        job_results = sorted(map(_shown, results))
-    return job_results, sorted(map(_shown, loop(count)))
+        job_results = sorted(map(_format_record, results))
+    return job_results, sorted(map(_format_record, loop(count)))
 
 
-def _shown(record: Any) -> str:
+def _format_record(record: Any) -> str:
     """Format a record, rounding floats because merging partial sums changes the summation order."""
     values = record.values() if isinstance(record, dict) else record
     values = values if isinstance(values, Iterable) else [values]
@@ -835,7 +835,7 @@ def _work(name: str, count: int) -> None:
         print(_cpu_s(_run, job, count) - _cpu_s(_run, job, 10), flush=True)
 
 
-def _beside(directory: Path, names: list[str], count: int, rounds: int) -> None:
+def _compare_checkouts(directory: Path, names: list[str], count: int, rounds: int) -> None:
     """Print the CPU time of each job in this checkout relative to another checkout."""
     here = Path(__file__).resolve().parent.parent
     print(
@@ -886,13 +886,13 @@ def main() -> None:
         "--job", choices=JOBS, help="run one job per line of stdin and print its CPU seconds"
     )
     arguments = parser.parse_args()
-    arguments.only = arguments.only or list(KNOWN if arguments.guard else JOBS)
+    arguments.only = arguments.only or list(EXPECTED_RATIOS if arguments.guard else JOBS)
     count = arguments.records
     if arguments.job:
         _work(arguments.job, count)
         return
     if arguments.beside:
-        _beside(arguments.beside.resolve(), arguments.only, count, arguments.rounds)
+        _compare_checkouts(arguments.beside.resolve(), arguments.only, count, arguments.rounds)
         return
     if arguments.check:
         wrong = [name for name in arguments.only if len(set(map(tuple, answers(name, count)))) > 1]
@@ -911,8 +911,10 @@ def main() -> None:
             speeds.append(count / job_s / 1000)
         speed = statistics.median(speeds)
         print(f"| {name} | {speed:.0f} | {measure.spread(ratios)} |", flush=True)
-        if min(ratios) > _SLOWER * KNOWN.get(name, float("inf")):
-            slower.append(f"{name}: {min(ratios):.1f} times the loop's CPU, expected {KNOWN[name]}")
+        if min(ratios) > _SLOWER * EXPECTED_RATIOS.get(name, float("inf")):
+            slower.append(
+                f"{name}: {min(ratios):.1f} times the loop's CPU, expected {EXPECTED_RATIOS[name]}"
+            )
     if arguments.guard and slower:
         sys.exit("\n".join(["jobs that became more than 50% slower:", *slower]))
 

@@ -254,16 +254,16 @@ class _InOrder(KeyedProcessFunction):
 
     def open(self, runtime_context: Any) -> None:
         descriptor = ValueStateDescriptor("held", Types.PICKLED_BYTE_ARRAY())
-        self.held = runtime_context.get_state(descriptor)
+        self.buffer = runtime_context.get_state(descriptor)
 
     def process_element(self, value: Any, ctx: Any) -> None:
-        self.held.update((self.held.value() or []) + [value])
+        self.buffer.update((self.buffer.value() or []) + [value])
         ctx.timer_service().register_event_time_timer(value[1])
 
     def on_timer(self, timestamp: int, ctx: Any) -> Iterator[Any]:
-        buffered = sorted(self.held.value() or [], key=lambda record: record[1])
+        buffered = sorted(self.buffer.value() or [], key=lambda record: record[1])
         yield from [record for record in buffered if record[1] <= timestamp]
-        self.held.update([record for record in buffered if record[1] > timestamp])
+        self.buffer.update([record for record in buffered if record[1] > timestamp])
 
 
 def in_order(lines: Any, timed: Any) -> Any:
@@ -429,7 +429,7 @@ def features_loop(readings: Iterable[str]) -> Iterator[Any]:
 
 
 #: Pairs of a job and its baseline loop.
-PEOPLE = (
+USER_JOBS = (
     (json_rows, json_rows_loop),
     (row_windows, row_windows_loop),
     (overlapping, overlapping_loop),

@@ -371,8 +371,8 @@ def report(contenders: list[Contender], rounds: dict[str, list[tuple[float, floa
     print(f"\n| | CPU {unit} | wall {unit} | CPU / first row | wall / first row |")
     print("|---|---|---|---|---|")
 
-    def each(one: Contender, figure: int) -> list[float]:
-        return [run[figure] / one.records for run in rounds[one.name]]
+    def each(contender: Contender, figure: int) -> list[float]:
+        return [run[figure] / contender.records for run in rounds[contender.name]]
 
     for contender in contenders:
         cells = [measure.spread([value * scale for value in each(contender, i)], 3) for i in (1, 0)]

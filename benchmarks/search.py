@@ -61,7 +61,7 @@ def flowyarn(address: str, count: int) -> None:
 CONTENDERS = {"client": client, "flowyarn": flowyarn}
 
 
-def ask(method: str, url: str, body: object = None) -> dict[str, int]:
+def request_json(method: str, url: str, body: object = None) -> dict[str, int]:
     content = None if body is None else json.dumps(body).encode()
     headers = {"Content-Type": "application/json"}
     request = urllib.request.Request(url, content, headers, method=method)
@@ -89,15 +89,15 @@ def main() -> None:
     for number in range(options.rounds):
         for name in list(CONTENDERS)[:: 1 if number % 2 else -1]:
             settings = {"number_of_shards": 1, "number_of_replicas": 0}
-            ask("PUT", index, {"settings": settings})
+            request_json("PUT", index, {"settings": settings})
             command = [sys.executable, __file__, "--run", name, "--address", options.address]
             wall_s, cpu_s = map(
                 float, run([*command, "--documents", str(options.documents)]).output.split()
             )
             times[name].append((wall_s, cpu_s))
-            ask("POST", f"{index}/_refresh")
-            assert ask("GET", f"{index}/_count")["count"] == options.documents + 1
-            ask("DELETE", index)
+            request_json("POST", f"{index}/_refresh")
+            assert request_json("GET", f"{index}/_count")["count"] == options.documents + 1
+            request_json("DELETE", index)
     for name, measured in times.items():
         wall_us = [wall_s / options.documents * 1e6 for wall_s, _ in measured]
         cpu_us = [cpu_s / options.documents * 1e6 for _, cpu_s in measured]

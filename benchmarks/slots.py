@@ -102,7 +102,7 @@ class Jobs:
         self.cluster = cluster
         self.directory = Path(cluster.environment["FLOW_PID_DIR"])
 
-    def ask(self, path: str) -> Any:
+    def get_json(self, path: str) -> Any:
         """Send a GET request to the REST API and return the parsed JSON response."""
         with urllib.request.urlopen(f"http://{self.cluster.rest}{path}", timeout=30) as answer:
             return json.load(answer)
@@ -113,14 +113,14 @@ class Jobs:
         self.cluster.script("flow", "run", *arguments, "--job", name, str(number))
         until = time.monotonic() + STARTED_WITHIN_S
         while time.monotonic() < until:
-            ids = [job["id"] for job in self.ask("/jobs")["jobs"]]
+            ids = [job["id"] for job in self.get_json("/jobs")["jobs"]]
             if len(ids) == number and all(self._runs(job_id) for job_id in ids):
                 return ids
             time.sleep(0.5)
         raise SystemExit(f"the jobs did not start within {STARTED_WITHIN_S:.0f} s")
 
     def _runs(self, job_id: str) -> bool:
-        vertices = self.ask(f"/jobs/{job_id}")["vertices"]
+        vertices = self.get_json(f"/jobs/{job_id}")["vertices"]
         return all(vertex["status"] == "RUNNING" for vertex in vertices)
 
 
@@ -135,13 +135,13 @@ def with_slots(slots: int, seconds: float) -> None:
             jobs = Jobs(started)
             (job_id,) = jobs.submit("exchange", 1, slots)
             time.sleep(seconds)
-            history = jobs.ask(f"/jobs/{job_id}/checkpoints")["history"]
+            history = jobs.get_json(f"/jobs/{job_id}/checkpoints")["history"]
             durations_s = [
                 done["end_to_end_duration"] / 1000
                 for done in history
                 if done["status"] == "COMPLETED"
             ]
-            read = jobs.ask(f"/jobs/{job_id}")["vertices"][1]["metrics"]["read-records"]
+            read = jobs.get_json(f"/jobs/{job_id}")["vertices"][1]["metrics"]["read-records"]
             memory_mib = map(occupied_mib, processes(jobs.directory, "taskexecutor"))
             slot_mib = median(sorted(memory_mib)[-slots:])
     summary = (

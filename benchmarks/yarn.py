@@ -61,7 +61,7 @@ with skein.Client(security=skein.Security.new_credentials(), log_level="ERROR") 
 
 
 #: Suffixes of HDFS files that are not uploaded by the job submission.
-_NOT_OURS = ("/jobmanager.json", "/token")
+_NOT_UPLOADED_SUFFIXES = ("/jobmanager.json", "/token")
 
 
 def flow(*arguments: object) -> str:
@@ -105,7 +105,7 @@ def running(cluster: YarnCluster, job_id: str) -> tuple[float, float]:
         time.sleep(0.02)
 
 
-def cluster_of_its_own(program: Path) -> tuple[float, float]:
+def run_per_job_cluster(program: Path) -> tuple[float, float]:
     """Run a program on a per-job cluster and return (seconds until running, MB uploaded)."""
     before = set(stored())
     start_time = time.time()
@@ -115,7 +115,7 @@ def cluster_of_its_own(program: Path) -> tuple[float, float]:
     cluster = YarnCluster({}, application_id)
     _, ran = running(cluster, job_id)
     new = {name: size for name, size in stored().items() if name not in before}
-    uploaded = sum(size for name, size in new.items() if not name.endswith(_NOT_OURS))
+    uploaded = sum(size for name, size in new.items() if not name.endswith(_NOT_UPLOADED_SUFFIXES))
     flow("cancel", "-yid", application_id, job_id)
     wait_for_end(cluster)
     return ran - start_time, uploaded / 1e6
@@ -142,8 +142,8 @@ def session(program: Path, rounds: int) -> dict[str, list[float]]:
     named = ("-yid", cluster.application_id)
     figures: dict[str, list[float]] = {}
 
-    def note(what: str, figure: float) -> None:
-        figures.setdefault(what, []).append(figure)
+    def note(label: str, figure: float) -> None:
+        figures.setdefault(label, []).append(figure)
 
     try:
         note("TaskManager and zygote, no slot in use (MB)", memory(cluster, "yarn.task_manager"))
@@ -184,9 +184,9 @@ def timed(work: Callable[[], Any]) -> float:
     return time.perf_counter() - start_time
 
 
-def row(what: str, figures: Iterable[float]) -> str:
+def row(label: str, figures: Iterable[float]) -> str:
     values = sorted(figures)
-    return f"| {what} | {statistics.median(values):.2f} [{values[0]:.2f}..{values[-1]:.2f}] |"
+    return f"| {label} | {statistics.median(values):.2f} [{values[0]:.2f}..{values[-1]:.2f}] |"
 
 
 def main() -> None:
@@ -199,11 +199,11 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         program = Path(directory, "job.py")
         program.write_text(JOB)
-        cluster_of_its_own(program)
+        run_per_job_cluster(program)
         alone, ours, uploads = [], [], []
         for _ in range(rounds):
             alone.append(skein_alone())
-            took, uploaded = cluster_of_its_own(program)
+            took, uploaded = run_per_job_cluster(program)
             ours.append(took)
             uploads.append(uploaded)
         figures = session(program, rounds)

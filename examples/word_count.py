@@ -21,9 +21,9 @@ def split(line):
         yield word, 1
 
 
-def most_frequent(some, others):
+def most_frequent(counts, other_counts):
     """Merge two lists of `(word, count)` pairs and return the ten most frequent words."""
-    return sorted(some + others, key=lambda count: (-count[1], count[0]))[:10]
+    return sorted(counts + other_counts, key=lambda count: (-count[1], count[0]))[:10]
 
 
 def word_count(input_path, output_path):

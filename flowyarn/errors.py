@@ -189,9 +189,9 @@ class JobSuspendedError(JobCancelledError):
     """A job ended without being cancelled because its host, such as its cluster, shut down."""
 
     @classmethod
-    def because(cls, job_id: str, why: str, hint: str) -> JobSuspendedError:
+    def because(cls, job_id: str, cause: str, hint: str) -> JobSuspendedError:
         """Create the error from the reason a cluster reported. Empty strings mean unknown."""
-        reason = f": {why}" if why else ""
+        reason = f": {cause}" if cause else ""
         return cls(f"job {job_id} was suspended{reason}", hint=hint or None)
 
 

@@ -24,7 +24,7 @@ _ABSENT_CONNECTORS: Final = {
 }
 
 #: Maps patterns of qualified names, without the `flowyarn.` prefix, to suggested alternatives.
-_INSTEAD: Final = {
+_ALTERNATIVES: Final = {
     r"datastream\.connectors\.(?i:mongo).*": "MongoDB is in the package flowyarn-mongodb",
     r"datastream\.data_stream\._get_\w+_operator": "call map, flat_map or process on the stream",
     r"datastream\.functions\.Internal\w+": "window functions use ProcessWindowFunction.Context",
@@ -45,10 +45,10 @@ _INSTEAD: Final = {
 }
 
 
-def _instead(name: str) -> str | None:
+def _suggest_alternative(name: str) -> str | None:
     relative_name = name.removeprefix("flowyarn.")
     suggestions = [
-        advice for pattern, advice in _INSTEAD.items() if re.fullmatch(pattern, relative_name)
+        advice for pattern, advice in _ALTERNATIVES.items() if re.fullmatch(pattern, relative_name)
     ]
     return f"{name} is not available: {suggestions[0]}" if suggestions else None
 
@@ -61,7 +61,7 @@ def no_attribute(module: str, name: str) -> NoReturn:
             message of an `AttributeError`.
         AttributeError: If the name is unknown.
     """
-    message = _instead(f"{module}.{name}")
+    message = _suggest_alternative(f"{module}.{name}")
     if message is not None:
         raise ImportError(message)
     raise AttributeError(f"module {module!r} has no attribute {name!r}")
@@ -69,7 +69,7 @@ def no_attribute(module: str, name: str) -> NoReturn:
 
 def explanation(name: str) -> str | None:
     """Return the reason that a module or package member is missing, or None if unknown."""
-    if name.startswith("flowyarn.") and (message := _instead(name)) is not None:
+    if name.startswith("flowyarn.") and (message := _suggest_alternative(name)) is not None:
         return message
     if name.startswith(_CONNECTORS):
         connector_name = name.removeprefix(_CONNECTORS).lower()

@@ -14,7 +14,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Final
 
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 
 _NAME: Final = "pyflink"
 _OURS: Final = "flowyarn"
@@ -53,7 +53,7 @@ class PyFlinkNames(MetaPathFinder, Loader):
             raise ModuleNotFoundError(f"flowyarn has no module {spec.name}") from None
         if self._announces:
             self._announces = False
-            say("The program imports pyflink; using flowyarn instead.")
+            print_to_stderr("The program imports pyflink; using flowyarn instead.")
         self._specs[spec.name] = module.__spec__
         return module
 

@@ -26,8 +26,8 @@ class DiscardSink(DynamicSink):
 def word_count(lines):
     words = op.flat_map("split", lines, lambda line: [(word, 1) for word in line.split()])
 
-    def count(state, one):
-        state = (state or 0) + one
+    def count(state, increment):
+        state = (state or 0) + increment
         return state, state
 
     return op.stateful_map("count", words, count)

@@ -87,7 +87,7 @@ class Graph:
         self.nodes = _reachable(compiler.sequence(stages, Node("", NodeKind.END), None))
         #: The maximum duration of a match, in milliseconds.
         self.within_ms = compiler.within_ms
-        _check_rounds(self.nodes)
+        _check_empty_cycles(self.nodes)
         for node in self.nodes:
             if self.within_ms is not None and (node.gap_ms or 0) > self.within_ms:
                 raise ProgramError(
@@ -113,7 +113,7 @@ def _reachable(first: Node) -> list[Node]:
     return list(nodes)
 
 
-def _check_rounds(nodes: list[Node]) -> None:
+def _check_empty_cycles(nodes: list[Node]) -> None:
     """Reject cycles that consume no event, because they would never terminate."""
     done: set[Node] = set()
 
@@ -177,7 +177,7 @@ class _Compiler:
         self.within_ms: int | None = None
         self._stops: dict[str, Node] = {}
         #: Names of the stages that already have a node.
-        self._begun: set[str] = set()
+        self._seen_stages: set[str] = set()
         #: Maps the node after a greedy loop to the node to use once `until` has ended the loop.
         self._freed: dict[Node, Node] = {}
 
@@ -202,7 +202,7 @@ class _Compiler:
 
     def _not_next(self, place: _Place, sink: Node) -> Node:
         node = Node(place.stage.name, gap_ms=place.stage.previous_ms)
-        unwanted = _wanted(place, place.stage)
+        unwanted = _take_condition(place, place.stage)
         # A match that ends with `not_next` completes only when another event arrives and is not the
         # forbidden event.
         action = Action.IGNORE if sink.kind is NodeKind.END else Action.PROCEED
@@ -212,7 +212,7 @@ class _Compiler:
 
     def _not_until_the_end(self, place: _Place) -> Node:
         node = Node(place.stage.name, NodeKind.PENDING, place.stage.previous_ms)
-        unwanted = _wanted(place, place.stage)
+        unwanted = _take_condition(place, place.stage)
         node.add(Action.PROCEED, self._stop(place, place.stage), unwanted)
         node.add(Action.IGNORE, node, _not(unwanted))
         return node
@@ -222,13 +222,13 @@ class _Compiler:
 
     def _add_nots(self, place: _Place, node: Node) -> None:
         for stage in place.nots():
-            node.add(Action.PROCEED, self._stop(place, stage), _wanted(place, stage))
+            node.add(Action.PROCEED, self._stop(place, stage), _take_condition(place, stage))
 
     def _add_following_not(self, place: _Place, node: Node) -> None:
         """Add a stop edge to a loop node if a `not_followed_by` stage follows the loop."""
         stage = place.following
         if stage is not None and stage.kind is StageKind.NOT_FOLLOWED_BY:
-            node.add(Action.PROCEED, self._stop(place, stage), _wanted(place, stage))
+            node.add(Action.PROCEED, self._stop(place, stage), _take_condition(place, stage))
 
     def _without_nots(self, place: _Place, sink: Node) -> Node:
         """Return `sink` without the stop edges of the NOT patterns before an optional stage.
@@ -264,8 +264,8 @@ class _Compiler:
 
         As in Flink, the time limit between events applies to all nodes of a stage except the last.
         """
-        last = stage.name not in self._begun
-        self._begun.add(stage.name)
+        last = stage.name not in self._seen_stages
+        self._seen_stages.add(stage.name)
         gap_ms = stage.previous_ms if not stage.quantified else None if last else stage.between_ms
         return Node(stage.name, gap_ms=gap_ms)
 
@@ -277,7 +277,7 @@ class _Compiler:
         elif stage.quantified:
             first = self._times(place, sink, sink, stage.at_most)
         else:
-            take = _wanted(place, stage)
+            take = _take_condition(place, stage)
             first = self._once(place, sink, sink, take, _ignored(place), stage.optional)
         self._add_nots(place, first)
         return first
@@ -285,10 +285,10 @@ class _Compiler:
     def _times(self, place: _Place, sink: Node, leave: Node, most: int) -> Node:
         """Build nodes for up to `most` repetitions, with an exit once the minimum is reached."""
         stage = place.stage
-        take = _unless(stage.until, _wanted(place, stage))
+        take = _unless(stage.until, _take_condition(place, stage))
         ignore = _inner_ignored(place)
         if stage.greedy and most > stage.at_least:
-            _keep_from(sink, take)
+            _reserve_for_greedy(sink, take)
         for count in range(most, 1, -1):
             may_leave = count > stage.at_least
             sink = self._once(place, sink, leave, take, ignore, may_leave, inner=True)
@@ -298,7 +298,7 @@ class _Compiler:
     def _loop(self, place: _Place, sink: Node) -> Node:
         """Build a loop that accepts any number of further events and then leads to `sink`."""
         stage = place.stage
-        proceed = _on(place)
+        proceed = _proceed_condition(place)
         if stage.group is not None:
             repeat_node = self._node(stage)
             first = self.sequence(stage.group, repeat_node, place, first_round=False)
@@ -306,13 +306,13 @@ class _Compiler:
             repeat_node.add(Action.PROCEED, first, proceed)
             return first
         node = self._node(stage)
-        take = _unless(stage.until, _wanted(place, stage))
+        take = _unless(stage.until, _take_condition(place, stage))
         ignore = _inner_ignored(place)
         if stage.greedy and stage.until is not None:
             self._freed[sink] = _copy(sink)
         self._leave(place, node, sink)
         if stage.greedy:
-            _keep_from(sink, _wanted(place, stage))
+            _reserve_for_greedy(sink, _take_condition(place, stage))
         node.add(Action.TAKE, node, take)
         self._add_following_not(place, node)
         if ignore is not None:
@@ -331,7 +331,7 @@ class _Compiler:
         Once `until` has ended a greedy loop, the loop no longer withholds events from later stages.
         """
         stage = place.stage
-        proceed = _on(place)
+        proceed = _proceed_condition(place)
         if stage.greedy and stage.until is not None:
             node.add(
                 Action.PROCEED, self._freed.get(sink, sink), _both(proceed, _meets(stage.until))
@@ -351,7 +351,7 @@ class _Compiler:
     ) -> Node:
         """Build nodes for one event or group iteration, followed by `sink` (`leave` if skipped)."""
         stage = place.stage
-        proceed = _on(place)
+        proceed = _proceed_condition(place)
         if stage.group is not None:
             first = self.sequence(stage.group, sink, place, first_round=not inner)
             if optional:
@@ -384,7 +384,7 @@ def _copy(node: Node) -> Node:
     return copy
 
 
-def _keep_from(sink: Node, take: Test) -> None:
+def _reserve_for_greedy(sink: Node, take: Test) -> None:
     """Prevent the edges of `sink` from matching events that a greedy stage can accept."""
     for edge in sink.edges:
         edge.test = _both(edge.test, _not(take))
@@ -393,11 +393,11 @@ def _keep_from(sink: Node, take: Test) -> None:
 # --------------------------------------------------------------------------------- edge conditions
 
 
-def _wanted(place: _Place, stage: Stage) -> Test:
+def _take_condition(place: _Place, stage: Stage) -> Test:
     return _unless(_until_of_group(place), _meets(stage.condition))
 
 
-def _on(place: _Place) -> Test:
+def _proceed_condition(place: _Place) -> Test:
     return _unless(_until_of_group(place), always)
 
 
@@ -437,10 +437,10 @@ def _not(test: Test) -> Test:
     return lambda look: not test(look)
 
 
-def _both(one: Test, other: Test) -> Test:
-    if one is always:
-        return other
-    return lambda look: one(look) and other(look)
+def _both(first: Test, second: Test) -> Test:
+    if first is always:
+        return second
+    return lambda look: first(look) and second(look)
 
 
 def _unless(until: Condition | None, test: Test) -> Test:

@@ -47,7 +47,7 @@ class Run(NamedTuple):
     #: The timestamps of the first and last events, in milliseconds.
     start_time: int = 0
     last_time: int = 0
-    taken: tuple[MatchedEvent, ...] = ()
+    events: tuple[MatchedEvent, ...] = ()
     #: The time at which the run times out, in milliseconds.
     deadline: float = _NEVER
 
@@ -76,7 +76,7 @@ class Result(NamedTuple):
     timed_out: list[tuple[Match, int]]
 
 
-class _Look(IterativeCondition.Context):
+class _EventContext(IterativeCondition.Context):
     """The condition context of one event. Caches non-iterative condition results across runs."""
 
     __slots__ = ("_answers", "_processing_time", "event_id", "run", "time", "value")
@@ -98,7 +98,7 @@ class _Look(IterativeCondition.Context):
         return answer
 
     def get_events_for_pattern(self, name: str) -> list[Any]:
-        return [event.value for event in self.run.taken if event.stage == name]
+        return [event.value for event in self.run.events if event.stage == name]
 
     def timestamp(self) -> int:
         return self.time
@@ -176,7 +176,7 @@ class NFA:
         `processing_time` is the clock that conditions can read.
         """
         state, matches, timed_out = self.advance(state, time)
-        context = _Look(state.next_id, value, time, processing_time)
+        context = _EventContext(state.next_id, value, time, processing_time)
         runs: list[Run] = []
         completed: list[Run] = []
         for run in state.runs:
@@ -211,21 +211,21 @@ class NFA:
             return run.last_time + gap_ms
         return int(run.start_time + self._within_ms)
 
-    def _step(self, look: _Look, completed: list[Run]) -> list[Run]:
+    def _step(self, look: _EventContext, completed: list[Run]) -> list[Run]:
         """Apply the event to a run and return its successors. Add full matches to `completed`."""
         run = look.run
         node = self._nodes[run.node]
         edges, stopped = _open_edges(node, look)
-        is_start = not run.taken
+        is_start = not run.events
         runs: list[Run] = []
         for edge in edges:
             if edge.action is Action.TAKE:
                 event = MatchedEvent(edge.source.name, look.event_id, look.value)
-                extended = run._replace(taken=(*run.taken, event), last_time=look.time)
+                extended = run._replace(events=(*run.events, event), last_time=look.time)
                 if is_start:
                     extended = extended._replace(start=look.event_id, start_time=look.time)
                 self._arrive(extended, edge.target, runs, completed)
-                end = _end_behind(edge.target, look)
+                end = _find_end_node(edge.target, look)
                 if end is not None:
                     self._arrive(extended, end, runs, completed)
             elif edge.target is node:
@@ -262,19 +262,19 @@ class NFA:
             run = _pop(waiting)
             matches.append(_match(run))
             if skips:
-                first_kept = self._first_kept(run)
+                first_kept = self._skip_target_id(run)
                 _keep(runs, first_kept)
                 _keep(waiting, first_kept)
         return matches
 
-    def _first_kept(self, run: Run) -> float:
+    def _skip_target_id(self, run: Run) -> float:
         """Return the lowest event ID at which a match may start after `run` has matched."""
         skip: AfterMatchSkipStrategy = self._skip
         if skip.kind is SkipKind.TO_NEXT:
             return run.start + 1
         if skip.kind is SkipKind.PAST_LAST_EVENT:
-            return run.taken[-1].event_id + 1
-        event_ids = [event.event_id for event in run.taken if event.stage == skip.pattern_name]
+            return run.events[-1].event_id + 1
+        event_ids = [event.event_id for event in run.events if event.stage == skip.pattern_name]
         if not event_ids:  # the named stage is optional and took no event, so nothing is discarded
             first_id = 0
         else:
@@ -291,12 +291,12 @@ class NFA:
 def _match(run: Run) -> Match:
     """Return the events of a run, grouped by stage name."""
     match: Match = {}
-    for event in run.taken:
+    for event in run.events:
         match.setdefault(event.stage, []).append(event.value)
     return match
 
 
-def _open_edges(node: Node, look: _Look) -> tuple[list[Edge], bool]:
+def _open_edges(node: Node, look: _EventContext) -> tuple[list[Edge], bool]:
     """Return the applicable take and ignore edges, and whether a stop node was reached."""
     edges: list[Edge] = []
     stopped = False
@@ -313,7 +313,7 @@ def _open_edges(node: Node, look: _Look) -> tuple[list[Edge], bool]:
     return edges, stopped
 
 
-def _end_behind(node: Node, look: _Look) -> Node | None:
+def _find_end_node(node: Node, look: _EventContext) -> Node | None:
     """Return the end node if proceed edges lead to it from `node`, or None.
 
     The edge conditions are evaluated against the event that was just accepted.

@@ -541,7 +541,7 @@ class Pattern:
             >>> list(matches.select(lambda match: match).execute_and_collect())
             [{'a': [5000], 'b': [5500]}]
         """
-        millis = _above_0(time)
+        millis = _positive_millis(time)
         if within_type is WithinType.PREVIOUS_AND_CURRENT:
             self._stage.previous_ms = millis
         else:
@@ -637,12 +637,12 @@ class Pattern:
         return self._quantify(from_times, most, window_time)
 
     def _quantify(self, at_least: int, at_most: int | None, window_time: Any) -> Pattern:
-        self._takes("a quantifier")
+        self._check_not_negated("a quantifier")
         self._once("a quantifier", self._stage.quantified)
         if at_least < 1 or (at_most is not None and at_most < at_least):
             raise ArgumentValueError(f"invalid number of occurrences: from {at_least} to {at_most}")
         if window_time is not None:
-            self._stage.between_ms = _above_0(window_time)
+            self._stage.between_ms = _positive_millis(window_time)
         self._stage.at_least, self._stage.at_most = at_least, at_most
         self._stage.quantified = True
         self._stage.optional = False  # an earlier `optional()` has no effect, as in Flink
@@ -669,7 +669,7 @@ class Pattern:
             >>> list(matches.select(lambda match: match).execute_and_collect())
             [{'a': [0]}, {'a': [0], 'b': [1]}]
         """
-        self._takes("optional()")
+        self._check_not_negated("optional()")
         self._once("optional()", self._stage.optional)
         if self._previous is not None and self._previous._stage.greedy:
             raise ProgramError(
@@ -700,7 +700,7 @@ class Pattern:
             >>> list(matches.select(lambda match: match).execute_and_collect())
             [{'a': [0], 'b': [1, 2], 'c': [-1]}]
         """
-        self._loops("greedy()")
+        self._check_quantified("greedy()")
         if self._stage.group is not None:
             raise ProgramError("greedy() cannot be applied to a group of patterns")
         self._exclusive("greedy()", "allow_combinations()", Contiguity.ANY)
@@ -726,7 +726,7 @@ class Pattern:
             >>> list(matches.select(lambda match: match).execute_and_collect())
             [{'a': [2, 3]}]
         """
-        self._loops("consecutive()")
+        self._check_quantified("consecutive()")
         self._once("consecutive()", self._stage.inner is Contiguity.STRICT)
         self._exclusive("consecutive()", "allow_combinations()", Contiguity.ANY)
         self._stage.inner = Contiguity.STRICT
@@ -750,31 +750,33 @@ class Pattern:
             >>> list(matches.select(lambda match: match).execute_and_collect())
             [{'a': [1, 2]}, {'a': [1, 3]}, {'a': [2, 3]}]
         """
-        self._loops("allow_combinations()")
+        self._check_quantified("allow_combinations()")
         self._once("allow_combinations()", self._stage.inner is Contiguity.ANY)
         self._exclusive("allow_combinations()", "consecutive()", Contiguity.STRICT)
         self._stage.inner = Contiguity.ANY
         return self
 
-    def _takes(self, what: str) -> None:
+    def _check_not_negated(self, modifier: str) -> None:
         if self._stage.kind is not StageKind.TAKE:
-            raise ProgramError(f"{what} cannot be applied to the NOT pattern {self._stage.name!r}")
+            raise ProgramError(
+                f"{modifier} cannot be applied to the NOT pattern {self._stage.name!r}"
+            )
 
-    def _loops(self, what: str) -> None:
-        self._takes(what)
+    def _check_quantified(self, modifier: str) -> None:
+        self._check_not_negated(modifier)
         if not self._stage.quantified:
             raise ProgramError(
-                f"{what} requires a pattern with a quantifier",
+                f"{modifier} requires a pattern with a quantifier",
                 hint="call one_or_more() or times() first",
             )
 
-    def _exclusive(self, what: str, other: str, inner: Contiguity) -> None:
+    def _exclusive(self, modifier: str, other: str, inner: Contiguity) -> None:
         if self._stage.inner is inner:
-            raise ProgramError(f"{what} and {other} are mutually exclusive")
+            raise ProgramError(f"{modifier} and {other} are mutually exclusive")
 
-    def _once(self, what: str, before: bool) -> None:
+    def _once(self, modifier: str, before: bool) -> None:
         if before:
-            raise ProgramError(f"the pattern {self._stage.name!r} already has {what}")
+            raise ProgramError(f"the pattern {self._stage.name!r} already has {modifier}")
 
     # ----------------------------------------------------------------------------------- accessors
 
@@ -802,7 +804,7 @@ class Pattern:
         return [*before, self._stage]
 
 
-def _above_0(time: Any) -> int:
+def _positive_millis(time: Any) -> int:
     millis = milliseconds(time)
     if millis <= 0:
         raise ArgumentValueError(f"pattern time limit must be positive, got {millis} ms")

@@ -39,7 +39,7 @@ from flowyarn.datastream.utils import ArgumentTypeError
 from flowyarn.errors import ProgramError
 from flowyarn.metrics.names import LATE_RECORDS
 from flowyarn.records.batch import MAX_WATERMARK
-from flowyarn.records.values import own_all
+from flowyarn.records.values import defensive_copies
 
 
 class CEP:
@@ -165,7 +165,7 @@ class PatternStream:
                 and `timeout_function` is set.
         """
         check_function(function, PatternSelectFunction)
-        selected = _Made(function, "select", many=False)
+        selected = _SelectAdapter(function, "select", many=False)
         return self._select(selected, output_type, timeout_tag, timeout_function)
 
     def flat_select(
@@ -195,18 +195,20 @@ class PatternStream:
                 and `timeout_function` is set.
         """
         check_function(function, PatternFlatSelectFunction)
-        selected = _Made(function, "flat_select", many=True)
+        selected = _SelectAdapter(function, "flat_select", many=True)
         return self._select(selected, output_type, timeout_tag, timeout_function)
 
-    def _select(self, made: _Made, output_type: Any, tag: Any, timeout_function: Any) -> DataStream:
+    def _select(
+        self, adapter: _SelectAdapter, output_type: Any, tag: Any, timeout_function: Any
+    ) -> DataStream:
         if (tag is None) != (timeout_function is None):
             raise ArgumentTypeError("timeout_tag and timeout_function must be specified together")
         if tag is not None:
             if not isinstance(tag, OutputTag):
                 raise ArgumentTypeError(f"expected an OutputTag, got {tag!r}")
             check_function(timeout_function, PatternTimeoutFunction)
-            made = _MadeInTimeOrNot(made, tag, timeout_function)
-        return self._apply(made, output_type, made.function, made.method, made.many)
+            adapter = _TimeoutSelectAdapter(adapter, tag, timeout_function)
+        return self._apply(adapter, output_type, adapter.function, adapter.method, adapter.many)
 
     def process(self, function: PatternProcessFunction, output_type: Any = None) -> DataStream:
         """Apply a `PatternProcessFunction` to each match.
@@ -247,7 +249,7 @@ class PatternStream:
         return results if keyed is stream else results.force_non_parallel()
 
 
-class _Made(PatternProcessFunction):
+class _SelectAdapter(PatternProcessFunction):
     """An adapter that runs a `select` or `flat_select` function as a process function."""
 
     def __init__(self, function: Any, method: str, *, many: bool) -> None:
@@ -272,13 +274,13 @@ class _Made(PatternProcessFunction):
         return result if self.many else [result]
 
 
-class _MadeInTimeOrNot(_Made, TimedOutPartialMatchHandler):
+class _TimeoutSelectAdapter(_SelectAdapter, TimedOutPartialMatchHandler):
     """A select adapter that also emits records for timed-out matches to a side output."""
 
-    def __init__(self, made: _Made, tag: OutputTag, timeout_function: Any) -> None:
-        super().__init__(made.function, made.method, many=made.many)
+    def __init__(self, adapter: _SelectAdapter, tag: OutputTag, timeout_function: Any) -> None:
+        super().__init__(adapter.function, adapter.method, many=adapter.many)
         self._tag = tag
-        self._late = _Made(timeout_function, "timeout", many=made.many)
+        self._late = _SelectAdapter(timeout_function, "timeout", many=adapter.many)
 
     def _functions(self) -> list[Function]:
         return super()._functions() + self._late._functions()
@@ -422,13 +424,13 @@ class _CepFunction(KeyedProcessFunction):
     def _emit(self, result: Result, time: int, timers: TimerService) -> Iterator[Any]:
         context = _Context(time, timers)
         for match in result.matches:
-            yield from self._function.process_match(_own(match), context) or ()
+            yield from self._function.process_match(_copy_match(match), context) or ()
         if isinstance(self._function, TimedOutPartialMatchHandler):
             for part, time_out in result.timed_out:
                 context = _Context(time_out, timers)
-                yield from self._function.process_timed_out_match(_own(part), context) or ()
+                yield from self._function.process_timed_out_match(_copy_match(part), context) or ()
 
 
-def _own(match: Match) -> Match:
+def _copy_match(match: Match) -> Match:
     """Copy a match so that user code can mutate events that other matches share."""
-    return {name: own_all(events) for name, events in match.items()}
+    return {name: defensive_copies(events) for name, events in match.items()}

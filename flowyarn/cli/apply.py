@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 from flowyarn.cli.options import FlowCommand, allow_option, cluster_options
-from flowyarn.cli.upgrades import refuse_clusters_of_one_job, timeout_option
+from flowyarn.cli.upgrades import require_session_cluster, timeout_option
 from flowyarn.cli.yarn_options import application_options
 from flowyarn.errors import FlowyarnError, UsageError
 from flowyarn.system.read_only import EVERYTHING, with_absolute_paths
@@ -60,8 +60,8 @@ def apply(
     version fails to start, the job is rolled back to the old version. Unchanged jobs keep running.
     """
     from flowyarn.system.error_text import describe as describe_error
-    from flowyarn.system.standard_streams import say
-    from flowyarn.tools.apply.discovery import describe, found_jobs
+    from flowyarn.system.standard_streams import print_to_stderr
+    from flowyarn.tools.apply.discovery import describe, discover_jobs
     from flowyarn.tools.apply.manifest import read_manifest
     from flowyarn.tools.apply.plan import Action, decide
     from flowyarn.tools.apply.upgrades import Upgrades
@@ -73,17 +73,17 @@ def apply(
     manifest = read_manifest(directory)
     if not (cluster.target or cluster.jobmanager or cluster.executor or yarn.application_id):
         cluster = replace(cluster, target=manifest.target)
-    refuse_clusters_of_one_job(cluster, yarn, "`flow apply`")
+    require_session_cluster(cluster, yarn, "`flow apply`")
     if config_dir := cluster.config_dir or os.environ.get("FLOW_CONF_DIR"):
         # Programs run in the manifest's directory, where a relative path would be wrong.
         cluster = replace(cluster, config_dir=os.path.abspath(config_dir))
     rest = cluster_client(cluster, yarn)
-    upgrades = Upgrades(rest, timeout_s=timeout_s, say=click.echo)
+    upgrades = Upgrades(rest, timeout_s=timeout_s, report=click.echo)
     with contextlib.chdir(manifest.directory), tempfile.TemporaryDirectory() as scratch:
         # The comparison never executes DDL, so the tables of unchanged jobs are left alone.
         exempt = allowed if dry_run or rehearse else (EVERYTHING,)
         built = _build_all(manifest, manifest.jobs, cluster, yarn, Path(scratch, "plan"), exempt)
-        observed = list(found_jobs(rest, manifest.name))
+        observed = list(discover_jobs(rest, manifest.name))
         observed += _from_earlier_applications(manifest, observed, cluster, yarn)
         changes = decide([desired for desired, _ in built.values()], observed, prune=prune)
         click.echo("\n".join(describe(changes)))
@@ -100,16 +100,16 @@ def apply(
             if change.action is Action.KEEP:
                 continue
             try:
-                _carry_out(upgrades, change, built)
+                _apply_change(upgrades, change, built)
             except FlowyarnError as error:
                 failed += 1
                 error.message = f"{change.name}: {error.message}"
-                say(describe_error(error, verbose=cluster.verbose))
+                print_to_stderr(describe_error(error, verbose=cluster.verbose))
     return 1 if failed else 0
 
 
 def _from_earlier_applications(
-    manifest: Manifest, known: Sequence[ObservedJob], cluster: ClusterOptions, yarn: YarnOptions
+    manifest: Manifest, observed: Sequence[ObservedJob], cluster: ClusterOptions, yarn: YarnOptions
 ) -> list[ObservedJob]:
     """Return the latest jobs of other YARN applications for entries not running here."""
     from msgspec.structs import replace as replace_fields
@@ -120,7 +120,7 @@ def _from_earlier_applications(
     session = yarn_cluster(cluster, yarn)
     if session is None:
         return []
-    names = {job.name for job in known if not job.status.is_terminal_state()}
+    names = {job.name for job in observed if not job.status.is_terminal_state()}
     specs = [
         replace_fields(spec, configuration={**spec.configuration, **cluster.properties})
         for spec in manifest.jobs
@@ -221,7 +221,7 @@ def _rehearse(
     return differ
 
 
-def _carry_out(
+def _apply_change(
     upgrades: Upgrades, change: Change, built: dict[str, tuple[DesiredJob, Submission]]
 ) -> None:
     from flowyarn.tools.apply.manifest import STATELESS
@@ -233,7 +233,7 @@ def _carry_out(
         return
     desired, submission = built[change.name]
     if change.action is Action.START:
-        upgrades.start(change.name, submission, change.begins_from)
+        upgrades.start(change.name, submission, change.restore_path)
     else:
         assert change.job is not None, "an upgrade has a running job"
         stateless = desired.spec.upgrade_mode == STATELESS

@@ -11,7 +11,7 @@ from flowyarn.cli.options import FlowCommand, cluster_options, directory_and_job
 from flowyarn.cli.yarn_options import application_options
 from flowyarn.errors import FlowyarnError
 from flowyarn.tools.options import ClusterOptions, YarnOptions
-from flowyarn.tools.targets import cluster_client, whole_id
+from flowyarn.tools.targets import cluster_client, resolve_job_id
 
 if TYPE_CHECKING:
     from flowyarn.client.rest_client import RestClient
@@ -33,14 +33,14 @@ def cancel(
     with_savepoint = directory is not None
     directory, job_id = directory_and_job(directory, job_id, "cancel a job")
     client = cluster_client(cluster, yarn)
-    job_id = whole_id(client, job_id)
+    job_id = resolve_job_id(client, job_id)
     if with_savepoint:
         _with_savepoint(client, job_id, directory)
         return
     click.echo(f"Cancelling job {job_id}.")
     client.patch(f"/jobs/{job_id}?mode=cancel")
     click.echo(f"Cancelled job {job_id}.")
-    directory = _kept_checkpoints(client, f"/jobs/{job_id}/checkpoints")
+    directory = _retained_checkpoint_directory(client, f"/jobs/{job_id}/checkpoints")
     if directory:
         click.echo(
             f"The latest checkpoint is retained in {directory}. Restore it with `flow run -s`."
@@ -48,16 +48,16 @@ def cancel(
 
 
 def _with_savepoint(client: RestClient, job_id: str, directory: str | None) -> None:
-    from flowyarn.client.operations import carry_out
+    from flowyarn.client.operations import run_operation
 
     destination = directory or "default savepoint directory"
     click.echo(f"Cancelling job {job_id} with savepoint to {destination}.")
     body = {"target-directory": directory, "cancel-job": True}
-    result = carry_out(client, f"/jobs/{job_id}/savepoints", body)
+    result = run_operation(client, f"/jobs/{job_id}/savepoints", body)
     click.echo(f"Cancelled job {job_id}. Savepoint stored in {result['location']}.")
 
 
-def _kept_checkpoints(client: RestClient, path: str) -> str:
+def _retained_checkpoint_directory(client: RestClient, path: str) -> str:
     """Return the directory of the job's retained checkpoints, or "" if there are none.
 
     The latest checkpoint is not known yet, because another checkpoint may be about to complete.

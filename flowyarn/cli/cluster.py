@@ -69,7 +69,7 @@ def _process_command(name: str, title: str) -> click.Command:
         elif action == "start-foreground":
             daemons.run(properties)
         else:
-            daemons.stop(everyone=action == "stop-all")
+            daemons.stop(stop_all=action == "stop-all")
 
     help_text = f"""Start another {title} on this machine, or stop the most recently started one.
 

@@ -203,7 +203,7 @@ def debug(
     if test is not None and program.program is None:
         raise UsageError("--test needs a program", hint=f"flow debug --test {test} JOB job.py")
     if listen is not None:
-        _check_listens(listen)
+        _check_can_listen(listen)
         os.environ[LISTEN_VARIABLE] = str(listen)
     with tempfile.TemporaryDirectory(prefix="flowyarn-debug-") as temporary:
         path = Path(temporary, "call")
@@ -233,13 +233,13 @@ def debug(
         calls = [Path(case or "")] if directory is None else calls_of(directory)
         if lists:
             for index, call_path in enumerate(calls, 1):
-                click.echo(printable(f"{index:>4}  {FailedCall.of_file(call_path).summary()}"))
+                click.echo(printable(f"{index:>4}  {FailedCall.from_file(call_path).summary()}"))
             return 0
         if number > len(calls):
             raise UsageError(
                 f"the job has only {len(calls)} failed calls", hint="list them with --list"
             )
-        call = FailedCall.of_file(calls[number - 1])
+        call = FailedCall.from_file(calls[number - 1])
         original, call = call, call.masked(masked) if masked else call
         if output_file is not None:
             _write(Path(output_file), call.text + "\n")
@@ -254,7 +254,7 @@ def debug(
         if case is None:
             os.environ[TRUSTED_VARIABLE] = "1"
         version = _version(program, directory)
-        code = _call(path, version, cluster, yarn, allowed, alone=result is not None)
+        code = _call(path, version, cluster, yarn, allowed, unattended=result is not None)
         if result is not None and result_path.exists():
             shutil.copyfile(result_path, result)
         if test is not None:
@@ -286,7 +286,7 @@ def _check_options(context: click.Context) -> None:
             )
 
 
-def _check_listens(port: int) -> None:
+def _check_can_listen(port: int) -> None:
     """Check that an editor can attach, before spending time on a replay.
 
     Raises:
@@ -335,14 +335,14 @@ def _call(
     yarn: YarnOptions,
     allowed: tuple[str, ...],
     *,
-    alone: bool = False,
+    unattended: bool = False,
 ) -> int:
     """Run the call that is stored at `path` in a child process and return the exit code.
 
     Args:
         version: The current program, or the directory of the deployed program.
         allowed: The targets that are exempt from read-only mode.
-        alone: Whether to run without an interactive debugger.
+        unattended: Whether to run without an interactive debugger.
     """
     from flowyarn.tools.launch import launch
 
@@ -353,20 +353,20 @@ def _call(
         command += [str(path), str(version)]
         return subprocess.run(command, env=environment, check=False).returncode
     os.environ[CALL_VARIABLE] = str(path)
-    if alone:
+    if unattended:
         os.environ[ALONE_VARIABLE] = "1"
     local = replace(cluster, target="local", jobmanager=None)
     return launch(version, local, yarn, plan_only="text", allowed=allowed)
 
 
-def _write_test(path: Path, call: FailedCall, program: ProgramOptions, given: str | None) -> None:
+def _write_test(path: Path, call: FailedCall, program: ProgramOptions, output: str | None) -> None:
     """Write a test that reproduces a call and, if it succeeded, expects its output."""
     from flowyarn.tools.debug.reproducer import test_of
 
     assert program.program is not None, "checked by the caller"
-    _write(path, test_of(call, path, Path(program.program), program.arguments, given))
+    _write(path, test_of(call, path, Path(program.program), program.arguments, output))
     click.echo(
-        f"Wrote the test to {path}" + ("." if given else ". It fails until the program is fixed.")
+        f"Wrote the test to {path}" + ("." if output else ". It fails until the program is fixed.")
     )
 
 

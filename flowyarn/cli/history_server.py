@@ -12,7 +12,7 @@ from flowyarn.cli.options import FlowCommand, configuration_options
 ACTIONS = ("start", "start-foreground", "stop")
 
 
-def act(name: str, action: str, properties: dict[str, str]) -> None:
+def control_daemon(name: str, action: str, properties: dict[str, str]) -> None:
     """Start or stop the daemon `name`. See `deployment.standalone.Daemons`."""
     from flowyarn.deployment.standalone import Daemons
 
@@ -34,4 +34,4 @@ def history_server(action: str, properties: dict[str, str], **_: Any) -> None:
     Clusters archive terminated jobs in `jobmanager.archive.fs.dir`. Without an action, the server
     runs in the foreground until you press Ctrl-C.
     """
-    act("historyserver", action, properties)
+    control_daemon("historyserver", action, properties)

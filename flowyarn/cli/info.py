@@ -17,15 +17,15 @@ from flowyarn.cli.options import (
 )
 from flowyarn.cli.yarn_options import run_options
 from flowyarn.errors import UsageError
-from flowyarn.system.ids import begins_id
+from flowyarn.system.ids import is_id_prefix
 from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 
-def _is_job(named: str | None) -> bool:
-    return named is not None and begins_id(named) and not Path(named).exists()
+def _is_job(argument: str | None) -> bool:
+    return argument is not None and is_id_prefix(argument) and not Path(argument).exists()
 
 
 class _InfoCommand(FlowCommand):

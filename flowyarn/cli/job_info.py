@@ -9,10 +9,10 @@ from typing import Any, Final
 
 import click
 
-from flowyarn.cli.list_jobs import moment, news_of, print_diagnosis
+from flowyarn.cli.list_jobs import activity_summary, format_timestamp, print_diagnosis
 from flowyarn.system.text import printable
 from flowyarn.tools.options import ClusterOptions, YarnOptions
-from flowyarn.tools.targets import cluster_client, whole_id
+from flowyarn.tools.targets import cluster_client, resolve_job_id
 
 #: The maximum number of distinct errors to print. The web UI shows more.
 _ERRORS_MAX: Final = 3
@@ -31,7 +31,7 @@ def show_job(job_id: str, cluster: ClusterOptions, yarn: YarnOptions, *, as_json
         UsageError: If the ID matches no job or several jobs.
     """
     client = cluster_client(cluster, yarn)
-    path = f"/jobs/{whole_id(client, job_id)}"
+    path = f"/jobs/{resolve_job_id(client, job_id)}"
     job = client.get(path)
     if as_json:
         click.echo(json.dumps(job, indent=2))
@@ -39,8 +39,11 @@ def show_job(job_id: str, cluster: ClusterOptions, yarn: YarnOptions, *, as_json
     summaries = client.get("/jobs/overview")["jobs"]
     lines = [
         f"{job['name']} ({job['jid']})",
-        f"{job['state']}, started {moment(job['start-time'])}",
-        *filter(None, [news_of(summary) for summary in summaries if summary["jid"] == job["jid"]]),
+        f"{job['state']}, started {format_timestamp(job['start-time'])}",
+        *filter(
+            None,
+            [activity_summary(summary) for summary in summaries if summary["jid"] == job["jid"]],
+        ),
         *([f"waiting for: {job['waiting']}"] if job["waiting"] else ()),
     ]
     click.echo(printable("\n    ".join(lines), lines=True))
@@ -52,7 +55,7 @@ def show_job(job_id: str, cluster: ClusterOptions, yarn: YarnOptions, *, as_json
         last = next(failure for failure in failures if failure["stacktrace"] == stack_trace)
         task = f" in {last['taskName']}" if last.get("taskName") else ""
         repeats = f", {count} times" if count > 1 else ""
-        click.echo(f"\n{moment(last['timestamp'])}{printable(task)}{repeats}")
+        click.echo(f"\n{format_timestamp(last['timestamp'])}{printable(task)}{repeats}")
         click.echo(printable(stack_trace.rstrip(), lines=True))
     if job["state"] in ("FAILED", "SUSPENDED"):
         checkpoint = client.get(f"{path}/checkpoints").get("latest", {}).get("completed")

@@ -95,22 +95,22 @@ def _archived(properties: Mapping[str, str], config_dir: str | None) -> dict[str
     return archived_overviews(configuration)
 
 
-def _print(title: str, jobs: Iterable[Mapping[str, Any]], what: str) -> None:
+def _print(title: str, jobs: Iterable[Mapping[str, Any]], category: str) -> None:
     ordered = sorted(jobs, key=lambda job: (job["start-time"], job["jid"]))
     if not ordered:
-        click.echo(f"No {what} jobs.")
+        click.echo(f"No {category} jobs.")
         return
     click.echo(title)
     for job in ordered:
-        started = moment(job["start-time"])
+        started = format_timestamp(job["start-time"])
         click.echo(printable(f"{started} : {job['jid']} : {job['name']} ({job['state']})"))
-        if summary := news_of(job):
+        if summary := activity_summary(job):
             click.echo(printable(f"    {summary}"))
         print_diagnosis(job)
     click.echo(_DASHES)
 
 
-def moment(at_ms: int) -> str:
+def format_timestamp(at_ms: int) -> str:
     """Format a timestamp in local time, as Flink's CLI does."""
     return datetime.fromtimestamp(at_ms / 1000).strftime("%d.%m.%Y %H:%M:%S")
 
@@ -122,7 +122,7 @@ def print_diagnosis(job: Mapping[str, Any]) -> None:
         click.echo(printable(message, lines=True))
 
 
-def news_of(job: Mapping[str, Any]) -> str:
+def activity_summary(job: Mapping[str, Any]) -> str:
     """Summarize the job's latest checkpoint, restarts and rescaling, if any."""
     parts = []
     if checkpoint := job.get("checkpoint"):

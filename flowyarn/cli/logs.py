@@ -16,8 +16,8 @@ from flowyarn.cli.completion import jobs_of_cluster
 from flowyarn.cli.options import FlowCommand, configuration_options, json_option
 from flowyarn.cli.yarn_options import application_options
 from flowyarn.errors import ClusterError, UsageError
-from flowyarn.system.ids import SHORT_ID_HEX_DIGITS, begins_id
-from flowyarn.system.standard_streams import say
+from flowyarn.system.ids import SHORT_ID_HEX_DIGITS, is_id_prefix
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.system.text import printable
 from flowyarn.tools.options import ClusterOptions, YarnOptions
 from flowyarn.tools.targets import (
@@ -34,11 +34,11 @@ if TYPE_CHECKING:
     from flowyarn.client.logs.source import LogProcess, LogSource
     from flowyarn.client.rest_client import RestClient
 
-_COLOURS = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright_yellow")
+_COLORS = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright_yellow")
 
 
 @click.command("logs", cls=FlowCommand)
-@click.argument("whose", required=False, metavar="[ID]", shell_complete=jobs_of_cluster)
+@click.argument("target_id", required=False, metavar="[ID]", shell_complete=jobs_of_cluster)
 @click.option(
     "-f", "--follow", is_flag=True, help="Keep printing new lines until the cluster shuts down."
 )
@@ -82,7 +82,7 @@ _COLOURS = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright
 @application_options
 @configuration_options
 def logs(
-    whose: str | None,
+    target_id: str | None,
     follow: bool,
     last: int | None,
     since: str | None,
@@ -108,11 +108,11 @@ def logs(
     if sum((only_jobmanager, taskmanager is not None, container is not None)) > 1:
         raise UsageError("--jobmanager, --taskmanager and --container are mutually exclusive")
     # Log messages may refer to a job by a prefix of its ID.
-    job = whose[:SHORT_ID_HEX_DIGITS].lower() if whose and begins_id(whose) else None
-    if whose and not job:
+    job = target_id[:SHORT_ID_HEX_DIGITS].lower() if target_id and is_id_prefix(target_id) else None
+    if target_id and not job:
         if yarn.application_id:
             raise UsageError("the application is specified twice, as an argument and with -yid")
-        yarn = replace(yarn, application_id=whose)
+        yarn = replace(yarn, application_id=target_id)
     cluster = ClusterOptions(**of_cluster)
     now = SystemClock().now_ms() / 1000
     log_filter = LogFilter(
@@ -136,7 +136,7 @@ def logs(
 
 
 def _source(
-    wanted: Callable[[LogProcess], bool], cluster: ClusterOptions, yarn: YarnOptions
+    process_filter: Callable[[LogProcess], bool], cluster: ClusterOptions, yarn: YarnOptions
 ) -> LogSource:
     """Return the log source, which is a YARN application or a cluster's REST server."""
     if cluster.jobmanager not in (None, YARN_CLUSTER) and yarn.application_id:
@@ -145,7 +145,7 @@ def _source(
     if application_id is None:
         from flowyarn.client.logs.rest_source import RestLogs
 
-        return RestLogs(cluster_client(cluster), _warn, wanted)
+        return RestLogs(cluster_client(cluster), _warn, process_filter)
     from flowyarn.config.file import load_configuration
     from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
     from flowyarn.deployment.yarn.logs.source import YarnLogs
@@ -158,7 +158,7 @@ def _source(
     def rest() -> RestClient:
         return YarnCluster(values, application_id, hadoop=hadoop).rest()
 
-    return YarnLogs(hadoop, application_id, _warn, wanted, rest)
+    return YarnLogs(hadoop, application_id, _warn, process_filter, rest)
 
 
 def _application_id(cluster: ClusterOptions) -> str | None:
@@ -180,7 +180,7 @@ def _application_id(cluster: ClusterOptions) -> str | None:
         return None
     path = properties_file(values)
     if session := read_properties(path):
-        say(f"Found the YARN session {session.application_id} in {path}")
+        print_to_stderr(f"Found the YARN session {session.application_id} in {path}")
         return session.application_id
     if chosen is not None:
         raise ClusterError(
@@ -236,7 +236,7 @@ class _Plain:
         if not self._coloured:
             return text
         number = sum(process.short.encode())
-        return click.style(text, fg=_COLOURS[number % len(_COLOURS)])
+        return click.style(text, fg=_COLORS[number % len(_COLORS)])
 
 
 def _pattern(text: str) -> re.Pattern[str]:
@@ -247,4 +247,4 @@ def _pattern(text: str) -> re.Pattern[str]:
 
 
 def _warn(text: str) -> None:
-    say(f"warning: {text}")
+    print_to_stderr(f"warning: {text}")

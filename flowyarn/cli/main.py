@@ -31,7 +31,7 @@ from flowyarn.cli.sql import sql
 from flowyarn.cli.sql_gateway import sql_gateway
 from flowyarn.cli.web import web
 from flowyarn.errors import FlowyarnError, UsageError
-from flowyarn.system.standard_streams import open_missing_streams, say
+from flowyarn.system.standard_streams import open_missing_streams, print_to_stderr
 from flowyarn.version import __version__
 
 EXIT_USAGE = 2
@@ -115,12 +115,12 @@ def run_command(command: click.Command, name: str, arguments: Sequence[str] | No
         _drop_output()  # the reader closed the pipe (`flow list | head`)
         return 1
     except Exception as error:
-        environment_error = _surroundings(error) if isinstance(error, OSError) else None
+        environment_error = _environment_error(error) if isinstance(error, OSError) else None
         _fail(environment_error or error, verbose or environment_error is None)
         return 1
 
 
-def _surroundings(error: OSError) -> FlowyarnError | None:
+def _environment_error(error: OSError) -> FlowyarnError | None:
     """Return an error for a full disk or a deleted working directory, otherwise `None`."""
     if error.errno == errno.ENOSPC:
         return FlowyarnError(
@@ -144,7 +144,7 @@ def _fail(error: BaseException, verbose: bool) -> None:
         sys.stdout.flush()
     except OSError:
         _drop_output()
-    say(describe(error, verbose=verbose))
+    print_to_stderr(describe(error, verbose=verbose))
 
 
 def _drop_output() -> None:

@@ -8,7 +8,7 @@ import click
 
 from flowyarn.cli.options import FlowCommand, cluster_options
 from flowyarn.errors import ClusterError, FlowyarnError, UsageError
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.tools.options import ClusterOptions
 
 
@@ -65,7 +65,7 @@ def _serve(host: str, port: int, configuration: Mapping[str, str]) -> None:
                 with scraping:
                     body = scrape(configuration).encode()
             except FlowyarnError as error:
-                say(f"Cannot collect the metrics: {error}")
+                print_to_stderr(f"Cannot collect the metrics: {error}")
                 self.send_error(HTTPStatus.SERVICE_UNAVAILABLE)
                 return
             self.send_response(HTTPStatus.OK)

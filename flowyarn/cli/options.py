@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from flowyarn.errors import UsageError
-from flowyarn.system.ids import begins_id
+from flowyarn.system.ids import is_id_prefix
 from flowyarn.tools.options import ClusterOptions, ProgramOptions
 
 if TYPE_CHECKING:
@@ -71,14 +71,14 @@ class FlowCommand(click.Command):
 _LETTERS = re.compile(r"-(?!D)[A-Za-z]{2,}")
 
 
-def _as_one(function: F, argument: str, options_type: type) -> F:
+def _group_options(function: F, argument: str, options_type: type) -> F:
     """Group the options named like the fields of a dataclass into a single argument."""
     names = {field.name for field in fields(options_type)}
 
     @functools.wraps(function)
-    def call(**said: Any) -> Any:
-        collected = {name: said.pop(name) for name in names & said.keys()}
-        return function(**said, **{argument: options_type(**collected)})
+    def call(**kwargs: Any) -> Any:
+        collected = {name: kwargs.pop(name) for name in names & kwargs.keys()}
+        return function(**kwargs, **{argument: options_type(**collected)})
 
     decorated: Any = call
     result: F = decorated
@@ -86,14 +86,14 @@ def _as_one(function: F, argument: str, options_type: type) -> F:
 
 
 def cluster_options(function: F) -> F:
-    """Add `where_options` and -e, the legacy alias of -t."""
+    """Add `target_options` and -e, the legacy alias of -t."""
     executor = click.option("-e", "--executor", hidden=True, help="Legacy alias of -t.")
-    return executor(where_options(function))
+    return executor(target_options(function))
 
 
-def where_options(function: F) -> F:
+def target_options(function: F) -> F:
     """Add -m, -t and `configuration_options` as the parameter `cluster`."""
-    function = configuration_options(_as_one(function, "cluster", ClusterOptions))
+    function = configuration_options(_group_options(function, "cluster", ClusterOptions))
     for decorate in reversed(
         (
             click.option(
@@ -153,7 +153,7 @@ def _complete_program(
 
 def program_options(function: F) -> F:
     """Add the options for the program and its dependencies as the parameter `program`."""
-    function = _as_one(function, "program", ProgramOptions)
+    function = _group_options(function, "program", ProgramOptions)
     for decorate in reversed(
         (
             click.option(
@@ -235,8 +235,8 @@ def program_options(function: F) -> F:
                 hidden=True,
                 help="An argument of the program.",
             ),
-            _of_java("-j", "--jarfile"),
-            _of_java("-C", "--classpath"),
+            _ignored_jar_option("-j", "--jarfile"),
+            _ignored_jar_option("-C", "--classpath"),
             click.argument("program", required=False, shell_complete=_complete_program),
             click.argument("arguments", nargs=-1, type=click.UNPROCESSED),
         )
@@ -245,7 +245,7 @@ def program_options(function: F) -> F:
     return function
 
 
-def _of_java(short: str, long: str) -> Callable[[F], F]:
+def _ignored_jar_option(short: str, long: str) -> Callable[[F], F]:
     """Create an ignored JAR option, for compatibility with PyFlink launch scripts."""
 
     def warn(ctx: click.Context, parameter: click.Parameter, values: tuple[str, ...]) -> None:
@@ -291,7 +291,7 @@ def directory_and_job(
         raise UsageError(
             f"Missing JobID. Specify a JobID to {purpose}.", hint="`flow list` shows the job IDs"
         )
-    if not begins_id(job_id):
+    if not is_id_prefix(job_id):
         raise UsageError(
             f'Cannot parse JobID from "{job_id}". The expected format is [0-9a-fA-F]{{32}}, '
             "e.g. fd72014d4c864993a2e5a9287b4a9c5d.",

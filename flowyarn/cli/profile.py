@@ -13,7 +13,7 @@ from flowyarn.cli.options import FlowCommand, cluster_options, directory_and_job
 from flowyarn.cli.yarn_options import application_options
 from flowyarn.errors import FlowyarnError, UsageError
 from flowyarn.tools.options import ClusterOptions, YarnOptions
-from flowyarn.tools.targets import cluster_client, whole_id
+from flowyarn.tools.targets import cluster_client, resolve_job_id
 
 if TYPE_CHECKING:
     from flowyarn.client.rest_client import RestClient
@@ -57,18 +57,18 @@ def profile(
 
     The job's tasks are sampled 100 times per second, which adds about 1% overhead.
     """
-    from flowyarn.client.operations import carry_out
+    from flowyarn.client.operations import run_operation
     from flowyarn.tools import flame_graph
 
     if output is not None:
         _check(output, as_json)
     _, job_id = directory_and_job(None, job_id, "profile a job")
     client = cluster_client(cluster, yarn)
-    job_id = whole_id(client, job_id)
+    job_id = resolve_job_id(client, job_id)
     body = {"seconds": seconds, "vertex": vertex and _vertex_id(client, job_id, vertex)}
     if not as_json:
         click.echo(f"Profiling job {job_id} for {seconds} s.\nWaiting for response...")
-    result = carry_out(client, f"/jobs/{job_id}/profiles", body)
+    result = run_operation(client, f"/jobs/{job_id}/profiles", body)
     if as_json:
         click.echo(json.dumps(result, indent=2))
     elif output is None:
@@ -103,20 +103,20 @@ def _check(output: str, as_json: bool) -> None:
         raise UsageError(f"the parent directory of {output} does not exist")
 
 
-def _vertex_id(client: RestClient, job_id: str, wanted: str) -> str:
-    """Return the ID of the vertex whose ID equals, or whose name contains, `wanted`.
+def _vertex_id(client: RestClient, job_id: str, id_or_name: str) -> str:
+    """Return the ID of the vertex whose ID equals, or whose name contains, `id_or_name`.
 
     Raises:
         UsageError: If no vertex or several vertices match.
     """
     vertices = client.get(f"/jobs/{job_id}")["vertices"]
-    matching = [vertex for vertex in vertices if vertex["id"] == wanted]
+    matching = [vertex for vertex in vertices if vertex["id"] == id_or_name]
     matching = matching or [
-        vertex for vertex in vertices if wanted.lower() in vertex["name"].lower()
+        vertex for vertex in vertices if id_or_name.lower() in vertex["name"].lower()
     ]
     if len(matching) == 1:
         return str(matching[0]["id"])
     raise UsageError(
-        f"{len(matching) or 'no'} vertices of the job have {wanted!r} in their name",
+        f"{len(matching) or 'no'} vertices of the job have {id_or_name!r} in their name",
         detail="\n".join(vertex["name"] for vertex in matching or vertices),
     )

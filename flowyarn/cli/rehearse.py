@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 import click
 
 from flowyarn.cli.options import FlowCommand, allow_option, cluster_options, program_options
-from flowyarn.cli.upgrades import refuse_clusters_of_one_job, timeout_option
+from flowyarn.cli.upgrades import require_session_cluster, timeout_option
 from flowyarn.cli.yarn_options import run_options
 from flowyarn.errors import ProgramError, UsageError
-from flowyarn.system.termination import ending_in_order
+from flowyarn.system.termination import graceful_termination
 from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
 
 if TYPE_CHECKING:
@@ -120,11 +120,11 @@ def rehearse(
         cluster,
         yarn,
         against,
-        since=from_savepoint,
-        span=duration,
-        by=key,
+        from_savepoint=from_savepoint,
+        duration=duration,
+        key=key,
         allowed=allowed,
-        keep=output_dir,
+        output_dir=output_dir,
         on_cluster=on_cluster,
         promote=promote,
         agreed=agreed,
@@ -138,11 +138,11 @@ def rehearse_program(
     yarn: YarnOptions,
     against: str,
     *,
-    since: str | None = None,
-    span: str | None = None,
-    by: str = "",
+    from_savepoint: str | None = None,
+    duration: str | None = None,
+    key: str = "",
     allowed: Sequence[str] = (),
-    keep: str | None = None,
+    output_dir: str | None = None,
     on_cluster: bool = False,
     promote: bool = False,
     agreed: bool = False,
@@ -155,11 +155,11 @@ def rehearse_program(
         cluster: Options that select the cluster of the old version.
         yarn: YARN options for that cluster.
         against: The old version, as the ID or name of a running job, or a program file.
-        since: The savepoint or checkpoint to start from (`--fromSavepoint`).
-        span: Time to wait for input after taking a savepoint (`--duration`).
-        by: Comma-separated fields that identify a row (`--key`).
+        from_savepoint: The savepoint or checkpoint to start from (`--fromSavepoint`).
+        duration: Time to wait for input after taking a savepoint (`--duration`).
+        key: Comma-separated fields that identify a row (`--key`).
         allowed: The values of `--allow`.
-        keep: The directory in which to save the rows (`--output-dir`).
+        output_dir: The directory in which to save the rows (`--output-dir`).
         on_cluster: Whether to run both versions on the cluster.
         promote: Whether to replace the old job with the new version afterward.
         agreed: Whether to promote without asking for confirmation (`--yes`).
@@ -173,25 +173,32 @@ def rehearse_program(
     """
     from flowyarn.tools.rehearse import report
     from flowyarn.tools.rehearse.runner import RehearsalRunner
-    from flowyarn_engine.entrypoint.job_state import steady
+    from flowyarn_engine.entrypoint.job_state import stable_snapshot
 
     _check_program(program)
     if promote:
-        _check_promotes(against, cluster, yarn)
+        _check_can_promote(against, cluster, yarn)
     if on_cluster:
-        refuse_clusters_of_one_job(cluster, yarn, "--on-cluster")
-    with ending_in_order(), tempfile.TemporaryDirectory(prefix="flowyarn-rehearse-") as temporary:
-        directory = Path(temporary) if keep is None else _empty(Path(keep))
+        require_session_cluster(cluster, yarn, "--on-cluster")
+    with (
+        graceful_termination(),
+        tempfile.TemporaryDirectory(prefix="flowyarn-rehearse-") as temporary,
+    ):
+        directory = (
+            Path(temporary) if output_dir is None else _prepare_output_directory(Path(output_dir))
+        )
         old: Version
         if Path(against).is_file():
             old = _with_program(program, against)
         else:
-            job_id, old = _deployed(against, cluster, yarn, Path(temporary))
+            job_id, old = _fetch_deployed_job(against, cluster, yarn, Path(temporary))
             if promote:
-                _refuse_applied(old)
-            since = since or _savepoint(job_id, span or "1 min", cluster, yarn)
+                _reject_applied_job(old)
+            from_savepoint = from_savepoint or _savepoint(
+                job_id, duration or "1 min", cluster, yarn
+            )
         copy = None if on_cluster else Path(temporary, "state")
-        savepoint = steady(since, copy)[0] if since else ""
+        savepoint = stable_snapshot(from_savepoint, copy)[0] if from_savepoint else ""
         runner = RehearsalRunner(
             cluster=cluster,
             yarn=yarn,
@@ -206,10 +213,10 @@ def rehearse_program(
                 which = "new" if name == "new" else "old"
                 raise ProgramError(f"the {which} version failed", detail=failure)
         report.show_costs(outcomes)
-        differs = report.show_rows(directory, tuple(filter(None, map(str.strip, by.split(",")))))
+        differs = report.show_rows(directory, tuple(filter(None, map(str.strip, key.split(",")))))
         if savepoint:
             report.show_open_windows(savepoint)
-        if not promote or (differs and not (agreed or _agrees())):
+        if not promote or (differs and not (agreed or _confirm_promotion())):
             return int(differs)
         _promote(job_id, program, cluster, yarn, timeout_s, Path(temporary, "promoted.zip"))
     return 0
@@ -255,7 +262,7 @@ def _shared_directory(savepoint: str, cluster: ClusterOptions, yarn: YarnOptions
     )
 
 
-def _empty(directory: Path) -> Path:
+def _prepare_output_directory(directory: Path) -> Path:
     """Ensure that an empty output directory exists, and return it.
 
     A new directory is private to this user because rows may contain sensitive data.
@@ -286,7 +293,7 @@ def _with_program(new: ProgramOptions, path: str) -> ProgramOptions:
     return replace(new, program=path)
 
 
-def _deployed(
+def _fetch_deployed_job(
     job: str, cluster: ClusterOptions, yarn: YarnOptions, temporary: Path
 ) -> tuple[str, Path]:
     """Download the program of a running job and return the job ID and the directory.
@@ -308,7 +315,7 @@ def _savepoint(job_id: str, span: str, cluster: ClusterOptions, yarn: YarnOption
     Raises:
         FlowyarnError: If the savepoint cannot be taken.
     """
-    from flowyarn.client.operations import carry_out
+    from flowyarn.client.operations import run_operation
     from flowyarn.common.units import format_duration, parse_duration
     from flowyarn.system.clock import SystemClock
     from flowyarn.tools.targets import cluster_client
@@ -319,14 +326,14 @@ def _savepoint(job_id: str, span: str, cluster: ClusterOptions, yarn: YarnOption
     except ValueError as error:
         raise UsageError(f"--duration: {error}") from error
     client = cluster_client(cluster, yarn)
-    path = str(carry_out(client, f"/jobs/{job_id}/savepoints", {})["location"])
+    path = str(run_operation(client, f"/jobs/{job_id}/savepoints", {})["location"])
     expire_rehearsal_savepoints(path, SystemClock().now_ms())
     click.echo(f"Savepoint: {path}\nWaiting {format_duration(wait)} for new input ...")
     time.sleep(wait.to_seconds())
     return path
 
 
-def _check_promotes(against: str, cluster: ClusterOptions, yarn: YarnOptions) -> None:
+def _check_can_promote(against: str, cluster: ClusterOptions, yarn: YarnOptions) -> None:
     """Check that `against` is not a program file and that the cluster outlives its jobs.
 
     Raises:
@@ -334,10 +341,10 @@ def _check_promotes(against: str, cluster: ClusterOptions, yarn: YarnOptions) ->
     """
     if Path(against).is_file():
         raise UsageError("--promote requires a running job", detail=f"{against} is a program")
-    refuse_clusters_of_one_job(cluster, yarn, "--promote")
+    require_session_cluster(cluster, yarn, "--promote")
 
 
-def _refuse_applied(deployed: Path) -> None:
+def _reject_applied_job(deployed: Path) -> None:
     """Reject a job managed by `flow apply`, which would not recognize the promoted job.
 
     Raises:
@@ -353,7 +360,7 @@ def _refuse_applied(deployed: Path) -> None:
         )
 
 
-def _agrees() -> bool:
+def _confirm_promotion() -> bool:
     """Ask the user whether to promote a version whose rows differ."""
     if sys.stdin.isatty():
         click.echo()
@@ -381,5 +388,5 @@ def _promote(
 
     new = build_submission(program, cluster, yarn, path)
     click.echo()
-    upgrades = Upgrades(cluster_client(cluster, yarn), timeout_s=timeout_s, say=click.echo)
+    upgrades = Upgrades(cluster_client(cluster, yarn), timeout_s=timeout_s, report=click.echo)
     upgrades.upgrade(new.graph.name, new, job_id)

@@ -15,7 +15,7 @@ from flowyarn.cli.options import (
 from flowyarn.cli.yarn_options import application_options
 from flowyarn.errors import UsageError
 from flowyarn.tools.options import ClusterOptions, YarnOptions
-from flowyarn.tools.targets import cluster_client, whole_id
+from flowyarn.tools.targets import cluster_client, resolve_job_id
 
 _RESUME = "You can resume your program from this {} with the run command."
 
@@ -91,19 +91,19 @@ def savepoint(
         return
     if as_json or (operator, state, output) != (None, None, None):
         raise UsageError("--json, --operator, --state and -o are for `flow savepoint inspect PATH`")
-    from flowyarn.client.operations import begin, carry_out
+    from flowyarn.client.operations import begin, run_operation
     from flowyarn.io.filesystems import absolute
 
     if disposed is not None:
         client = cluster_client(cluster, yarn)
         path = absolute(disposed)
         click.echo(f"Disposing savepoint '{path}'.\nWaiting for response...")
-        carry_out(client, "/savepoint-disposal", {"savepoint-path": path})
+        run_operation(client, "/savepoint-disposal", {"savepoint-path": path})
         click.echo(f"Savepoint '{path}' disposed.")
         return
     directory, job_id = directory_and_job(directory, job_id, "trigger a savepoint")
     client = cluster_client(cluster, yarn)
-    job_id = whole_id(client, job_id)
+    job_id = resolve_job_id(client, job_id)
     path, body = f"/jobs/{job_id}/savepoints", {"target-directory": directory}
     if detached:
         click.echo(f"Triggering savepoint in detached mode for job {job_id}.")
@@ -111,7 +111,7 @@ def savepoint(
         click.echo(f"Successfully trigger manual savepoint, triggerId: {trigger_id}")
         return
     click.echo(f"Triggering savepoint for job {job_id}.\nWaiting for response...")
-    click.echo(f"Savepoint completed. Path: {carry_out(client, path, body)['location']}")
+    click.echo(f"Savepoint completed. Path: {run_operation(client, path, body)['location']}")
     click.echo(_RESUME.format("savepoint"))
 
 
@@ -140,11 +140,11 @@ def stop(
     Resume the job with `flow run -s`. All results up to the savepoint are committed, and the job
     emits nothing after the savepoint.
     """
-    from flowyarn.client.operations import begin, carry_out
+    from flowyarn.client.operations import begin, run_operation
 
     directory, job_id = directory_and_job(directory, job_id, "stop a job")
     client = cluster_client(cluster, yarn)
-    job_id = whole_id(client, job_id)
+    job_id = resolve_job_id(client, job_id)
     verb = "Draining" if drain else "Suspending"
     click.echo(f'{verb} job "{job_id}" with a CANONICAL savepoint.')
     path, body = f"/jobs/{job_id}/stop", {"targetDirectory": directory, "drain": drain}
@@ -154,7 +154,7 @@ def stop(
         click.echo(f"Successfully trigger stop-with-savepoint, triggerId: {trigger_id}")
         return
     click.echo(f"Triggering stop-with-savepoint for job {job_id}.\nWaiting for response...")
-    result = carry_out(client, path, body, f"/jobs/{job_id}/savepoints")
+    result = run_operation(client, path, body, f"/jobs/{job_id}/savepoints")
     click.echo(f"Savepoint completed. Path: {result['location']}")
 
 
@@ -166,13 +166,13 @@ def stop(
 @application_options
 def checkpoint(job_id: str | None, cluster: ClusterOptions, yarn: YarnOptions) -> None:
     """Takes a checkpoint of a running job now."""
-    from flowyarn.client.operations import carry_out
+    from flowyarn.client.operations import run_operation
 
     _, job_id = directory_and_job(None, job_id, "trigger a checkpoint")
     client = cluster_client(cluster, yarn)
-    job_id = whole_id(client, job_id)
+    job_id = resolve_job_id(client, job_id)
     click.echo(f"Triggering checkpoint for job {job_id}.\nWaiting for response...")
-    result = carry_out(client, f"/jobs/{job_id}/checkpoints", {})
+    result = run_operation(client, f"/jobs/{job_id}/checkpoints", {})
     click.echo(f"Checkpoint {result['checkpointId']} for job {job_id} completed.")
     click.echo(_RESUME.format("checkpoint"))
 
@@ -201,7 +201,7 @@ def rescale(
 
     _, job_id = directory_and_job(None, job_id, "rescale a job")
     client = cluster_client(cluster, yarn)
-    job_id = whole_id(client, job_id)
+    job_id = resolve_job_id(client, job_id)
     click.echo(f"Rescaling job {job_id} to parallelism {parallelism}.\nWaiting for response...")
     path = f"/jobs/{job_id}/rescaling"
     trigger = client.patch(f"{path}?parallelism={parallelism}")

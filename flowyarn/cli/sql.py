@@ -6,7 +6,7 @@ from functools import partial
 
 import click
 
-from flowyarn.cli.options import FlowCommand, where_options
+from flowyarn.cli.options import FlowCommand, target_options
 from flowyarn.tools.options import ClusterOptions
 
 
@@ -41,7 +41,7 @@ from flowyarn.tools.options import ClusterOptions
 @click.option(
     "-p", "--parallelism", type=click.IntRange(min=1), metavar="N", help="The jobs' parallelism."
 )
-@where_options
+@target_options
 def sql(
     *,
     statements: tuple[str, ...],

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import click
 
-from flowyarn.cli.history_server import ACTIONS, act
-from flowyarn.cli.options import FlowCommand, where_options
+from flowyarn.cli.history_server import ACTIONS, control_daemon
+from flowyarn.cli.options import FlowCommand, target_options
 from flowyarn.errors import UsageError
 from flowyarn.tools.options import ClusterOptions
 
@@ -15,7 +15,7 @@ _ADDRESS = ("execution.target", "rest.address", "rest.port", "yarn.application.i
 
 @click.command("sql-gateway", cls=FlowCommand)
 @click.argument("action", type=click.Choice([*ACTIONS, "token"]))
-@where_options
+@target_options
 def sql_gateway(action: str, cluster: ClusterOptions) -> None:
     """Runs a Flink-compatible SQL gateway on port 8083 for JDBC, dbt and other clients.
 
@@ -43,4 +43,4 @@ def sql_gateway(action: str, cluster: ClusterOptions) -> None:
         properties |= {
             key: target_configuration[key] for key in _ADDRESS if key in target_configuration
         }
-    act("sqlgateway", action, properties)
+    control_daemon("sqlgateway", action, properties)

@@ -29,7 +29,7 @@ def timeout_option(function: F) -> F:
     )(function)
 
 
-def refuse_clusters_of_one_job(cluster: ClusterOptions, yarn: YarnOptions, command: str) -> None:
+def require_session_cluster(cluster: ClusterOptions, yarn: YarnOptions, command: str) -> None:
     """Check that the target is a session cluster, which outlives the job being replaced.
 
     Raises:

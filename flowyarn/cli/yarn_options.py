@@ -72,7 +72,7 @@ def _add(function: F, prefix: str, entries: tuple[tuple[str, str, dict[str, Any]
             for name in list(options)
             if name.startswith("yarn_")
         }
-        return function(**options, yarn=_collected(yarn_values, prefix))
+        return function(**options, yarn=_build_yarn_options(yarn_values, prefix))
 
     decorated: Any = call
     for short, long, settings, text in reversed(entries):
@@ -87,7 +87,7 @@ def _add(function: F, prefix: str, entries: tuple[tuple[str, str, dict[str, Any]
     return result
 
 
-def _collected(said: dict[str, Any], prefix: str) -> YarnOptions:
+def _build_yarn_options(values: dict[str, Any], prefix: str) -> YarnOptions:
     from flowyarn.deployment.yarn.cluster_specification import (
         JOB_MANAGER_MIB_MIN,
         TASK_MANAGER_MIB_MIN,
@@ -95,41 +95,41 @@ def _collected(said: dict[str, Any], prefix: str) -> YarnOptions:
     )
 
     shorts = {long.lower(): f"-{prefix}{short}" for short, long, _, _ in _NEW_CLUSTER}
-    new_cluster_flags = tuple(short for name, short in shorts.items() if said.get(name))
-    _refuse(said, shorts)
-    properties = parse_properties(said.get("property") or (), "-yD")
-    properties |= {key: said[name] for name, key in _KEYS.items() if said.get(name)}
-    if said.get("detached"):
+    new_cluster_flags = tuple(short for name, short in shorts.items() if values.get(name))
+    _reject_unsupported(values, shorts)
+    properties = parse_properties(values.get("property") or (), "-yD")
+    properties |= {key: values[name] for name, key in _KEYS.items() if values.get(name)}
+    if values.get("detached"):
         properties |= DETACHED
-    if said.get("slots"):
-        count = _count(said["slots"], shorts["slots"], 1)
+    if values.get("slots"):
+        count = _count(values["slots"], shorts["slots"], 1)
         properties["taskmanager.numberOfTaskSlots"] = str(count)
     for process, min_mib in (
         ("jobmanager", JOB_MANAGER_MIB_MIN),
         ("taskmanager", TASK_MANAGER_MIB_MIN),
     ):
         name = f"{process}memory"
-        if said.get(name):
-            size = memory_option(said[name], shorts[name], min_mib)
+        if values.get(name):
+            size = memory_option(values[name], shorts[name], min_mib)
             properties[f"{process}.memory.process.size"] = size
-    if said.get("ship"):
-        properties["yarn.ship-files"] = ";".join(said["ship"])
+    if values.get("ship"):
+        properties["yarn.ship-files"] = ";".join(values["ship"])
     # An empty id comes from an unset variable in a script ("$ID"), and must not start another
     # cluster.
-    if said.get("applicationid") == "":
+    if values.get("applicationid") == "":
         raise UsageError(f"-{prefix}id requires an application ID, got an empty string")
-    containers = said.get("container")
+    containers = values.get("container")
     return YarnOptions(
         properties=properties,
         containers=_count(containers, shorts["container"], 0) if containers else None,
-        application_id=said.get("applicationid"),
-        query=bool(said.get("query")),
-        given=new_cluster_flags,
+        application_id=values.get("applicationid"),
+        query=bool(values.get("query")),
+        new_cluster_flags=new_cluster_flags,
     )
 
 
-def _refuse(said: Mapping[str, Any], shorts: Mapping[str, str]) -> None:
-    if said.get("zookeepernamespace"):
+def _reject_unsupported(values: Mapping[str, Any], shorts: Mapping[str, str]) -> None:
+    if values.get("zookeepernamespace"):
         raise UsageError(
             f"{shorts['zookeepernamespace']}: clusters on YARN do not use ZooKeeper",
             detail="a new application attempt recovers from HDFS, using the application ID",

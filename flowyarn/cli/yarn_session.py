@@ -51,9 +51,10 @@ def cli(
         click.echo(describe_resources(values))
         return 0
     if yarn.application_id:
-        if yarn.given:
+        if yarn.new_cluster_flags:
             raise UsageError(
-                f"options for a new cluster ({', '.join(yarn.given)}) cannot be combined with -id"
+                f"options for a new cluster ({', '.join(yarn.new_cluster_flags)}) cannot be "
+                "combined with -id"
             )
         return _attach(values, yarn.application_id, detached)
     return _deploy(values, properties, detached)
@@ -72,7 +73,7 @@ def _deploy(values: Mapping[str, str], properties: Mapping[str, str], detached: 
         properties_file,
         write_properties,
     )
-    from flowyarn.deployment.yarn.session import attend
+    from flowyarn.deployment.yarn.session import run_attached
 
     with interruptible(), YarnClusterDescriptor(values) as descriptor:
         cluster = descriptor.deploy(Payload(mode=SESSION, attached=not detached))
@@ -81,10 +82,10 @@ def _deploy(values: Mapping[str, str], properties: Mapping[str, str], detached: 
     write_properties(path, LastSession(cluster.application_id, properties))
     if detached:
         _show(cluster, address)
-        click.echo(_how_to_stop(cluster.application_id, values))
+        click.echo(_stop_instructions(cluster.application_id, values))
         return 0
     try:
-        return attend(cluster, partial(_show, cluster, address))
+        return run_attached(cluster, partial(_show, cluster, address))
     finally:
         forget(path, cluster.application_id)
 
@@ -94,7 +95,7 @@ def _attach(values: Mapping[str, str], application_id: str, detached: bool) -> i
     from flowyarn.deployment.status_line import StatusLine
     from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
     from flowyarn.deployment.yarn.properties_file import forget, properties_file
-    from flowyarn.deployment.yarn.session import attend
+    from flowyarn.deployment.yarn.session import run_attached
     from flowyarn.deployment.yarn.start_up import StartUp
     from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 
@@ -108,10 +109,10 @@ def _attach(values: Mapping[str, str], application_id: str, detached: bool) -> i
     address = cluster.address()
     if detached:
         _show(cluster, address)
-        click.echo(_how_to_stop(application_id, values))
+        click.echo(_stop_instructions(application_id, values))
         return 0
     try:
-        return attend(cluster, partial(_show, cluster, address))
+        return run_attached(cluster, partial(_show, cluster, address))
     finally:
         forget(properties_file(values), cluster.application_id)
 
@@ -122,7 +123,7 @@ def _show(cluster: YarnCluster, address: JobManagerAddress) -> None:
     sys.stdout.flush()
 
 
-def _how_to_stop(application_id: str, values: Mapping[str, str]) -> str:
+def _stop_instructions(application_id: str, values: Mapping[str, str]) -> str:
     # The session's address is stored under the staging directory, so the stop command needs this
     # option too.
     key = "yarn.staging-directory"

@@ -55,7 +55,7 @@ def connect(configuration: Mapping[str, str]) -> RestClient:
         url = parse_address(full_address, tls=values.get(options.SSL_REST))
     timeout_s = values.get(options.CLIENT_TIMEOUT).to_seconds()
     if (path := _own_socket(url)) is not None:
-        token, page = _told_beside(path)
+        token, page = _read_socket_metadata(path)
         return RestClient(
             url,
             socket_path=path,
@@ -67,9 +67,9 @@ def connect(configuration: Mapping[str, str]) -> RestClient:
     secret = _Secret(values)
     return RestClient(
         url,
-        proofs=_proofs(values, secret) if url.startswith("https") else (),
+        proofs=_server_verifications(values, secret) if url.startswith("https") else (),
         trusted_token=secret.token() if values.get(options.SSL_REST) is False else None,
-        find=partial(_behind_rpc_port, secret),
+        find=partial(_rest_port_from_rpc, secret),
         timeout_s=timeout_s,
         successor=successor,
     )
@@ -80,9 +80,9 @@ def _own_socket(url: str) -> Path | None:
     parts = urlsplit(url)
     if parts.path or parts.port is None or not is_loopback(parts.hostname or ""):
         return None
-    if _answers(path := socket_path("rest", parts.port, make=False)):
+    if _is_listening(path := socket_path("rest", parts.port, make=False)):
         return path
-    if _answers(rpc := socket_path("rpc", parts.port, make=False)):
+    if _is_listening(rpc := socket_path("rpc", parts.port, make=False)):
         from flowyarn_engine.rpc.grpc_link import rest_address
 
         port = urlsplit(rest_address(f"unix:{rpc}").url).port
@@ -91,7 +91,7 @@ def _own_socket(url: str) -> Path | None:
     return None
 
 
-def _told_beside(socket: Path) -> tuple[str | None, str | None]:
+def _read_socket_metadata(socket: Path) -> tuple[str | None, str | None]:
     """Return the token and web UI address that the server stored next to its socket."""
     try:
         metadata = json.loads(socket.with_suffix(".json").read_text())
@@ -101,7 +101,7 @@ def _told_beside(socket: Path) -> tuple[str | None, str | None]:
         return None, None
 
 
-def _answers(path: Path) -> bool:
+def _is_listening(path: Path) -> bool:
     """Return whether a process listens on the socket, which a killed process does not remove."""
     with socket.socket(socket.AF_UNIX) as probe:
         return probe.connect_ex(str(path)) == 0
@@ -133,7 +133,7 @@ class _Secret:
         return self._token or (rest_token(self.bytes) if self.bytes else None)
 
 
-def _proofs(values: Configuration, secret: _Secret) -> list[ServerVerification]:
+def _server_verifications(values: Configuration, secret: _Secret) -> list[ServerVerification]:
     """Return the ways to verify the server: by the cluster secret, then by a trusted CA.
 
     The system CAs prove only the host name, so a server verified by them does not receive the token
@@ -144,16 +144,16 @@ def _proofs(values: Configuration, secret: _Secret) -> list[ServerVerification]:
         verifications.append(ServerVerification(partial(_pinned, secret.bytes), secret.token()))
     has_truststore = values.contains(options.SSL_REST_TRUSTSTORE)
     token = secret.token() if has_truststore else values.get(options.REST_TOKEN)
-    return [*verifications, ServerVerification(partial(_believed, values), token)]
+    return [*verifications, ServerVerification(partial(_trusted_ca_context, values), token)]
 
 
 def _pinned(secret: bytes) -> ssl.SSLContext:
-    from flowyarn_engine.rpc.certificates import authority_of, pinned_context
+    from flowyarn_engine.rpc.certificates import authority_certificate, pinned_context
 
-    return pinned_context(authority_of(secret))
+    return pinned_context(authority_certificate(secret))
 
 
-def _believed(values: Configuration) -> ssl.SSLContext:
+def _trusted_ca_context(values: Configuration) -> ssl.SSLContext:
     from flowyarn.system.keystore import read_authorities, read_identity
 
     truststore = values.get(options.SSL_REST_TRUSTSTORE)
@@ -176,14 +176,14 @@ def _believed(values: Configuration) -> ssl.SSLContext:
     return context
 
 
-def _behind_rpc_port(secret: _Secret, url: str) -> int | None:
+def _rest_port_from_rpc(secret: _Secret, url: str) -> int | None:
     """Return the REST port of the JobManager whose RPC port is in `url`, or None."""
-    from flowyarn_engine.rpc.certificates import certificates_of
+    from flowyarn_engine.rpc.certificates import issue_certificates
     from flowyarn_engine.rpc.grpc_link import rest_address
 
     parts, secret_bytes = urlsplit(url), secret.bytes
     certificates = (
-        certificates_of(secret_bytes) if secret_bytes and parts.scheme == "https" else None
+        issue_certificates(secret_bytes) if secret_bytes and parts.scheme == "https" else None
     )
     try:
         return urlsplit(rest_address(f"{parts.hostname}:{parts.port}", certificates).url).port

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from flowyarn.datastream.operator_specs import CallsAgain, OperatorBlob
+from flowyarn.datastream.operator_specs import OperatorBlob, ReplayCalls
 from flowyarn.errors import ConfigurationError, ProgramError
 from flowyarn.records.failed_call import FailedCall
 from flowyarn.system.cloudpickle_io import dumps, loads
@@ -46,13 +46,13 @@ def add_calls(built: BuiltJob, directory: Path) -> None:
     for operator_id, calls in _by_operator(directory, checkpoint_id):
         operator = operators.get(operator_id)
         if operator is None:
-            name = FailedCall(calls[0]).said["operator"]
+            name = FailedCall(calls[0]).data["operator"]
             raise ProgramError(
                 f"{len(calls)} dead letters belong to operator {name}, which is not in the program",
                 hint="set uid(...) on the operator to keep its identity when the program changes",
             )
         blob: OperatorBlob = loads(built.blobs[operator.blob])
-        replay_blob = replace(blob, again=CallsAgain(checkpoint_id, calls))
+        replay_blob = replace(blob, replay_calls=ReplayCalls(checkpoint_id, calls))
         data = dumps(replay_blob, f'operator "{operator.name}"')
         operator.blob = hashlib.sha256(data).hexdigest()
         built.blobs[operator.blob] = data

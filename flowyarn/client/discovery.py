@@ -78,12 +78,12 @@ def _read(path: Path) -> StandaloneCluster | Stale | None:
         return None
     except (OSError, ValueError, KeyError, TypeError) as error:
         return Stale(path, f"it cannot be read: {error}")
-    if not _runs(cluster.pid):
+    if not _is_job_manager_running(cluster.pid):
         return Stale(path, f"its JobManager (process {cluster.pid}) is no longer running")
     return cluster
 
 
-def _runs(pid: int) -> bool:
+def _is_job_manager_running(pid: int) -> bool:
     """Return whether the process is alive and is a JobManager, since PIDs can be reused."""
     try:
         return _JOB_MANAGER in Path(f"/proc/{pid}/cmdline").read_bytes()

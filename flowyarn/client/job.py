@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from flowyarn.client.packaging.import_hooks import program_travels_by_value_if_hooked
+from flowyarn.client.packaging.import_hooks import pickle_program_by_value_if_hooked
 from flowyarn.client.packaging.package import package_cached_files, package_pipeline
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
@@ -81,7 +81,7 @@ def build_job(pipeline: Pipeline, *, embedded: bool, store: FileStore | None = N
     settings = dumps(ProcessSettings.of_this_process(), "the program's process settings")
     package.environment.settings = package.add(settings)
     files = package_cached_files(pipeline.cached_files, package, embedded=embedded)
-    with program_travels_by_value_if_hooked():
+    with pickle_program_by_value_if_hooked():
         built = build_job_graph(
             stream_graph,
             environment=package.environment,
@@ -90,7 +90,7 @@ def build_job(pipeline: Pipeline, *, embedded: bool, store: FileStore | None = N
         )
     built.graph.cached_files.extend(files)
     built.graph.owner = user_name()
-    _name_checkpoints(built.graph)
+    _resolve_checkpoint_paths(built.graph)
     if directory := Configuration(dict(built.graph.configuration)).get(options.DEAD_LETTER_PATH):
         from flowyarn.client.dead_letter_replay import add_calls
 
@@ -133,7 +133,7 @@ def _check_time_order(graph: JobGraph) -> None:
         )
 
 
-def _name_checkpoints(graph: JobGraph) -> None:
+def _resolve_checkpoint_paths(graph: JobGraph) -> None:
     """Resolve the checkpoint and savepoint directories and the path to restore from.
 
     Paths are made absolute because the JobManager has a different working directory.

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any, TypeVar
 
-from flowyarn.client.operations import POLL_FIRST_S, POLL_GROWTH, POLL_LAST_S, carry_out
+from flowyarn.client.operations import POLL_FIRST_S, POLL_GROWTH, POLL_LAST_S, run_operation
 from flowyarn.client.rest_client import Response, RestClient
-from flowyarn.common.completable_future import CompletableFuture, later
+from flowyarn.common.completable_future import CompletableFuture, run_async
 from flowyarn.common.job_client import JobClient, JobProgress, Restart, VertexProgress
 from flowyarn.common.job_execution_result import JobExecutionResult
 from flowyarn.common.job_id import JobID
@@ -66,10 +66,10 @@ class RestJobClient(JobClient):
         """A line with the command that shows the job's printed output."""
         return f"Output: flow logs {self.options} {self._job_id}"
 
-    def stay_in_touch(self, interval_s: float) -> None:
+    def start_heartbeats(self, interval_s: float) -> None:
         """Send client heartbeats in the background until the job ends (`client.heartbeat.*`)."""
 
-        def tell() -> None:
+        def send_heartbeats() -> None:
             while True:
                 try:
                     self._rest.patch(f"{self._path}/clientHeartbeat")
@@ -81,34 +81,38 @@ class RestJobClient(JobClient):
                     return  # the cluster no longer knows the job
                 self._sleep(interval_s)
 
-        threading.Thread(target=tell, name="flowyarn-client-heartbeat", daemon=True).start()
+        threading.Thread(
+            target=send_heartbeats, name="flowyarn-client-heartbeat", daemon=True
+        ).start()
 
     def get_job_id(self) -> JobID:
         return self._job_id
 
     def get_job_status(self) -> CompletableFuture[JobStatus]:
-        return later(self._status)
+        return run_async(self._status)
 
     def cancel(self) -> CompletableFuture[None]:
         def order() -> None:
             self._rest.patch(f"{self._path}?mode=cancel")
 
-        return later(order)
+        return run_async(order)
 
     def stop_with_savepoint(
         self, advance_to_end_of_event_time: bool, savepoint_directory: str | None = None
     ) -> CompletableFuture[str]:
         directory = savepoint_directory and absolute(savepoint_directory)
         body = {"targetDirectory": directory, "drain": advance_to_end_of_event_time}
-        return later(partial(self._take_savepoint, "stop", body))
+        return run_async(partial(self._take_savepoint, "stop", body))
 
     def trigger_savepoint(self, savepoint_directory: str | None = None) -> CompletableFuture[str]:
         directory = savepoint_directory and absolute(savepoint_directory)
-        return later(partial(self._take_savepoint, "savepoints", {"target-directory": directory}))
+        return run_async(
+            partial(self._take_savepoint, "savepoints", {"target-directory": directory})
+        )
 
     def _take_savepoint(self, verb: str, body: dict[str, Any]) -> str:
         status = f"{self._path}/savepoints"
-        done = carry_out(self._rest, f"{self._path}/{verb}", body, status, self._sleep)
+        done = run_operation(self._rest, f"{self._path}/{verb}", body, status, self._sleep)
         return str(done["location"])
 
     def get_accumulators(self) -> CompletableFuture[dict[str, Any]]:
@@ -119,16 +123,16 @@ class RestJobClient(JobClient):
                 for accumulator in response["user-task-accumulators"]
             }
 
-        return later(ask)
+        return run_async(ask)
 
     def get_job_execution_result(self) -> CompletableFuture[JobExecutionResult]:
-        return later(self._wait_for_result)
+        return run_async(self._wait_for_result)
 
     def collect(self, operator_id: str) -> Iterator[Any]:
         from flowyarn.system.cloudpickle_io import loads
 
         position, path = 0, f"{self._path}/coordinators/{operator_id}"
-        waits = _waits()
+        waits = _poll_intervals()
         while True:
             answer = self._with_retry(partial(self._fetch, path, position))
             headers = {name.lower(): value for name, value in answer.headers.items()}
@@ -139,7 +143,7 @@ class RestJobClient(JobClient):
                 self._wait_for_result()  # raises an error if the job has failed
                 return
             if answer.body:
-                waits = _waits()
+                waits = _poll_intervals()
             else:
                 self._sleep(next(waits))
 
@@ -168,7 +172,7 @@ class RestJobClient(JobClient):
         return JobStatus(self._rest.get(f"{self._path}/status")["status"])
 
     def _wait_for_result(self) -> JobExecutionResult:
-        for wait in _waits():
+        for wait in _poll_intervals():
             answer = self._with_retry(lambda: self._rest.get(f"{self._path}/execution-result"))
             if answer["status"]["id"] == "COMPLETED":
                 return self._result(answer["job-execution-result"])
@@ -177,12 +181,12 @@ class RestJobClient(JobClient):
             self._sleep(wait)
         raise AssertionError("unreachable: the poll intervals are infinite")
 
-    def _with_retry(self, ask: Callable[[], T]) -> T:
+    def _with_retry(self, request: Callable[[], T]) -> T:
         """Retry a request while the JobManager is unreachable, up to the time limit."""
         waited = 0.0
-        for wait in _waits():
+        for wait in _poll_intervals():
             try:
-                return ask()
+                return request()
             except ClusterUnreachableError as error:
                 if waited >= self._limit_s:
                     raise self._lost(error) from error
@@ -248,17 +252,19 @@ def failed_job(job_id: str, cause: Mapping[str, Any]) -> JobFailedError:
     )
 
 
-def _restart(one: Mapping[str, Any]) -> Restart:
-    return Restart(one["cause"], one["timestamp"], one["checkpoint"], one.get("traceback", ""))
+def _restart(entry: Mapping[str, Any]) -> Restart:
+    return Restart(
+        entry["cause"], entry["timestamp"], entry["checkpoint"], entry.get("traceback", "")
+    )
 
 
-def _vertex(one: Mapping[str, Any]) -> VertexProgress:
-    metrics = one.get("metrics") or {}
+def _vertex(entry: Mapping[str, Any]) -> VertexProgress:
+    metrics = entry.get("metrics") or {}
     return VertexProgress(
-        vertex_id=one["id"],
-        name=one["name"],
-        parallelism=int(one["parallelism"]),
-        status=one["status"],
+        vertex_id=entry["id"],
+        name=entry["name"],
+        parallelism=int(entry["parallelism"]),
+        status=entry["status"],
         records_in=int(metrics.get("read-records", 0)),
         records_out=int(metrics.get("write-records", 0)),
     )
@@ -274,7 +280,7 @@ def _chunks(body: bytes) -> Iterator[bytes]:
         start += length
 
 
-def _waits() -> Iterator[float]:
+def _poll_intervals() -> Iterator[float]:
     wait = POLL_FIRST_S
     while True:
         yield wait

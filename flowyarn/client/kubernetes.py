@@ -98,11 +98,11 @@ class KubernetesRestClient(RestClient):
             reason = end_reason(pod) or waiting_reason(pod) or "its pod is terminating"
         raise self._unreachable(reason)
 
-    def _unreachable(self, why: str) -> ClusterUnreachableError:
+    def _unreachable(self, reason: str) -> ClusterUnreachableError:
         self._pod = ""
         return ClusterUnreachableError(
             f"the JobManager of {self._cluster_id} on Kubernetes cannot be reached",
-            detail=why,
+            detail=reason,
             hint=f"`kubectl get pods -n {self._api.namespace} -l app={self._cluster_id}` shows "
             "its pods; `kubernetes-session` starts a cluster",
         )

@@ -10,7 +10,7 @@ from flowyarn.common.job_status import JobStatus
 NO_INTERVAL_MS: Final = 2**63 - 1
 
 
-def kept_state(status: JobStatus, latest: dict[str, Any]) -> str | None:
+def latest_snapshot_path(status: JobStatus, latest: dict[str, Any]) -> str | None:
     """Return the path of a job's latest retained savepoint or checkpoint, or None.
 
     For a finished job, only a stop-with-savepoint counts. A job that ran to completion has nothing

@@ -12,7 +12,7 @@ import shlex
 import sys
 from typing import TYPE_CHECKING, Protocol
 
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -68,15 +68,15 @@ class _NoListener:
         """
         main_file = getattr(sys.modules["__main__"], "__file__", None)
         is_program = main_file is not None and os.path.abspath(sys.argv[0]) == main_file
-        say_how_it_goes_on(
+        print_resume_command(
             job_id, directory, ("-t", "local", *sys.argv) if is_program else ("...",)
         )
 
 
-def say_how_it_goes_on(job_id: str, directory: str, command: Sequence[str]) -> None:
+def print_resume_command(job_id: str, directory: str, command: Sequence[str]) -> None:
     """Print the `flow run` command that resumes a suspended job, ending with `command`."""
     line = shlex.join(("flow", "run", "-s", directory, *command))
-    say(
+    print_to_stderr(
         f"job {job_id} is suspended and its last checkpoint is retained; to resume it, run:\n "
         f"   {line}"
     )

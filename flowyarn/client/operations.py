@@ -22,7 +22,7 @@ def begin(rest: RestClient, path: str, body: Mapping[str, Any]) -> str:
     return str(response.json()["request-id"])
 
 
-def carry_out(
+def run_operation(
     rest: RestClient,
     path: str,
     body: Mapping[str, Any],
@@ -50,7 +50,9 @@ def carry_out(
 def wait_done(
     rest: RestClient, status_path: str, sleep: Callable[[float], None] = time.sleep
 ) -> dict[str, Any]:
-    """Poll `status_path` until the operation completes and return its result. See `carry_out`."""
+    """Poll `status_path` until the operation completes and return its result. See
+    `run_operation`.
+    """
     wait_s = POLL_FIRST_S
     while True:
         response = rest.get(status_path)

@@ -163,11 +163,11 @@ def _in_archive(file: Path, entry: str | None) -> Program:
     raise _no_entry(file, sorted(name.removesuffix(".py") for name in tops))
 
 
-def _no_entry(where: Path, modules: Sequence[str]) -> ProgramError:
-    kind = "directory" if where.is_dir() else "archive"
+def _no_entry(location: Path, modules: Sequence[str]) -> ProgramError:
+    kind = "directory" if location.is_dir() else "archive"
     contents = ", ".join(module for module in modules if module != "__init__") or "no Python files"
     return ProgramError(
-        f"the {kind} {where} has no entry point",
+        f"the {kind} {location} has no entry point",
         detail=f"it has no __main__.py and -c was not specified; it contains: {contents}",
         hint="specify the entry point with -c module:function, or add a __main__.py",
     )

@@ -24,9 +24,9 @@ FIRST_DRAWN_S = 0.7
 INTERVAL_S = 0.5
 #: The number of failed requests (3 s) after which the JobManager is reported as unresponsive. The
 #: delay avoids a false alarm when a single-job cluster shuts down with its job.
-_LOOKS_IN_VAIN = 6
+_FAILED_POLLS_MAX = 6
 #: The timeout for the last progress request when closing (s).
-_LAST_LOOK_S = 1.0
+_LAST_POLL_TIMEOUT_S = 1.0
 
 _WIPE = "\r\033[K"
 
@@ -46,12 +46,12 @@ class ProgressLine:
         self._stream = stream
         self._width = width
         self._terminal = width > 0 and stream.isatty()
-        self._told = ""
-        self._told_restarts = 0
+        self._reported_waiting = ""
+        self._reported_restarts = 0
         #: The number of the last restart whose cause was reported while it was in progress.
-        self._told_failures = 0
+        self._reported_failures = 0
         self._restarting = False
-        self._in_vain = 0
+        self._failed_polls = 0
         self._closed = threading.Event()
         self._lock = threading.Lock()
         self._drawn = False
@@ -61,19 +61,19 @@ class ProgressLine:
         self._thread = threading.Thread(target=self._run, name="flowyarn-progress", daemon=True)
         self._thread.start()
 
-    def last_look(self, *, always: bool = False) -> None:
+    def final_poll(self, *, always: bool = False) -> None:
         """Poll once more to report a restart that happened shortly before the job ended.
 
         Args:
             always: Whether to poll even if no restart was in progress at the previous poll.
         """
         if self._restarting or always:
-            self._look()
+            self._poll()
 
     def close(self) -> None:
         """Stop reporting and erase the progress line. This method is idempotent."""
         self._closed.set()
-        self._thread.join(_LAST_LOOK_S)
+        self._thread.join(_LAST_POLL_TIMEOUT_S)
         self.wipe()
         sys.stdout = self._stdout
 
@@ -89,19 +89,19 @@ class ProgressLine:
         wait = FIRST_DRAWN_S
         while not self._closed.wait(wait):
             wait = INTERVAL_S
-            self._look()
+            self._poll()
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         try:
             progress = self._client.progress()
         except ClusterUnreachableError:
-            self._in_vain += 1
-            if self._in_vain == _LOOKS_IN_VAIN:
-                self._say_that_nobody_answers()
+            self._failed_polls += 1
+            if self._failed_polls == _FAILED_POLLS_MAX:
+                self._report_unresponsive()
             return
         except FlowyarnError:
             return  # the code that waits for the result reports the error
-        self._in_vain = 0
+        self._failed_polls = 0
         with self._lock:
             # An embedded job may still run when the program has closed the stream.
             if self._stream.closed:
@@ -109,7 +109,7 @@ class ProgressLine:
             if not self._closed.is_set():
                 self._show(progress)
 
-    def _say_that_nobody_answers(self) -> None:
+    def _report_unresponsive(self) -> None:
         with self._lock:
             if not self._closed.is_set():
                 wipe = _WIPE if self._terminal else ""
@@ -119,16 +119,16 @@ class ProgressLine:
 
     def _show(self, progress: JobProgress) -> None:
         wipe = _WIPE if self._terminal else ""
-        if failure := failure_line(progress, self._told_failures):
-            self._told_failures = progress.restarts
+        if failure := failure_line(progress, self._reported_failures):
+            self._reported_failures = progress.restarts
             self._stream.write(f"{wipe}{printable(failure)}\n")
-        if progress.waiting and progress.waiting != self._told:
-            self._told = progress.waiting
+        if progress.waiting and progress.waiting != self._reported_waiting:
+            self._reported_waiting = progress.waiting
             self._stream.write(f"{wipe}waiting: {printable(progress.waiting)}\n")
-        for line in restart_lines(progress, self._told_restarts):
+        for line in restart_lines(progress, self._reported_restarts):
             self._stream.write(f"{wipe}{printable(line)}\n")
-        self._told_restarts = max(self._told_restarts, _restarts_over(progress))
-        self._restarting = self._told_restarts < progress.restarts
+        self._reported_restarts = max(self._reported_restarts, _completed_restarts(progress))
+        self._restarting = self._reported_restarts < progress.restarts
         if self._terminal:
             self._drawn = True
             self._stream.write(wipe + printable(progress_text(progress))[: self._width - 1])
@@ -138,24 +138,25 @@ class ProgressLine:
             self._closed.set()
 
 
-def failure_line(progress: JobProgress, told: int) -> str:
+def failure_line(progress: JobProgress, last_reported: int) -> str:
     """Format the cause of a restart that is waiting for slots, which may never become available.
 
     Args:
         progress: The job's progress.
-        told: The number of the last restart whose cause was already reported.
+        last_reported: The number of the last restart whose cause was already reported.
 
     Returns:
         The line, or "" if there is nothing to report.
     """
-    in_progress = max(told, _restarts_over(progress)) < progress.restarts
+    in_progress = max(last_reported, _completed_restarts(progress)) < progress.restarts
     if not (progress.waiting and in_progress):
         return ""
     return f"will restart when enough slots are available: {progress.last_restarts[-1].cause}"
 
 
-def restart_lines(progress: JobProgress, told: int) -> list[str]:
-    """Return the lines that report the restarts after the first `told`, if their causes are known.
+def restart_lines(progress: JobProgress, last_reported: int) -> list[str]:
+    """Return the lines that report the restarts after the first `last_reported`, if their causes
+    are known.
 
     Each restart produces one line, followed by the traceback unless the previous restart had the
     same cause.
@@ -163,7 +164,7 @@ def restart_lines(progress: JobProgress, told: int) -> list[str]:
     first = progress.restarts - len(progress.last_restarts) + 1
     lines, previous_cause = [], ""
     for number, restart in enumerate(progress.last_restarts, first):
-        if told < number <= _restarts_over(progress):
+        if last_reported < number <= _completed_restarts(progress):
             lines.append(f"restarted{_origin(restart)} ({_ordinal(number)} time): {restart.cause}")
             if restart.cause != previous_cause:
                 lines += restart.traceback.splitlines()
@@ -171,7 +172,7 @@ def restart_lines(progress: JobProgress, told: int) -> list[str]:
     return lines
 
 
-def _restarts_over(progress: JobProgress) -> int:
+def _completed_restarts(progress: JobProgress) -> int:
     """Return the number of restarts, excluding an ongoing one whose restore point is unknown."""
     last = progress.last_restarts[-1:]
     in_progress = last and last[0].checkpoint_id is None

@@ -55,22 +55,22 @@ class Response:
                 same error.
         """
         try:
-            return json.loads(self.body, object_hook=_Answer) if self.body else None
+            return json.loads(self.body, object_hook=_ResponseObject) if self.body else None
         except ValueError as error:
             raise _no_job_manager("the response is not JSON") from error
 
 
-class _Answer(dict[str, Any]):
+class _ResponseObject(dict[str, Any]):
     """A JSON object in a response. A missing key means that the server is not a JobManager."""
 
     def __missing__(self, key: str) -> Any:
         raise _no_job_manager(f"the response has no field {key!r}")
 
 
-def _no_job_manager(why: str) -> ClusterError:
+def _no_job_manager(reason: str) -> ClusterError:
     return ClusterError(
         "the server is not a flowyarn JobManager",
-        detail=why,
+        detail=reason,
         hint="specify another address with -m host:port",
     )
 
@@ -270,7 +270,7 @@ class RestClient:
         def exchange(route: Route) -> Response:
             if not route.authenticated and method in ("POST", "DELETE"):
                 route.client.probe()  # raises the more helpful error if there is no server at all
-                raise self._unproved()
+                raise self._unauthenticated_error()
             authorization = {"Authorization": f"Bearer {route.token}"} if route.token else {}
             target = f"{urlsplit(self.url).path}/v1{path}"
             with route.client.request(method, target, body, {**headers, **authorization}) as reply:
@@ -280,7 +280,7 @@ class RestClient:
         # The server speaks HTTP, so a truncated response from now on means that it has died.
         self._resolved = True
         if response.status >= 400:
-            raise _refusal(method, path, response, self.url)
+            raise _error_from_response(method, path, response, self.url)
         return response
 
     def _probe(self, route: Route) -> str | None:
@@ -314,7 +314,7 @@ class RestClient:
                 client = HttpClient(self.url, timeout_s, ssl_context=proof.context())
                 yield Route(client, proof.token, authenticated=True)
 
-    def _unproved(self) -> AuthenticationError:
+    def _unauthenticated_error(self) -> AuthenticationError:
         return AuthenticationError(
             f"cannot send a program to the unauthenticated server at {self.url}",
             detail="none of your clusters on this machine has that address, and plain HTTP does "
@@ -324,11 +324,11 @@ class RestClient:
             "set it to false",
         )
 
-    def _unreachable(self, why: str) -> ClusterUnreachableError:
+    def _unreachable(self, reason: str) -> ClusterUnreachableError:
         parts = urlsplit(self.url)
         return ClusterUnreachableError(
             f"the JobManager at {parts.hostname}:{parts.port} cannot be reached",
-            detail=why,
+            detail=reason,
             hint="start a cluster with `flow cluster start`, specify another cluster with -m "
             "host:port, or run the job in this process with -t local",
         )
@@ -394,7 +394,7 @@ def _json_body(body: Any) -> tuple[bytes | None, Mapping[str, str]]:
     return json.dumps(body).encode(), {"Content-Type": "application/json"}
 
 
-def _refusal(method: str, path: str, response: Response, url: str) -> FlowyarnError:
+def _error_from_response(method: str, path: str, response: Response, url: str) -> FlowyarnError:
     """Convert a response with status 400 or above into the corresponding error."""
     try:
         errors = [str(entry) for entry in json.loads(response.body)["errors"]]

@@ -153,7 +153,7 @@ class CompletableFuture(Generic[T]):
         return f"CompletableFuture({state})"
 
 
-def later(work: Callable[[], T]) -> CompletableFuture[T]:
+def run_async(work: Callable[[], T]) -> CompletableFuture[T]:
     """Run `work` on a new daemon thread and return a future for its result."""
     future: CompletableFuture[T] = CompletableFuture()
 
@@ -164,5 +164,5 @@ def later(work: Callable[[], T]) -> CompletableFuture[T]:
         except Exception as error:
             future.complete_exceptionally(error)
 
-    threading.Thread(target=run, name="flowyarn-later", daemon=True).start()
+    threading.Thread(target=run, name="flowyarn-async", daemon=True).start()
     return future

@@ -42,7 +42,7 @@ def taken_field(function: Any) -> int | str | None:
     return _field_in(function, _TAKES_FIELD)
 
 
-def taken_time(extract: Any) -> int | str | None:
+def selected_timestamp_field(extract: Any) -> int | str | None:
     """Return the field that a timestamp extractor selects, or None if it does anything else.
 
     `extract` is a function or method that takes a record and its current timestamp.
@@ -90,13 +90,13 @@ def getter(fields: tuple[int | str, ...]) -> Callable[[Any], Any]:
     assert fields, "at least one field is required"
     if all(isinstance(field, int) for field in fields):
         return operator.itemgetter(*fields)
-    getters = tuple(_telling_getter(field) for field in fields)
+    getters = tuple(_checked_getter(field) for field in fields)
     if len(getters) == 1:
         return getters[0]
     return lambda record: tuple([get(record) for get in getters])
 
 
-def _telling_getter(name: int | str) -> Callable[[Any], Any]:
+def _checked_getter(name: int | str) -> Callable[[Any], Any]:
     """Return a single-field getter whose error names the missing field and the record."""
     if name == "*":
         return lambda record: record
@@ -138,12 +138,12 @@ def reader(fields: tuple[int | str, ...]) -> Callable[[Sequence[Any]], list[Any]
 
 
 def _column_reader(field: int | str) -> Callable[[Sequence[Any]], list[Any]]:
-    one_by_one = _telling_getter(field)
+    one_by_one = _checked_getter(field)
 
     def read(records: Sequence[Any]) -> list[Any]:
         kinds = set(map(type, records))
         if len(kinds) == 1:
-            column = _read_alike(records, field, kinds.pop())
+            column = _read_homogeneous(records, field, kinds.pop())
             if column is not None:
                 return column
         return [one_by_one(record) for record in records]
@@ -151,7 +151,7 @@ def _column_reader(field: int | str) -> Callable[[Sequence[Any]], list[Any]]:
     return read
 
 
-def _read_alike(records: Sequence[Any], field: int | str, kind: type) -> list[Any] | None:
+def _read_homogeneous(records: Sequence[Any], field: int | str, kind: type) -> list[Any] | None:
     """Read a field from records of one class using only C functions, or return None."""
     if field == "*":
         return list(records)

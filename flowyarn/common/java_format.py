@@ -72,13 +72,13 @@ def java_formatter(type_info: TypeInformation | None) -> Formatter:
     if isinstance(type_info, BasicTypeInfo):
         basic = type_info._basic_type
         if basic in (BasicType.STRING, BasicType.CHAR):
-            return _usually(str, list, one_by_one)
+            return _with_fast_path(str, list, one_by_one)
         if basic is BasicType.DOUBLE:
-            return _usually(float, _doubles, one_by_one)
+            return _with_fast_path(float, _doubles, one_by_one)
         if basic in _INTEGERS:
-            return _usually(int, lambda values: list(map(str, values)), one_by_one)
+            return _with_fast_path(int, lambda values: list(map(str, values)), one_by_one)
     if isinstance(type_info, TupleTypeInfo):
-        return _usually(tuple, _rows_formatter(type_info, "(", ",", ")"), one_by_one)
+        return _with_fast_path(tuple, _rows_formatter(type_info, "(", ",", ")"), one_by_one)
     if isinstance(type_info, RowTypeInfo):
         inserts = _rows_formatter(type_info, "+I[", ", ", "]")
 
@@ -87,14 +87,14 @@ def java_formatter(type_info: TypeInformation | None) -> Formatter:
                 return None
             return inserts([row._values for row in values])
 
-        return _usually(Row, rows, one_by_one)
+        return _with_fast_path(Row, rows, one_by_one)
     return one_by_one
 
 
 _INTEGERS = (BasicType.BYTE, BasicType.SHORT, BasicType.INT, BasicType.LONG, BasicType.BIG_INT)
 
 
-def _usually(
+def _with_fast_path(
     kind: type, fast: Callable[[Sequence[Any]], list[str] | None], otherwise: Formatter
 ) -> Formatter:
     """Return a formatter that tries `fast` if all values have exactly the type `kind`.

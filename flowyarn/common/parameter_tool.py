@@ -149,7 +149,7 @@ class ParameterTool:
         try:
             return int(text)
         except ValueError:
-            raise UsageError(f"--{key} {_shown(text)} is not an integer") from None
+            raise UsageError(f"--{key} {_display_value(text)} is not an integer") from None
 
     get_long = get_short = get_byte = get_int
 
@@ -171,7 +171,7 @@ class ParameterTool:
         try:
             return float(text)
         except ValueError:
-            raise UsageError(f"--{key} {_shown(text)} is not a number") from None
+            raise UsageError(f"--{key} {_display_value(text)} is not a number") from None
 
     get_double = get_float
 
@@ -244,7 +244,7 @@ def _is_value(argument: str) -> bool:
     return not argument.startswith("-") or _NUMBER.fullmatch(argument) is not None
 
 
-def _shown(text: str) -> str:
+def _display_value(text: str) -> str:
     return "(without a value)" if text == ParameterTool.NO_VALUE_KEY else repr(text)
 
 
@@ -273,9 +273,9 @@ def parse_properties(text: str) -> dict[str, str]:
 
 
 def _unescape(text: str) -> str:
-    def one(match: re.Match[str]) -> str:
+    def replace_escape(match: re.Match[str]) -> str:
         if match[1]:
             return chr(int(match[1], 16))
         return _ESCAPES.get(match[2], match[2])
 
-    return re.sub(r"\\(?:u([0-9a-fA-F]{4})|(.))", one, text)
+    return re.sub(r"\\(?:u([0-9a-fA-F]{4})|(.))", replace_escape, text)

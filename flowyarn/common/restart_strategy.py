@@ -29,10 +29,10 @@ class RestartStrategyConfiguration(ABC):
         return hash((type(self), *self.__dict__.values()))
 
 
-def _interval(value: timedelta | int, what: str) -> timedelta:
+def _interval(value: timedelta | int, description: str) -> timedelta:
     if isinstance(value, bool) or not isinstance(value, timedelta | int):
         raise TypeError(
-            f"{what} must be an int (milliseconds) or a datetime.timedelta, got {value!r}"
+            f"{description} must be an int (milliseconds) or a datetime.timedelta, got {value!r}"
         )
     return value if isinstance(value, timedelta) else timedelta(milliseconds=value)
 

@@ -79,10 +79,10 @@ def format_memory_size(size: int) -> str:
     return f"{size // unit} {spellings[0]}"
 
 
-def _split(text: str, what: str, examples: str) -> tuple[int, str]:
+def _split(text: str, description: str, examples: str) -> tuple[int, str]:
     match = _NUMBER_AND_UNIT.fullmatch(text)
     if match is None:
-        raise ValueError(f"{text!r} is not {what}; use a value such as {examples}")
+        raise ValueError(f"{text!r} is not {description}; use a value such as {examples}")
     return int(match[1]), match[2].lower()
 
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
-from flowyarn.common.fields import getter, taken_time
+from flowyarn.common.fields import getter, selected_timestamp_field
 from flowyarn.common.time import NO_TIMESTAMP, Duration
 
 if TYPE_CHECKING:
@@ -327,7 +327,7 @@ class WatermarkStrategy:
             timestamp_assigner = _FunctionAssigner(timestamp_assigner)
         return self._with(
             timestamp_assigner=timestamp_assigner,
-            taken_field=taken_time(timestamp_assigner.extract_timestamp),
+            taken_field=selected_timestamp_field(timestamp_assigner.extract_timestamp),
         )
 
     def with_timestamp_field(self, field: int | str) -> WatermarkStrategy:
@@ -470,7 +470,7 @@ class AssignerWithPeriodicWatermarksWrapper(WatermarkStrategy):
     def __init__(self, assigner: Any) -> None:
         super().__init__(lambda: _AssignerGenerator(assigner))
         self.timestamp_assigner = assigner
-        self.taken_field = taken_time(assigner.extract_timestamp)
+        self.taken_field = selected_timestamp_field(assigner.extract_timestamp)
 
 
 class _AssignerGenerator(WatermarkGenerator):

@@ -87,10 +87,10 @@ def check(values: Mapping[str, Any], origin: str = "") -> tuple[dict[str, str], 
     warnings: list[str] = []
     for key, raw in values.items():
         option = find(key)
-        if option is None and _changes_nothing(key, raw):
+        if option is None and _is_no_op(key, raw):
             continue
         if option is None:
-            _refuse_unsupported(key, prefix)
+            _reject_unsupported(key, prefix)
             warnings.append(f"{prefix}unknown configuration key {key}{_did_you_mean(key)}")
             checked[key] = format_value(raw)
             continue
@@ -121,7 +121,7 @@ def _parsed(option: ConfigOption[Any], raw: Any, prefix: str) -> Any:
         ) from None
 
 
-def _changes_nothing(key: str, raw: Any) -> bool:
+def _is_no_op(key: str, raw: Any) -> bool:
     """Return whether an unsupported Flink key is unset or set to its no-op value."""
     value = flink_keys().get(key)
     if value is None:
@@ -129,19 +129,19 @@ def _changes_nothing(key: str, raw: Any) -> bool:
     return raw is None or bool(value) and format_value(raw).strip().lower() == value.lower()
 
 
-def _refuse_unsupported(key: str, prefix: str) -> None:
+def _reject_unsupported(key: str, prefix: str) -> None:
     if key in flink_keys() or any(key.startswith(key_prefix) for key_prefix in _prefixes()):
         raise ConfigurationError(
             f"{prefix}{key} is a Flink option that flowyarn does not support",
             detail="the option would have no effect, so a job that relies on it would misbehave "
             "silently",
-            hint=_INSTEAD_OF_REPORTERS
+            hint=_REPORTER_HINT
             if key.startswith("metrics.reporter")
             else "remove the option; docs/reference/configuration.md lists the supported options",
         )
 
 
-_INSTEAD_OF_REPORTERS = (
+_REPORTER_HINT = (
     "remove the option and let Prometheus scrape /metrics on the REST server, which exposes all "
     "metrics under the names that Flink's reporter uses (docs/guides/monitoring.md)"
 )

@@ -16,7 +16,7 @@ from typing import Any
 from flowyarn.common.configuration import Configuration
 from flowyarn.config.check import check, is_secret
 from flowyarn.errors import ConfigurationError
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 
 #: The name of the configuration file, in every directory that is searched.
 FILE_NAME = "flow-conf.yaml"
@@ -30,7 +30,7 @@ _FLAT_LINE = re.compile(rf"([\w.-]+):[ \t]+((?=[\w/]){_WORD}(?: {_WORD})*)[ \t]*
 
 
 def _warn_on_stderr(text: str) -> None:
-    say(f"warning: {text}")
+    print_to_stderr(f"warning: {text}")
 
 
 def load_configuration(

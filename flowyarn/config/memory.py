@@ -14,7 +14,7 @@ SKEIN_BYTES: Final = 300 * MIB
 _TASK_MANAGER_MIB: Final = 1728
 #: The base memory of a TaskManager with its zygote, and the memory per slot. A busy slot uses up to
 #: 180 MiB before its functions store any data. YARN counts shared memory once per process.
-_BESIDE_SLOTS_MIB: Final = 256
+_BASE_MIB: Final = 256
 _SLOT_MIB: Final = 384
 
 
@@ -27,5 +27,5 @@ def kubernetes_job_manager_bytes(configuration: Configuration) -> int:
 def task_manager_bytes(configuration: Configuration) -> int:
     """Return the configured TaskManager container size, or a default that fits its slots."""
     slots = configuration.get(options.TASK_SLOTS)
-    default_bytes = max(_TASK_MANAGER_MIB, _BESIDE_SLOTS_MIB + slots * _SLOT_MIB) * MIB
+    default_bytes = max(_TASK_MANAGER_MIB, _BASE_MIB + slots * _SLOT_MIB) * MIB
     return configuration.get(options.TASKMANAGER_MEMORY) or default_bytes

@@ -349,7 +349,7 @@ CLAIM_MODE: ConfigOption[str] = _option(
 )
 _UNALIGNED = ("barriers are always aligned, but pass quickly because little data is buffered for a "
 "slow task")
-for _name, _kind, _value, _why, _old in (
+for _name, _kind, _value, _reason, _old in (
     ("max-concurrent-checkpoints", _INTEGER, 1,
      "only one checkpoint runs at a time, so the limit is never exceeded", ()),
     ("checkpoints-after-tasks-finish", _BOOLEAN, True,
@@ -362,7 +362,7 @@ for _name, _kind, _value, _why, _old in (
 ):
     _option(f"execution.checkpointing.{_name}", _kind, _value, "See the Flink documentation.",
             old=_old,
-            no_effect=_why)
+            no_effect=_reason)
 
 # ---------------------------------------------------------------------------------------- scaling
 _section = "Scaling"

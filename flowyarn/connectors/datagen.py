@@ -30,7 +30,7 @@ from flowyarn.datastream.state import ListStateDescriptor
 from flowyarn.errors import ConfigurationError
 from flowyarn.records.data_types import EXACT, DataType
 from flowyarn.system.clock import SystemClock
-from flowyarn.table.connectors.base import OF_ALL, Connector
+from flowyarn.table.connectors.base import COMMON_OPTIONS, Connector
 from flowyarn.table.functions.type_rules import BYTES, TEXTS, TIMESTAMPS
 from flowyarn.table.table_descriptor import TableDescriptor
 
@@ -48,8 +48,8 @@ _RANGES: Final[dict[str, tuple[float, float]]] = {
     "DOUBLE": (-8.9e307, 8.9e307),
     "DECIMAL": (-1.0e9, 1.0e9),
 }
-_WHOLE: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
-_OF_FIELDS: Final = (
+_INTEGER_TYPES: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
+_FIELD_OPTIONS: Final = (
     *("kind", "min", "max", "max-past", "length", "var-len", "start", "end", "null-rate"),
 )
 #: Collection type -> option prefixes for its elements, keys and values.
@@ -63,7 +63,7 @@ def _time(now_ms: int) -> datetime.datetime:
 
 
 #: Data type -> function that converts epoch milliseconds to a value of that type.
-_OF_MOMENTS: Final[dict[str, Callable[[int], Any]]] = {
+_TIME_CONVERTERS: Final[dict[str, Callable[[int], Any]]] = {
     "TIMESTAMP": _time,
     "TIMESTAMP_LTZ": Instant.of_epoch_milli,
     "DATE": lambda now_ms: _time(now_ms).date(),
@@ -78,7 +78,7 @@ Make = Callable[[int], Any]
 _SERIES: Final = ListStateDescriptor("series", Types.PICKLED_BYTE_ARRAY())
 
 #: The row limit of an unbounded table. No job reaches it.
-_ENDLESS: Final = 2**63
+_UNBOUNDED_ROWS: Final = 2**63
 
 
 class RowGenerator(RichParallelSourceFunction, CheckpointedFunction):
@@ -91,11 +91,11 @@ class RowGenerator(RichParallelSourceFunction, CheckpointedFunction):
     def __init__(self, columns: list[Make], rows_per_second: int, rows: int | None) -> None:
         self._columns = columns
         self._rows_per_second = rows_per_second
-        self._end = rows or _ENDLESS
+        self._end = rows or _UNBOUNDED_ROWS
         self._series: list[tuple[int, int]] | None = None
 
     def ends_by_itself(self) -> bool:
-        return self._end != _ENDLESS
+        return self._end != _UNBOUNDED_ROWS
 
     def initialize_state(self, context: FunctionInitializationContext) -> None:
         """Restore the series of this subtask, if the job is restored."""
@@ -117,12 +117,12 @@ class RowGenerator(RichParallelSourceFunction, CheckpointedFunction):
         """Generate this subtask's rows until the row limit is reached or the job is canceled."""
         assert self._series is not None, "run() was called before open()"
         due = time.monotonic()
-        while any([self._make(ctx, index) for index in range(len(self._series))]):
+        while any([self._emit_series(ctx, index) for index in range(len(self._series))]):
             due += 1
             if self._cancelled.wait(max(0, due - time.monotonic())):
                 return
 
-    def _make(self, ctx: SourceFunction.SourceContext, index: int) -> bool:
+    def _emit_series(self, ctx: SourceFunction.SourceContext, index: int) -> bool:
         """Emit one second's rows of a series and return whether more rows remain."""
         assert self._series is not None, "run() was called before open()"
         first, step = self._series[index]
@@ -169,7 +169,7 @@ def generator(descriptor: TableDescriptor) -> RowGenerator:
     Raises:
         ConfigurationError: If an option is unknown or has an invalid value.
     """
-    options = {key: value for key, value in descriptor.options.items() if key not in OF_ALL}
+    options = {key: value for key, value in descriptor.options.items() if key not in COMMON_OPTIONS}
     rate = _number(options, "rows-per-second", ROWS_PER_SECOND)
     rows = [_number(options, "number-of-rows", None)]
     columns = []
@@ -180,7 +180,7 @@ def generator(descriptor: TableDescriptor) -> RowGenerator:
     if options:
         raise ConfigurationError(
             f"unknown option for the datagen connector: {', '.join(sorted(options))}",
-            hint=f"field options have the form fields.NAME.<{'|'.join(_OF_FIELDS)}>",
+            hint=f"field options have the form fields.NAME.<{'|'.join(_FIELD_OPTIONS)}>",
         )
     row_limits = [row for row in rows if row is not None]
     return RowGenerator(columns, rate, min(row_limits) if row_limits else None)
@@ -221,7 +221,7 @@ def _value(data_type: DataType, where: str, options: dict[str, str]) -> Callable
             options.pop(f"{where}.{end}", default)
             for end, default in zip(("min", "max"), _RANGES[name], strict=True)
         )
-        if name in _WHOLE:
+        if name in _INTEGER_TYPES:
             first, last = int(low), int(high)
             return lambda: random.randint(first, last)
         lower, upper = float(low), float(high)
@@ -258,12 +258,12 @@ def _value(data_type: DataType, where: str, options: dict[str, str]) -> Callable
         return lambda: {makes[0](): makes[1]() for _ in range(count)}
     if name == "BOOLEAN":
         return lambda: random.random() < 0.5
-    if name not in _OF_MOMENTS:
+    if name not in _TIME_CONVERTERS:
         raise ConfigurationError(f"the datagen connector does not support type {data_type}")
     past_ms = 0
     if name in TIMESTAMPS:
         past_ms = parse_duration(options.pop(f"{where}.max-past", "0 ms")).to_millis()
-    clock, convert = SystemClock(), _OF_MOMENTS[name]
+    clock, convert = SystemClock(), _TIME_CONVERTERS[name]
     return lambda: convert(clock.now_ms() - random.randint(0, past_ms))
 
 

@@ -198,7 +198,7 @@ def _id(index: int, split_id: str) -> str:
 
 
 @dataclass(frozen=True)
-class _GoOn:
+class _SwitchSourceEvent:
     """An event that instructs a reader to switch to the source at `index`."""
 
     index: int
@@ -235,7 +235,7 @@ class _Enumerator(SplitEnumerator[HybridSplit]):
         self._enumerator.start()
 
     def add_reader(self, subtask_index: int) -> None:
-        self._context.send_event(subtask_index, _GoOn(self._index))
+        self._context.send_event(subtask_index, _SwitchSourceEvent(self._index))
         self._inner.readers.append(subtask_index)
         self._enumerator.add_reader(subtask_index)
 
@@ -346,13 +346,13 @@ class _Reader(SourceReader[HybridSplit]):
             self._reader.add_splits([split.split for split in splits])
 
     def handle_source_event(self, event: Any) -> None:
-        if isinstance(event, _GoOn):
-            self._go_on(event.index)
+        if isinstance(event, _SwitchSourceEvent):
+            self._switch_source(event.index)
         else:
             assert self._reader is not None, "received a source event while no source is being read"
             self._reader.handle_source_event(event)
 
-    def _go_on(self, index: int) -> None:
+    def _switch_source(self, index: int) -> None:
         self._index = index
         self._reader = self._sources[index].create_reader(self._context)
         if self._restored:

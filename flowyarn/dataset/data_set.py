@@ -11,8 +11,8 @@ from flowyarn.dataset.functions import (
     FirstOfPartition,
     JoinPairs,
     ReduceGroup,
+    identity,
     keep_first,
-    one,
 )
 from flowyarn.datastream.functions import NullByteKeySelector
 from flowyarn.datastream.operator_specs import FieldAggregate
@@ -80,7 +80,7 @@ class DataSet:
         """Remove duplicates, comparing by `keys` if given and by the whole record otherwise."""
         if keys:
             return self.group_by(*keys).reduce(keep_first)
-        return self.group_by(one).reduce(keep_first)
+        return self.group_by(identity).reduce(keep_first)
 
     def sum(self, field: int | str = 0) -> DataSet:
         """Compute the sum of a field over all records."""
@@ -120,7 +120,7 @@ class DataSet:
         return DataSet(self.stream.global_().filter(function).force_non_parallel().name("First"))
 
     def _all(self) -> GroupedDataSet:
-        return GroupedDataSet(self.stream.key_by(NullByteKeySelector()), alone=True)
+        return GroupedDataSet(self.stream.key_by(NullByteKeySelector()), non_parallel=True)
 
     # ------------------------------------------------------------------- several data sets
 
@@ -196,29 +196,29 @@ class DataSet:
 class GroupedDataSet:
     """A data set grouped by key, with operations that reduce each group."""
 
-    def __init__(self, stream: KeyedStream, alone: bool = False) -> None:
+    def __init__(self, stream: KeyedStream, non_parallel: bool = False) -> None:
         self.stream = stream
-        self._alone = alone
+        self._non_parallel = non_parallel
 
     def sum(self, field: int | str = 0) -> DataSet:
         """Emit the first record of each group, with `field` set to the group's sum."""
-        return self._made(self.stream.sum(field))
+        return self._to_data_set(self.stream.sum(field))
 
     def min(self, field: int | str = 0) -> DataSet:
         """Emit the first record of each group, with `field` set to the group's minimum."""
-        return self._made(self.stream.min(field))
+        return self._to_data_set(self.stream.min(field))
 
     def max(self, field: int | str = 0) -> DataSet:
         """Emit the first record of each group, with `field` set to the group's maximum."""
-        return self._made(self.stream.max(field))
+        return self._to_data_set(self.stream.max(field))
 
     def min_by(self, field: int | str = 0) -> DataSet:
         """Select the record with the smallest value of a field in each group."""
-        return self._made(self.stream.min_by(field))
+        return self._to_data_set(self.stream.min_by(field))
 
     def max_by(self, field: int | str = 0) -> DataSet:
         """Select the record with the largest value of a field in each group."""
-        return self._made(self.stream.max_by(field))
+        return self._to_data_set(self.stream.max_by(field))
 
     def aggregate(self, kind: Any, field: int | str | None = None) -> DataSet:
         """Apply one or more built-in aggregates to each group.
@@ -228,32 +228,32 @@ class GroupedDataSet:
         aggregates.
         """
         if isinstance(kind, (list, tuple)):
-            return self._made(self.stream.aggregate(kind))
+            return self._to_data_set(self.stream.aggregate(kind))
         kinds = {"sum": self.sum, "min": self.min, "max": self.max}
         kinds |= {"min_by": self.min_by, "max_by": self.max_by}
         if field is not None and str(kind).lower() in kinds:
             return kinds[str(kind).lower()](field)
-        return self._made(self.stream.aggregate([FieldAggregate(kind=kind, field=field)]))
+        return self._to_data_set(self.stream.aggregate([FieldAggregate(kind=kind, field=field)]))
 
     def reduce(self, func: Any) -> DataSet:
         """Combine the records of each group pairwise into a single record."""
-        return self._made(self.stream.reduce(func))
+        return self._to_data_set(self.stream.reduce(func))
 
     def reduce_group(
         self, func: Callable[[Iterable[Any]], Iterable[Any]], output_type: Any = None
     ) -> DataSet:
         """Call `func` with an iterable of each group's records and emit the records it returns."""
         reduced = self.stream.process(ReduceGroup(func), output_type).name("GroupReduce")
-        return self._made(reduced)
+        return self._to_data_set(reduced)
 
     def first(self, n: int) -> DataSet:
         """Select up to `n` arbitrary records from each group."""
         stream = self.stream.process(FirstOfEach(_positive(n))).name("First")
         stream._transformation.output_type = self.stream._transformation.output_type
-        return self._made(stream)
+        return self._to_data_set(stream)
 
-    def _made(self, stream: DataStream) -> DataSet:
-        return DataSet(stream.force_non_parallel() if self._alone else stream)
+    def _to_data_set(self, stream: DataStream) -> DataSet:
+        return DataSet(stream.force_non_parallel() if self._non_parallel else stream)
 
 
 class JoinedDataSets:

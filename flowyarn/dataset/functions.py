@@ -16,7 +16,7 @@ from flowyarn.datastream.state import ListStateDescriptor, ValueStateDescriptor
 from flowyarn.records.batch import MAX_WATERMARK
 
 
-def one(value: Any) -> Any:
+def identity(value: Any) -> Any:
     """Return the record unchanged, for use as its own key."""
     return value
 

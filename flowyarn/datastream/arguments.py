@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
 
 #: Methods of user functions that must return a result, not None.
-_GIVE_ONE: Final = frozenset({"map", "filter", "reduce", "select"})
+_SINGLE_RESULT_METHODS: Final = frozenset({"map", "filter", "reduce", "select"})
 
 
 def is_function(value: Any) -> bool:
@@ -35,8 +35,8 @@ def check_function(function: Any, kind: type[Function], *, plain: bool = True) -
         ArgumentTypeError: If `function` has another type. The error names the expected type and the
             value.
     """
-    for method in _GIVE_ONE & kind.__abstractmethods__:
-        _check_gives_one(getattr(function, method, function), method)
+    for method in _SINGLE_RESULT_METHODS & kind.__abstractmethods__:
+        _check_returns_single_result(getattr(function, method, function), method)
     if isinstance(function, kind):
         return
     # Built-in classes such as `str` are valid callables. A Function class, however, was probably
@@ -62,7 +62,7 @@ def check_function(function: Any, kind: type[Function], *, plain: bool = True) -
     )
 
 
-def _check_gives_one(function: Any, method: str) -> None:
+def _check_returns_single_result(function: Any, method: str) -> None:
     if inspect.isgeneratorfunction(function):
         raise ArgumentTypeError(
             f"{method}() requires a function that returns one result, not a generator function",

@@ -374,8 +374,8 @@ class CheckpointConfig:
         return self
 
 
-def _check_number(what: str, number: int, minimum: int) -> None:
+def _check_number(description: str, number: int, minimum: int) -> None:
     if not isinstance(number, int) or isinstance(number, bool):
-        raise ArgumentTypeError(f"the {what} must be an integer, got {number!r}")
+        raise ArgumentTypeError(f"the {description} must be an integer, got {number!r}")
     if number < minimum:
-        raise ArgumentValueError(f"the {what} must be larger than or equal to {minimum}")
+        raise ArgumentValueError(f"the {description} must be larger than or equal to {minimum}")

@@ -97,11 +97,11 @@ class ConnectedStreams:
         if not isinstance(func, CoMapFunction):
             raise ArgumentTypeError("the input must be a CoMapFunction", detail=f"got {func!r}")
         output = output_type_of(func, "map1", output_type)
-        if self._is_keyed_stream() and _opened(func):
+        if self._is_keyed_stream() and _overrides_open(func):
             keyed = specs.CoProcessSpec(function=_KeyedCoMap(func), keyed=True)
-            return self.stream1._with_second(self.stream2, "Co-Map", keyed, output)
+            return self.stream1._two_input_operator(self.stream2, "Co-Map", keyed, output)
         spec = specs.CoMapSpec(function=func)
-        return self.stream1._with_second(self.stream2, "Co-Map", spec, output)
+        return self.stream1._two_input_operator(self.stream2, "Co-Map", spec, output)
 
     def flat_map(self, func: CoFlatMapFunction, output_type: Any = None) -> DataStream:
         """Transform each record of either stream into zero or more records.
@@ -131,11 +131,11 @@ class ConnectedStreams:
         if not isinstance(func, CoFlatMapFunction):
             raise ArgumentTypeError("the input must be a CoFlatMapFunction", detail=f"got {func!r}")
         output = output_type_of(func, "flat_map1", output_type, many=True)
-        if self._is_keyed_stream() and _opened(func):
+        if self._is_keyed_stream() and _overrides_open(func):
             keyed = specs.CoProcessSpec(function=_KeyedCoFlatMap(func), keyed=True)
-            return self.stream1._with_second(self.stream2, "Co-Flat Map", keyed, output)
+            return self.stream1._two_input_operator(self.stream2, "Co-Flat Map", keyed, output)
         spec = specs.CoFlatMapSpec(function=func)
-        return self.stream1._with_second(self.stream2, "Co-Flat Map", spec, output)
+        return self.stream1._two_input_operator(self.stream2, "Co-Flat Map", spec, output)
 
     def process(
         self, func: CoProcessFunction | KeyedCoProcessFunction, output_type: Any = None
@@ -181,7 +181,7 @@ class ConnectedStreams:
         output = output_type_of(func, "process_element1", output_type, many=True)
         spec = specs.CoProcessSpec(function=func, keyed=keyed)
         name = "Keyed Co-Process" if keyed else "Co-Process"
-        return self.stream1._with_second(self.stream2, name, spec, output)
+        return self.stream1._two_input_operator(self.stream2, name, spec, output)
 
     def _is_keyed_stream(self) -> bool:
         return None not in (self.stream1._key, self.stream2._key)
@@ -257,12 +257,12 @@ class BroadcastConnectedStream:
             function=func, state_descriptors=tuple(self.broadcast_state_descriptors), keyed=keyed
         )
         name = "Keyed-Co-Process-Broadcast" if keyed else "Co-Process-Broadcast"
-        return self.non_broadcast_stream._with_second(
+        return self.non_broadcast_stream._two_input_operator(
             self.broadcast_stream.input_stream, name, spec, output
         )
 
 
-def _opened(function: Function) -> bool:
+def _overrides_open(function: Function) -> bool:
     """Return whether the function overrides `open`, where it may request keyed state."""
     return type(function).open is not Function.open
 

@@ -49,7 +49,7 @@ class EnvironmentSettings:
         self._slot_sharing_groups: dict[str, SlotSharingGroup] = {}
         self._state_backend: StateBackend | None = None
 
-    def _steps_made(self) -> list[Transformation]:
+    def _recorded_transformations(self) -> list[Transformation]:
         raise AssertionError("implemented by the environment")
 
     # ------------------------------------------------------------------- configuration
@@ -108,7 +108,7 @@ class EnvironmentSettings:
         """Pin existing operators to the current default parallelism, if one is configured."""
         if not self._configuration.contains_key("parallelism.default"):
             return
-        for transformation in self._steps_made():
+        for transformation in self._recorded_transformations():
             if transformation.parallelism is None:
                 transformation.parallelism = self.get_parallelism()
 

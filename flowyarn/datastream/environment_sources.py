@@ -254,7 +254,7 @@ class EnvironmentSources:
         return self.from_source(input_format, None, "Custom File source", type_info)
 
     def _source(
-        self, name: str, spec: specs.OperatorSpec, output: OutputType, alone: bool = False
+        self, name: str, spec: specs.OperatorSpec, output: OutputType, non_parallel: bool = False
     ) -> DataStreamSource:
         from flowyarn.datastream.stream import DataStreamSource
 
@@ -263,8 +263,8 @@ class EnvironmentSources:
             spec=spec,
             output_type=output.type_info,
             declared=output.declared,
-            parallelism=1 if alone else None,
-            fixed_parallelism=alone,
+            parallelism=1 if non_parallel else None,
+            fixed_parallelism=non_parallel,
         )
         return DataStreamSource(cast("StreamExecutionEnvironment", self), transformation)
 

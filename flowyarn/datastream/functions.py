@@ -23,7 +23,7 @@ from flowyarn.datastream.checkpointed import (
     FunctionInitializationContext,
     FunctionSnapshotContext,
 )
-from flowyarn.datastream.java_api_hints import OF_CONTEXTS, OF_WINDOWS, explain
+from flowyarn.datastream.java_api_hints import CONTEXT_HINTS, WINDOW_CONTEXT_HINTS, explain
 from flowyarn.datastream.process_functions import (
     BaseBroadcastProcessFunction,
     BroadcastProcessFunction,
@@ -114,17 +114,17 @@ if not TYPE_CHECKING:
 
 #: Hints for Java API methods that users may try to call, by class. Hints for the camelCase names of
 #: existing methods are generated automatically.
-_ASKED_FOR: dict[type, Mapping[str, str]] = {
+_JAVA_API_HINTS: dict[type, Mapping[str, str]] = {
     RuntimeContext: {},
     TimerService: {},
     RichFunction: {},
-    KeyedProcessFunction.OnTimerContext: OF_CONTEXTS,
-    KeyedBroadcastProcessFunction.Context: OF_CONTEXTS,
-    KeyedBroadcastProcessFunction.OnTimerContext: OF_CONTEXTS,
-    ProcessWindowFunction.Context: OF_WINDOWS,
-    ProcessAllWindowFunction.Context: OF_WINDOWS,
+    KeyedProcessFunction.OnTimerContext: CONTEXT_HINTS,
+    KeyedBroadcastProcessFunction.Context: CONTEXT_HINTS,
+    KeyedBroadcastProcessFunction.OnTimerContext: CONTEXT_HINTS,
+    ProcessWindowFunction.Context: WINDOW_CONTEXT_HINTS,
+    ProcessAllWindowFunction.Context: WINDOW_CONTEXT_HINTS,
 }
-for _class, _instead in _ASKED_FOR.items():
+for _class, _instead in _JAVA_API_HINTS.items():
     explain(_class, _instead)
 
 

@@ -28,14 +28,14 @@ _GETTERS: Final = (
 )
 
 #: Hints for Java API methods on the contexts of process functions, by method name.
-OF_CONTEXTS: Final = {
+CONTEXT_HINTS: Final = {
     "collect": _YIELD,
     "output": "yield tag, value",
     **dict.fromkeys(_GETTERS, _IN_OPEN),
 }
 
 #: Hints for Java API methods on the contexts of window functions, by method name.
-OF_WINDOWS: Final = {
+WINDOW_CONTEXT_HINTS: Final = {
     "collect": _YIELD,
     "output": "yield tag, value",
     **dict.fromkeys(_GETTERS, "call context.global_state().{name}(descriptor), or window_state()"),
@@ -46,7 +46,7 @@ def _camel_case(name: str) -> str:
     return re.sub("_([a-z])", lambda match: match[1].upper(), name)
 
 
-class _Instead:
+class _MissingMethodHint:
     """A descriptor that raises `AttributeError` with a hint about the Python equivalent."""
 
     def __init__(self, name: str, instead: str) -> None:
@@ -67,7 +67,7 @@ def explain(cls: type, instead: Mapping[str, str]) -> None:
     hints |= {name: f"the Python name is {name}()" for name in public_names}
     for name, text in hints.items():
         for spelling in {name, _camel_case(name)}.difference(dir(cls)):
-            setattr(cls, spelling, _Instead(spelling, text))
+            setattr(cls, spelling, _MissingMethodHint(spelling, text))
 
 
 def check_functions(spec: OperatorSpec) -> None:

@@ -119,7 +119,7 @@ class JoinedStreams:
         )
         first = self._first.key_by(self._keys["where"])
         second = self._second.key_by(self._keys["equal_to"])
-        return first._with_second(second, type(self)._step_name, spec, output)
+        return first._two_input_operator(second, type(self)._step_name, spec, output)
 
     _step_name: ClassVar[str] = "Window Join"
 

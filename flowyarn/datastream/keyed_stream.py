@@ -559,7 +559,7 @@ class KeyedStream(DataStream[T]):
         self,
         key_selector: Any,
         key_type: TypeInformation | int | str | None = None,
-        *more: int | str,
+        *more_fields: int | str,
         key_type_info: TypeInformation | None = None,
     ) -> KeyedStream[T]:
         """Partition the original stream by a different key, replacing the current key.
@@ -569,7 +569,7 @@ class KeyedStream(DataStream[T]):
                 name, or a list of fields.
             key_type: The type of the key. If `key_selector` is a field, this can instead be the
                 second key field.
-            more: Additional key fields.
+            more_fields: Additional key fields.
             key_type_info: The name of `key_type` in PyFlink 1.12, accepted for compatibility.
 
         Returns:
@@ -585,7 +585,7 @@ class KeyedStream(DataStream[T]):
             [('a', 'x', 2), ('a', 'x', 7)]
         """
         return self._origin_stream.key_by(
-            key_selector, key_type, *more, key_type_info=key_type_info
+            key_selector, key_type, *more_fields, key_type_info=key_type_info
         )
 
     def _plain(self) -> DataStream:
@@ -596,12 +596,12 @@ class KeyedStream(DataStream[T]):
         name: str,
         spec: specs.OperatorSpec,
         output: OutputType = OutputType(None, False),  # noqa: B008
-        **more: Any,
+        **options: Any,
     ) -> DataStream:
-        if not more.get("is_sink"):
-            more.setdefault("keys", (self._key,))
-            more.setdefault("key_types", (self._key_type,))
-        return super()._operator(name, spec, output, **more)
+        if not options.get("is_sink"):
+            options.setdefault("keys", (self._key,))
+            options.setdefault("key_types", (self._key_type,))
+        return super()._operator(name, spec, output, **options)
 
     def _collected(self) -> DataStream:
         """Return a stream of `Row(key, record)` for collecting, as in PyFlink."""
@@ -609,9 +609,9 @@ class KeyedStream(DataStream[T]):
 
     # ---------------------------------------------------------------------- unsupported operations
 
-    def _settable(self, what: str) -> OperatorTransformation:
+    def _settable(self, setting: str) -> OperatorTransformation:
         raise ProgramError(
-            f"set {what} for KeyedStream is not supported",
+            f"set {setting} for KeyedStream is not supported",
             detail="key_by() creates a partitioning, not an operator",
             hint="call this method on the operator that follows key_by()",
         )
@@ -743,7 +743,7 @@ class IntervalJoin:
             left_late_tag=self._left_late.tag_id if self._left_late else None,
             right_late_tag=self._right_late.tag_id if self._right_late else None,
         )
-        return self._left._with_second(self._right, "Interval Join", spec, output)
+        return self._left._two_input_operator(self._right, "Interval Join", spec, output)
 
 
 class _PairFunction(ProcessJoinFunction):

@@ -386,7 +386,7 @@ class FunctionFacts(Struct, frozen=True, kw_only=True):
     merges: bool = False
 
 
-class CallsAgain(Struct, frozen=True):
+class ReplayCalls(Struct, frozen=True):
     """Dead letters from a previous job to replay through an operator's function.
 
     Attributes:
@@ -416,7 +416,7 @@ class OperatorBlob(Struct, frozen=True, kw_only=True):
         job_bounded: Whether all sources of the job are bounded.
         job_rewinds: Whether every source of the job stores its position in checkpoints.
         facts: The known properties of the spec's functions.
-        again: The dead letters to replay before any other input.
+        replay_calls: The dead letters to replay before any other input.
     """
 
     spec: OperatorSpec
@@ -431,7 +431,7 @@ class OperatorBlob(Struct, frozen=True, kw_only=True):
     job_bounded: bool = True
     job_rewinds: bool = True
     facts: FunctionFacts = FunctionFacts()
-    again: CallsAgain | None = None
+    replay_calls: ReplayCalls | None = None
 
     def input_type(self, index: int = 0) -> TypeInformation | None:
         """Return the type of an input, or None if it is unknown."""

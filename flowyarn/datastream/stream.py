@@ -619,7 +619,7 @@ class DataStream(StreamSettings, Generic[T]):
         self,
         key_selector: Any,
         key_type: TypeInformation | int | str | None = None,
-        *more: int | str,
+        *more_fields: int | str,
         key_type_info: TypeInformation | None = None,
     ) -> KeyedStream[T]:
         """Partition the stream by key, so that records with the same key reach the same subtask.
@@ -629,7 +629,7 @@ class DataStream(StreamSettings, Generic[T]):
                 name, or a list of field positions or names.
             key_type: The type of the key. If `key_selector` is a field, this can instead be the
                 position or name of a second key field.
-            *more: The positions or names of additional key fields.
+            *more_fields: The positions or names of additional key fields.
             key_type_info: An alias for `key_type`, for compatibility with PyFlink 1.12.
 
         Returns:
@@ -649,9 +649,9 @@ class DataStream(StreamSettings, Generic[T]):
         from flowyarn.datastream.keyed_stream import KeyedStream
 
         if isinstance(key_type, (int, str)):
-            more = (key_type, *more)
+            more_fields = (key_type, *more_fields)
             key_type = None
-        key = key_spec(key_selector, *more, records=self.get_type())
+        key = key_spec(key_selector, *more_fields, records=self.get_type())
         return KeyedStream(self, key, declared_type(key_type or key_type_info))
 
     def partition_custom(
@@ -1128,7 +1128,7 @@ class DataStream(StreamSettings, Generic[T]):
         name: str,
         spec: specs.OperatorSpec,
         output: OutputType = UNKNOWN,
-        **more: Any,
+        **options: Any,
     ) -> DataStream:
         """Add an operator that reads this stream, and return its output stream."""
         check_functions(spec)
@@ -1138,12 +1138,12 @@ class DataStream(StreamSettings, Generic[T]):
             spec=spec,
             output_type=output.type_info,
             declared=output.declared,
-            **more,
+            **options,
         )
         self._env._add(step)
         return DataStream(self._env, step)
 
-    def _with_second(
+    def _two_input_operator(
         self, second: DataStream, name: str, spec: specs.OperatorSpec, output: OutputType
     ) -> DataStream:
         """Add a two-input operator that reads this stream and `second`, keyed or not."""

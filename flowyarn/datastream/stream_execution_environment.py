@@ -22,7 +22,7 @@ from flowyarn.datastream.transformations import (
     walk,
 )
 from flowyarn.errors import FlowyarnError, ProgramError
-from flowyarn.system.uncaught import show_errors_of_ours
+from flowyarn.system.uncaught import install_excepthook
 from flowyarn.util.java_names import JavaNames
 
 if TYPE_CHECKING:
@@ -179,7 +179,7 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
         """
         from flowyarn.common.job_execution_result import JobExecutionResult
 
-        attached = self._waits()
+        attached = self._is_attached()
         client = self._submit(job_name, attached=attached)
         if not attached:
             return JobExecutionResult(client.get_job_id())
@@ -225,7 +225,7 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
         """A substitute for PyFlink's Java environment, for programs that access it directly."""
         return JavaNames(self)
 
-    def _waits(self) -> bool:
+    def _is_attached(self) -> bool:
         """Return whether `execute()` waits for the job to finish.
 
         Embedded jobs ignore the `ATTACHED` option.
@@ -293,15 +293,15 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
         """
         self._steps.append(step)
 
-    def _steps_made(self) -> list[Transformation]:
+    def _recorded_transformations(self) -> list[Transformation]:
         return walk(list(self._steps))
 
 
 _INCREMENTAL = "execution.checkpointing.incremental"
 
-_ONE_PLAN = "a query has only one plan, and its operators have no tuning options"
+_NO_TUNING_REASON = "a query has only one plan, and its operators have no tuning options"
 #: Prefixes of Flink's tuning options for table operators. They do not affect query results.
-_PLANNERS = (
+_TABLE_TUNING_PREFIXES = (
     "async-lookup.",
     "disabled-operators",
     "interval-join.min-cleanup-interval",
@@ -319,13 +319,15 @@ _PLANNERS = (
 
 #: Maps option prefixes of missing or unnecessary features to the reason for ignoring them. The
 #: reason is logged as a warning.
-_NOT_YET = {
+_IGNORED_OPTION_REASONS = {
     "execution.checkpointing.": "these checkpointing options are not supported yet",
     "state.backend.type": "state is stored in memory (hashmap)",
     "state.": "these state backend options are not supported",
-    "table.optimizer.": _ONE_PLAN,
-    **dict.fromkeys([f"table.exec.{prefix}" for prefix in _PLANNERS], _ONE_PLAN),
-    "table.generated-code.": _ONE_PLAN,
+    "table.optimizer.": _NO_TUNING_REASON,
+    **dict.fromkeys(
+        [f"table.exec.{prefix}" for prefix in _TABLE_TUNING_PREFIXES], _NO_TUNING_REASON
+    ),
+    "table.generated-code.": _NO_TUNING_REASON,
     "table.dynamic-table-options.enabled": "OPTIONS hints on tables are always enabled",
     "sql-client.": "rows are always printed as they arrive",
     "taskmanager.memory.": "TaskManager memory is configured when the cluster is started",
@@ -353,7 +355,7 @@ def effective_options(
     options.pop(TIME_CHARACTERISTIC, None)
     ignored_by_reason: dict[str, list[str]] = {}
     for key, value in list(options.items()):
-        reason = left_out_because(key, value)
+        reason = ignored_option_reason(key, value)
         if reason is None:
             continue
         ignored_by_reason.setdefault(reason, []).append(f"{key}: {value}")
@@ -379,19 +381,20 @@ def effective_options(
     return merged, ignored_warnings + warnings
 
 
-def left_out_because(key: str, value: str) -> str | None:
+def ignored_option_reason(key: str, value: str) -> str | None:
     """Return the reason why a program's option is ignored, or `None` if it is not ignored."""
     from flowyarn.config.check import find
 
     option = find(key)
     name = option.key if option else key
     reason = next(
-        (message for prefix, message in _NOT_YET.items() if name.startswith(prefix)), None
+        (message for prefix, message in _IGNORED_OPTION_REASONS.items() if name.startswith(prefix)),
+        None,
     )
-    return None if option and _may_be(option, value) else reason
+    return None if option and _accepts_value(option, value) else reason
 
 
-def _may_be(option: ConfigOption[Any], value: str) -> bool:
+def _accepts_value(option: ConfigOption[Any], value: str) -> bool:
     from flowyarn.common.config_options import OptionType
 
     if option.type is OptionType.ENUM:
@@ -408,13 +411,13 @@ def leaves(steps: list[Transformation]) -> list[Transformation]:
 
 def _environment(
     client: Configuration,
-    own: Configuration | None,
+    overrides: Configuration | None,
     context: ContextEnvironment | None = None,
 ) -> StreamExecutionEnvironment:
     """Create an environment from the client's options, overridden by the program's options."""
     options = client.to_dict()
-    if own is not None:
-        client.add_all(own)
+    if overrides is not None:
+        client.add_all(overrides)
     env = StreamExecutionEnvironment(client, context)
     env._client_options = options
     return env
@@ -423,7 +426,7 @@ def _environment(
 def _client_configuration(context: ContextEnvironment) -> Configuration:
     """Return the options from the configuration file, overridden by the client's options."""
     # From now on, print uncaught flowyarn errors as a message instead of a traceback.
-    show_errors_of_ours()
+    install_excepthook()
     if context.configuration_complete:
         merged = Configuration()
     else:

@@ -63,14 +63,14 @@ class StreamSettings:
     _env: StreamExecutionEnvironment
     _transformation: Transformation
 
-    def _settable(self, what: str) -> OperatorTransformation:
+    def _settable(self, setting: str) -> OperatorTransformation:
         """Return the operator to configure, or raise `ProgramError` if this stream is not an
         operator.
         """
         if not isinstance(self._transformation, OperatorTransformation):
             step_name = self._transformation.name.lower()
             raise ProgramError(
-                f"setting {what} on a {step_name} is not supported",
+                f"setting {setting} on a {step_name} is not supported",
                 detail="a partitioning, a union or a side output is not an operator",
                 hint="call it on the operator before or after it",
             )

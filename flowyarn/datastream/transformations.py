@@ -190,7 +190,7 @@ def walk(sinks: list[Transformation]) -> list[Transformation]:
     return ordered
 
 
-def parallelism_behind(step: Transformation) -> int | None:
+def forward_parallelism(step: Transformation) -> int | None:
     """Return the downstream parallelism that keeps records in their current subtask.
 
     None means the job's default. None is also returned if the records are repartitioned anyway, or
@@ -199,25 +199,25 @@ def parallelism_behind(step: Transformation) -> int | None:
     if isinstance(step, PartitionTransformation):
         return None
     if isinstance(step, UnionTransformation):
-        parallelisms = {parallelism_behind(part) for part in step.inputs}
+        parallelisms = {forward_parallelism(part) for part in step.inputs}
         return parallelisms.pop() if len(parallelisms) == 1 else None
     if isinstance(step, SideOutputTransformation):
-        return parallelism_behind(step.inputs[0])
+        return forward_parallelism(step.inputs[0])
     return step.parallelism
 
 
-def is_bounded(sinks: list[Transformation], *, asks_functions: bool = False) -> bool:
+def is_bounded(sinks: list[Transformation], *, check_source_functions: bool = False) -> bool:
     """Return whether all sources upstream of `sinks` are bounded.
 
     Args:
         sinks: The transformations from which to search upstream.
-        asks_functions: Whether to treat a source function as bounded if its `ends_by_itself`
-            returns true, regardless of how long the function runs.
+        check_source_functions: Whether to treat a source function as bounded if its
+            `ends_by_itself` returns true, regardless of how long the function runs.
     """
 
     def ends(source: OperatorSpec) -> bool:
         if isinstance(source, LegacySourceSpec):
-            return asks_functions and source.function.ends_by_itself()
+            return check_source_functions and source.function.ends_by_itself()
         return isinstance(source, SourceSpec) and source.source.boundedness is Boundedness.BOUNDED
 
     return all(

@@ -176,7 +176,7 @@ class Trigger(ABC, Generic[T, W]):
         """
 
 
-class _Quiet(Trigger[Any, Any]):
+class _NoOpTrigger(Trigger[Any, Any]):
     """Base class for triggers whose callbacks do nothing by default."""
 
     def on_element(
@@ -209,7 +209,7 @@ class _Quiet(Trigger[Any, Any]):
         """
 
 
-class EventTimeTrigger(_Quiet):
+class EventTimeTrigger(_NoOpTrigger):
     """A trigger that fires when the watermark passes the end of the window.
 
     The trigger fires again for each late record that is added to the window.
@@ -255,7 +255,7 @@ class EventTimeTrigger(_Quiet):
         ctx.delete_event_time_timer(window.max_timestamp())
 
 
-class ProcessingTimeTrigger(_Quiet):
+class ProcessingTimeTrigger(_NoOpTrigger):
     """A trigger that fires when processing time passes the end of the window."""
 
     @staticmethod
@@ -299,7 +299,7 @@ class Sum(ReduceFunction):
         return value1 + value2
 
 
-class _Continuous(_Quiet):
+class _Continuous(_NoOpTrigger):
     """Base class for triggers that fire periodically in event time or processing time.
 
     The next firing time is stored in state.
@@ -477,7 +477,7 @@ class ContinuousProcessingTimeTrigger(_Continuous):
         ctx.delete_processing_time_timer(when)
 
 
-class CountTrigger(_Quiet):
+class CountTrigger(_NoOpTrigger):
     """A trigger that fires each time a window has received a fixed number of records.
 
     Args:
@@ -528,7 +528,7 @@ class CountTrigger(_Quiet):
         ctx.get_partitioned_state(self._count_state_descriptor).clear()
 
 
-class DeltaTrigger(_Quiet):
+class DeltaTrigger(_NoOpTrigger):
     """A trigger that fires when a record's distance from a reference exceeds a threshold.
 
     The reference is the record that last fired the window, or initially the window's first record.
@@ -598,7 +598,7 @@ class DeltaTrigger(_Quiet):
         ctx.get_partitioned_state(self._state_descriptor).clear()
 
 
-class NeverTrigger(_Quiet):
+class NeverTrigger(_NoOpTrigger):
     """A trigger that never fires. This is the default trigger of global windows."""
 
     def on_element(

@@ -22,18 +22,18 @@ class FirstFieldOrValue(ReduceFunction):
 
     def reduce(self, value1: Any, value2: Any) -> Any:
         if not isinstance(value1, (tuple, list, Row)):
-            return self._better(value1, value2, value1, value2)
+            return self._combine(value1, value2, value1, value2)
         old, new = value1[0], value2[0]
         if self._kind in ("min_by", "max_by"):
-            return self._better(old, new, value1, value2)
-        result = self._better(old, new, old, new)
+            return self._combine(old, new, value1, value2)
+        result = self._combine(old, new, old, new)
         if isinstance(value1, tuple):
             return (result, *value1[1:])
         record = copy.copy(value1)
         record[0] = result
         return record
 
-    def _better(self, old: Any, new: Any, if_old: Any, if_new: Any) -> Any:
+    def _combine(self, old: Any, new: Any, if_old: Any, if_new: Any) -> Any:
         """Return the sum, or `if_old` or `if_new` depending on which value is the min or max."""
         if self._kind == "sum":
             return old + new

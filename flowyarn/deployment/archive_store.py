@@ -27,17 +27,17 @@ _REPORT_S: Final = 0.5
 Report = Callable[[str], None]
 
 
-def now_and_then(report: Report) -> Report:
+def throttle_reports(report: Report) -> Report:
     """Wrap a progress callback so that it is called at most twice per second."""
     reported = time.monotonic()
 
-    def tell(text: str) -> None:
+    def throttled_report(text: str) -> None:
         nonlocal reported
         if time.monotonic() - reported > _REPORT_S:
             reported = time.monotonic()
             report(text)
 
-    return tell
+    return throttled_report
 
 
 class ArchiveStore:
@@ -80,14 +80,14 @@ class ArchiveStore:
         """Delete the archives that were last used before `before_ms`."""
         remove_unused(self._filesystem, self._directory, before_ms)
 
-    def keep(self, sha256: str, suffix: str, path: Path, what: str) -> str:
+    def keep(self, sha256: str, suffix: str, path: Path, description: str) -> str:
         """Upload a file unless it is already stored, and return its URL.
 
         The file becomes visible to other clients only when the upload is complete.
         """
         url = self.url(sha256, suffix)
         if not self.has(sha256, suffix):
-            self._upload(path, url, what)
+            self._upload(path, url, description)
         return url
 
     def make_directory(self) -> None:
@@ -103,13 +103,13 @@ class ArchiveStore:
         for directory in (self._base, self._directory):
             set_permission(self._filesystem, directory, 0o700)
 
-    def _upload(self, path: Path, url: str, what: str) -> None:
+    def _upload(self, path: Path, url: str, description: str) -> None:
         fs = self._filesystem
         self.make_directory()
         name = url.rpartition("/")[2]
         partial = f"{self._directory}/.{name}.{random_id()[:8]}.partial"
         try:
-            self._copy(path, partial, what)
+            self._copy(path, partial, description)
             set_permission(fs, partial, 0o600)
             if not fs.exists(url):  # another client may have uploaded the same file first
                 fs.mv(partial, url)
@@ -119,12 +119,12 @@ class ArchiveStore:
             if fs.exists(partial):
                 fs.rm(partial)
 
-    def _copy(self, path: Path, target: str, what: str) -> None:
+    def _copy(self, path: Path, target: str, description: str) -> None:
         total = os.path.getsize(path)
         copied_bytes = 0
-        report = now_and_then(self._report)
+        report = throttle_reports(self._report)
         with open(path, "rb") as source, self._filesystem.open(target, "wb") as sink:
             while block := source.read(_BLOCK_BYTES):
                 sink.write(block)
                 copied_bytes += len(block)
-                report(f"uploading {what}: {copied_bytes >> 20} of {total >> 20} MB")
+                report(f"uploading {description}: {copied_bytes >> 20} of {total >> 20} MB")

@@ -41,15 +41,15 @@ _LOCAL = frozenset(
 _PLAIN = re.compile(r"[\w./+-]+(?:[ :][\w./+-]+)*")
 
 
-def cluster_configuration(configuration: Configuration, own: Mapping[str, str]) -> str:
+def cluster_configuration(configuration: Configuration, overrides: Mapping[str, str]) -> str:
     """Return the contents of the cluster's flow-conf.yaml.
 
     Args:
         configuration: The client's configuration. Client-specific options are omitted.
-        own: Cluster options that override or extend the client's configuration.
+        overrides: Cluster options that override or extend the client's configuration.
     """
     values = {key: value for key, value in configuration.to_dict().items() if key not in _LOCAL}
-    values |= own
+    values |= overrides
     return "".join(f"{key}: {_yaml(value)}\n" for key, value in sorted(values.items()))
 
 

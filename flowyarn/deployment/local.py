@@ -11,7 +11,7 @@ from flowyarn.client.listener import JobListener, job_listener
 from flowyarn.client.progress import ProgressLine
 from flowyarn.common.job_status import JobStatus
 from flowyarn.system.standard_streams import open_missing_streams
-from flowyarn.system.uncaught import show_errors_of_ours
+from flowyarn.system.uncaught import install_excepthook
 from flowyarn_engine.graph import build_stream_graph
 
 if TYPE_CHECKING:
@@ -28,19 +28,19 @@ class LocalExecutor:
         from flowyarn_engine.entrypoint.minicluster import MiniCluster
 
         open_missing_streams()
-        show_errors_of_ours()
+        install_excepthook()
         listener = job_listener()
         listener.before(pipeline)
         built = build_job(pipeline, embedded=True)
         listener.submitted(built.graph.job_id, "The job runs embedded, without a cluster.")
         cluster = MiniCluster(pipeline.configuration)
         client = cluster.submit(built, attached=attached)
-        cluster.closing.append(partial(_tell_if_suspended, cluster, listener))
+        cluster.closing.append(partial(_notify_if_suspended, cluster, listener))
         followed = listener.follow(client, attached=attached, embedded=True)
         # If the listener does not show progress, restarts are still reported.
         if followed is client:
             line = ProgressLine(client, sys.stderr, width=0)
-            cluster.closing[:0] = [partial(line.last_look, always=True), line.close]
+            cluster.closing[:0] = [partial(line.final_poll, always=True), line.close]
         return followed
 
     def plan(self, pipeline: Pipeline) -> str:
@@ -48,7 +48,7 @@ class LocalExecutor:
         return build_stream_graph(pipeline).plan_json()
 
 
-def _tell_if_suspended(cluster: MiniCluster, listener: JobListener) -> None:
+def _notify_if_suspended(cluster: MiniCluster, listener: JobListener) -> None:
     job = cluster.outcome
     if job is None or job.status is not JobStatus.SUSPENDED:
         return

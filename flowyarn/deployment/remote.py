@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from flowyarn.client.connect import connect
 from flowyarn.client.job import build_job, ends_with_client, heartbeat_interval_s
 from flowyarn.client.listener import job_listener
-from flowyarn.system.uncaught import show_errors_of_ours
+from flowyarn.system.uncaught import install_excepthook
 from flowyarn_engine.graph import build_stream_graph
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ class RemoteExecutor:
         """Submit a job through the REST API and return its client."""
         from flowyarn.client.job_client import RestJobClient
 
-        show_errors_of_ours()
+        install_excepthook()
         listener = job_listener()
         listener.before(pipeline)
         built = build_job(pipeline, embedded=False, store=self.file_store(pipeline.configuration))
@@ -36,7 +36,7 @@ class RemoteExecutor:
         path = rest.submit(built.graph.SerializeToString(), built.blobs)
         client = RestJobClient(rest, path.rsplit("/", 1)[-1])
         if built.graph.cancel_on_client_exit:
-            client.stay_in_touch(heartbeat_interval_s(pipeline))
+            client.start_heartbeats(heartbeat_interval_s(pipeline))
         # Start monitoring the job before printing its ID, because the user may press Ctrl-C as soon
         # as the ID appears.
         followed = listener.follow(client, attached=attached, embedded=False)

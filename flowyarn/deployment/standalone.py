@@ -37,11 +37,11 @@ from flowyarn.system.user import user_name
 START_S: Final = 30.0
 STOP_S: Final = 15.0
 #: Polling interval in seconds while waiting for a daemon to start or stop.
-_LOOK_S: Final = 0.05
+_POLL_S: Final = 0.05
 #: Maximum number of output lines to show when a daemon fails to start.
 _LINES_MAX: Final = 20
 
-Tell = Callable[[str], None]
+MessageCallback = Callable[[str], None]
 
 
 class Daemons:
@@ -50,7 +50,7 @@ class Daemons:
     Args:
         name: The daemon type as written on the command line: "jobmanager", "taskmanager",
             "historyserver" or "sqlgateway".
-        tell: The callback that receives a status message for each action.
+        report: The callback that receives a status message for each action.
     """
 
     #: Maps each daemon type to its file name prefix and entry point module.
@@ -61,10 +61,10 @@ class Daemons:
         "sqlgateway": ("sqlgateway", "flowyarn.tools.sql.gateway.server"),
     }
 
-    def __init__(self, name: str, tell: Tell = print) -> None:
+    def __init__(self, name: str, report: MessageCallback = print) -> None:
         self.name = name
         self.kind, self._module = self._KINDS[name]
-        self._tell = tell
+        self._report = report
 
     @cached_property
     def _pids_file(self) -> Path:
@@ -84,9 +84,9 @@ class Daemons:
             ]
         except FileNotFoundError:
             return []
-        return [pid for pid in recorded_pids if self._runs(pid)]
+        return [pid for pid in recorded_pids if self._is_running(pid)]
 
-    def _runs(self, pid: int) -> bool:
+    def _is_running(self, pid: int) -> bool:
         """Return whether `pid` is a running daemon of this user and type. PIDs can be reused."""
         process = Path("/proc", str(pid))
         try:
@@ -95,7 +95,7 @@ class Daemons:
         except OSError:
             return False
 
-    def _keep(self, pids: Sequence[int]) -> None:
+    def _write_pids(self, pids: Sequence[int]) -> None:
         """Rewrite the PID file atomically. A symlink is replaced rather than followed."""
         if not pids:
             self._pids_file.unlink(missing_ok=True)
@@ -130,7 +130,7 @@ class Daemons:
         logs.mkdir(mode=0o700, parents=True, exist_ok=True)
         pids, host = self.pids(), socket.gethostname()
         if pids:
-            self._tell(
+            self._report(
                 f"[INFO] {len(pids)} instance(s) of {self.kind} are already running on {host}."
             )
         base = f"{logs}/flowyarn-{_ident()}-{self.kind}-{len(pids)}-{host}"
@@ -169,45 +169,45 @@ class Daemons:
             if time.monotonic() > deadline:
                 process.terminate()
                 raise ClusterError(f"{self.kind} did not start within {START_S:g} s", hint=hint)
-            time.sleep(_LOOK_S)
+            time.sleep(_POLL_S)
         ready.unlink()
-        self._keep([*pids, process.pid])
-        self._tell(f"Starting {self.kind} daemon on host {host}.")
+        self._write_pids([*pids, process.pid])
+        self._report(f"Starting {self.kind} daemon on host {host}.")
 
     def run(self, properties: Mapping[str, str]) -> None:
         """Replace the current process with the daemon, for use with service managers."""
         command = self._command(properties)
         os.execve(command[0], command, _environ())
 
-    def stop(self, *, everyone: bool = False) -> None:
-        """Stop the newest daemon, or all daemons if `everyone` is set, and wait for them to
+    def stop(self, *, stop_all: bool = False) -> None:
+        """Stop the newest daemon, or all daemons if `stop_all` is set, and wait for them to
         exit.
         """
         pids, host = self.pids(), socket.gethostname()
         if not pids:
-            self._tell(
+            self._report(
                 f"No {self.kind} daemon (pid file {self._pids_file}) is running anymore on {host}."
             )
-        stopped = pids if everyone else pids[-1:]
-        self._keep(pids[: len(pids) - len(stopped)])
+        stopped = pids if stop_all else pids[-1:]
+        self._write_pids(pids[: len(pids) - len(stopped)])
         for pid in stopped:
-            self._tell(f"Stopping {self.kind} daemon (pid: {pid}) on host {host}.")
+            self._report(f"Stopping {self.kind} daemon (pid: {pid}) on host {host}.")
             _signal(pid, signal.SIGTERM)
         for pid in stopped:
             deadline = time.monotonic() + STOP_S
-            while self._runs(pid):
+            while self._is_running(pid):
                 if time.monotonic() > deadline:
                     _signal(pid, signal.SIGKILL)
-                time.sleep(_LOOK_S)
+                time.sleep(_POLL_S)
             # Report the JobManager's shutdown message, for example about jobs that were still
             # running.
             message_file = self._pids_file.with_name(f"flowyarn-{pid}-standalone.left")
             if message_file.exists() and message_file.lstat().st_uid == os.getuid():
-                self._tell(message_file.read_text().rstrip())
+                self._report(message_file.read_text().rstrip())
                 message_file.unlink()
 
 
-def start_cluster(properties: Mapping[str, str], tell: Tell = print) -> None:
+def start_cluster(properties: Mapping[str, str], report: MessageCallback = print) -> None:
     """Start a JobManager on each host in `masters` and a TaskManager on each host in `workers`.
 
     A host that is listed twice in `workers` runs two TaskManagers. Multiple masters require
@@ -216,28 +216,28 @@ def start_cluster(properties: Mapping[str, str], tell: Tell = print) -> None:
     Raises:
         ClusterError: If a daemon fails to start.
     """
-    tell("Starting cluster.")
+    report("Starting cluster.")
     masters = list(_hosts("masters"))
     for master in masters:
         host, _, port = master.partition(":")
         overrides = {}
         if len(masters) > 1:  # several JobManagers need different addresses
             overrides = {"jobmanager.rpc.address": host, **({"rest.port": port} if port else {})}
-        _on_host(host, "jobmanager", "start", {**overrides, **properties}, tell)
+        _on_host(host, "jobmanager", "start", {**overrides, **properties}, report)
     for worker in _hosts("workers"):
-        _on_host(worker, "taskmanager", "start", properties, tell)
+        _on_host(worker, "taskmanager", "start", properties, report)
 
 
-def stop_cluster(tell: Tell = print) -> None:
+def stop_cluster(report: MessageCallback = print) -> None:
     """Stop the daemons that `start_cluster` started.
 
     The JobManagers are stopped first, so that jobs are suspended before they lose their
     TaskManagers.
     """
     for master in _hosts("masters"):
-        _on_host(master.partition(":")[0], "jobmanager", "stop-all", {}, tell)
+        _on_host(master.partition(":")[0], "jobmanager", "stop-all", {}, report)
     for worker in sorted(set(_hosts("workers"))):
-        _on_host(worker, "taskmanager", "stop-all", {}, tell)
+        _on_host(worker, "taskmanager", "stop-all", {}, report)
 
 
 def _hosts(name: str) -> Iterator[str]:
@@ -252,17 +252,19 @@ def _hosts(name: str) -> Iterator[str]:
             yield host
 
 
-def _on_host(host: str, name: str, action: str, properties: Mapping[str, str], tell: Tell) -> None:
+def _on_host(
+    host: str, name: str, action: str, properties: Mapping[str, str], report: MessageCallback
+) -> None:
     """Start or stop daemons on a host, using ssh if the host is remote.
 
     flowyarn must be installed at the same path on all hosts.
     """
     if host in ("localhost", "127.0.0.1", socket.gethostname()):
-        daemons = Daemons(name, tell)
+        daemons = Daemons(name, report)
         if action == "start":
             daemons.start(properties)
         else:
-            daemons.stop(everyone=True)
+            daemons.stop(stop_all=True)
         return
     home = os.environ.get("FLOW_HOME")
     flow = [sys.executable, "-P", "-m", "flowyarn.cli.main"]

@@ -30,7 +30,11 @@ class StatusLine:
     def say(self, text: str) -> None:
         """Display a status message."""
         text = printable(text)
-        same = text == self._last if self._drawn else _words(text) == _words(self._last)
+        same = (
+            text == self._last
+            if self._drawn
+            else _strip_numbers(text) == _strip_numbers(self._last)
+        )
         if same:
             return
         self._last = text
@@ -48,5 +52,5 @@ class StatusLine:
             self._stream.flush()
 
 
-def _words(text: str) -> str:
+def _strip_numbers(text: str) -> str:
     return _NUMBER.sub("", text)

@@ -104,32 +104,32 @@ class Evaluation:
         self._length = length
         self._outer = outer
         #: The values of the arguments and of the local variables computed so far.
-        self._known: dict[int | Named, Value] = dict(enumerate(arguments))
+        self._values: dict[int | Named, Value] = dict(enumerate(arguments))
         #: The parent evaluation and the selection, if this evaluation covers a subset of its
         #: records.
-        self._whole: tuple[Evaluation, Array] | None = None
+        self._parent: tuple[Evaluation, Array] | None = None
 
-    def _for(self, which: Array, *items: Value) -> Evaluation:
+    def _subset(self, selection: Array, *items: Value) -> Evaluation:
         """Return an evaluation for the selected records (see `chosen`), with additional
         arguments.
         """
-        if which.dtype == bool and which.all():
+        if selection.dtype == bool and selection.all():
             return self
-        length = int(np.count_nonzero(which)) if which.dtype == bool else len(which)
+        length = int(np.count_nonzero(selection)) if selection.dtype == bool else len(selection)
         part = Evaluation((), length, self._outer)
         part._count = self._count + len(items)
-        part._known.update(enumerate(items, self._count))
-        part._whole = self, which
+        part._values.update(enumerate(items, self._count))
+        part._parent = self, selection
         return part
 
     def _named(self, name: int | Named) -> Value:
         """Return the value of an argument or variable, or None if it has not been computed."""
-        if name not in self._known and self._whole is not None:
-            whole, which = self._whole
+        if name not in self._values and self._parent is not None:
+            whole, which = self._parent
             value = whole._named(name)
             if value is not None:
-                self._known[name] = chosen(value, which)
-        return self._known.get(name)
+                self._values[name] = chosen(value, which)
+        return self._values.get(name)
 
     # --------------------------------------------------------------------------------- values
 
@@ -172,7 +172,7 @@ class Evaluation:
     def _(self, node: Named) -> Value:
         result = self._named(node)
         if result is None:
-            result = self._known[node] = self.value(node.value)
+            result = self._values[node] = self.value(node.value)
         return result
 
     @value.register
@@ -262,7 +262,7 @@ class Evaluation:
             return yes(self)
         if not truth.any():
             return no(self)
-        return merged(truth, yes(self._for(truth)), no(self._for(~truth)))
+        return merged(truth, yes(self._subset(truth)), no(self._subset(~truth)))
 
     @value.register
     def _(self, node: Binary) -> Value:
@@ -277,7 +277,7 @@ class Evaluation:
         if operator in ("/", "//", "%") and np.any(_numbers(right) == 0):
             raise RowFallbackRequired("division by zero")
         if kinds == ("int", "int"):
-            return _of_integers(operator, left, right)
+            return _integer_arithmetic(operator, left, right)
         if operator == "//":
             raise NotVectorizable("// of floats")  # numpy's result differs for infinities
         return _CALCULATE[operator](_floats(left), _floats(right))
@@ -341,7 +341,7 @@ class Evaluation:
                 truth = np.full(self._length, truth)
             if not truth.any():
                 return Lists(None, np.zeros(self._length + 1, np.int64))
-            selected = self._for(truth).records(node.records)
+            selected = self._subset(truth).records(node.records)
             lengths = np.zeros(self._length, np.int64)
             lengths[truth] = selected.lengths
             return Lists(selected.items, offsets_of(lengths))
@@ -350,7 +350,7 @@ class Evaluation:
             raise NotVectorizable(f"cannot iterate over a {kind_of(items)}")
         if isinstance(node, Each) and items.offsets[-1]:
             record_of = np.repeat(np.arange(self._length), items.lengths)
-            records = self._for(record_of, items.items).records(node.records)
+            records = self._subset(record_of, items.items).records(node.records)
             return Lists(records.items, records.offsets[items.offsets])
         return items
 
@@ -372,7 +372,7 @@ class Evaluation:
             if not undecided.any():
                 return left
             truth = left.copy()
-            truth[undecided] = self._for(undecided).truth(node.right)
+            truth[undecided] = self._subset(undecided).truth(node.right)
             return truth
         return self._truth_of(self.value(node))
 
@@ -402,7 +402,7 @@ class Evaluation:
         if set(kinds) == {"int", "float"}:
             # Python compares integers with floats exactly, but numpy rounds the integers first.
             integers = left if kinds[0] == "int" else right
-            low, high = _reach(integers)
+            low, high = _bounds(integers)
             if max(-low, high) > EXACT:
                 raise RowFallbackRequired("a comparison of large integers with floats")
         elif kinds not in (("int", "int"), ("float", "float"), ("bool", "bool")):
@@ -410,7 +410,7 @@ class Evaluation:
         return compare_numbers(_numbers(left), _numbers(right))
 
 
-def _reach(value: Value) -> tuple[int, int]:
+def _bounds(value: Value) -> tuple[int, int]:
     """Return the lower and upper bounds of an integer column or constant."""
     if isinstance(value, Integers):
         return value.low, value.high
@@ -433,9 +433,9 @@ def _floats(value: Value) -> Any:
     return numbers.astype(np.float64) if isinstance(numbers, np.ndarray) else float(numbers)
 
 
-def _of_integers(operator: str, left: Value, right: Value) -> Value:
+def _integer_arithmetic(operator: str, left: Value, right: Value) -> Value:
     """Apply an arithmetic operator to integers, provided that the result fits in 64 bits."""
-    (low, high), (other_low, other_high) = _reach(left), _reach(right)
+    (low, high), (other_low, other_high) = _bounds(left), _bounds(right)
     magnitude, other_magnitude = max(-low, high), max(-other_low, other_high)
     if operator == "/":
         if max(magnitude, other_magnitude) > EXACT:

@@ -116,7 +116,7 @@ def expression_of(function: Any) -> Expression:
         len(parameters),
     )
     body = _statements_of(node)
-    if yields or any(map(_gives_many, body)):
+    if yields or any(map(_returns_many, body)):
         return Expression(len(parameters), reader.records(body), is_many=True)
     return Expression(len(parameters), reader.returned(body))
 
@@ -129,7 +129,7 @@ def _statements_of(function: ast.Lambda | ast.FunctionDef) -> list[ast.stmt]:
     return function.body[has_docstring:]
 
 
-def _gives_many(statement: ast.stmt) -> bool:
+def _returns_many(statement: ast.stmt) -> bool:
     """Return whether the statement can return a list or a generator expression."""
 
     def is_many(value: ast.expr | None) -> bool:
@@ -211,10 +211,12 @@ class _Reader:
 
     def _records_of(self, statement: ast.stmt, rest: list[ast.stmt]) -> Node:
         match statement:
-            case ast.If(test=test, body=[only], orelse=[]) if rest and self._leaves(only):
+            case ast.If(test=test, body=[only], orelse=[]) if rest and self._exits_without_record(
+                only
+            ):
                 return When(Unary("not", self.read(test)), self._branch().records(rest))
         if rest:
-            raise _in_the_way(rest[0], type(rest[0]).__name__)
+            raise _unsupported_syntax(rest[0], type(rest[0]).__name__)
         match statement:
             case ast.If(test=test, body=body, orelse=[]):
                 return When(self.read(test), self._branch().records(body))
@@ -226,9 +228,9 @@ class _Reader:
                 return self._collected(items)
             case ast.Return(value=ast.expr() as items) if not self._scope.yields:
                 return self._collected(items)
-        raise _in_the_way(statement, type(statement).__name__)
+        raise _unsupported_syntax(statement, type(statement).__name__)
 
-    def _leaves(self, statement: ast.stmt) -> bool:
+    def _exits_without_record(self, statement: ast.stmt) -> bool:
         """Return whether a statement ends the function or iteration without a record."""
         match statement:
             case ast.Continue():
@@ -251,13 +253,13 @@ class _Reader:
             case ast.List(elts=[record]):
                 return One(self.read(record))
             case ast.List(elts=records):
-                raise _in_the_way(items, f"a list of {len(records)} elements")
+                raise _unsupported_syntax(items, f"a list of {len(records)} elements")
         return All(self.read(items))
 
     def _comprehended(self, record: ast.expr, loops: list[ast.comprehension]) -> Node:
         loop, *others = loops
         if not isinstance(loop.target, ast.Name):
-            raise _in_the_way(loop.target, ast.unparse(loop.target))
+            raise _unsupported_syntax(loop.target, ast.unparse(loop.target))
         inside = self._loop(loop.target.id)
         records = inside._comprehended(record, others) if others else One(inside.read(record))
         for test in reversed(loop.ifs):
@@ -273,7 +275,7 @@ class _Reader:
             ):
                 pass
             case _:
-                raise _in_the_way(statement, type(statement).__name__)
+                raise _unsupported_syntax(statement, type(statement).__name__)
         if isinstance(target, ast.Tuple):
             named = Named(Unpacked(self.read(value), len(target.elts)))
             for index, part in enumerate(target.elts):
@@ -285,7 +287,7 @@ class _Reader:
 
     def _assign(self, target: ast.expr, value: Node) -> None:
         if not isinstance(target, ast.Name) or target.id in (self._before or ()):
-            raise _in_the_way(target, f"{ast.unparse(target)} =")
+            raise _unsupported_syntax(target, f"{ast.unparse(target)} =")
         self._names[target.id] = value
 
     # ---------------------------------------------------------------------------- expressions
@@ -293,12 +295,12 @@ class _Reader:
     @functools.singledispatchmethod
     def read(self, node: ast.AST) -> Node:
         """Translate a syntax node into an expression node."""
-        raise _in_the_way(node, type(node).__name__)
+        raise _unsupported_syntax(node, type(node).__name__)
 
     @read.register
     def _(self, node: ast.Constant) -> Node:
         if type(node.value) not in (int, float, str, bool):
-            raise _in_the_way(node, repr(node.value))
+            raise _unsupported_syntax(node, repr(node.value))
         return Constant(node.value)
 
     @read.register
@@ -306,7 +308,7 @@ class _Reader:
         if node.id in self._names:
             return self._names[node.id]
         if node.id in self._scope.variables:
-            raise _in_the_way(node, f"unassigned variable {node.id}")
+            raise _unsupported_syntax(node, f"unassigned variable {node.id}")
         return FreeVariable(node.id)
 
     @read.register
@@ -316,7 +318,7 @@ class _Reader:
         except ValueError:
             field = None
         if type(field) not in (int, str):
-            raise _in_the_way(node, f"[{ast.unparse(node.slice)}]")
+            raise _unsupported_syntax(node, f"[{ast.unparse(node.slice)}]")
         return Field(self.read(node.value), field)
 
     @read.register
@@ -331,14 +333,14 @@ class _Reader:
     def _(self, node: ast.BinOp) -> Node:
         operator = _BINARY.get(type(node.op))
         if operator is None:
-            raise _in_the_way(node, type(node.op).__name__)
+            raise _unsupported_syntax(node, type(node.op).__name__)
         return Binary(operator, self.read(node.left), self.read(node.right))
 
     @read.register
     def _(self, node: ast.UnaryOp) -> Node:
         operator = _UNARY.get(type(node.op))
         if operator is None:
-            raise _in_the_way(node, type(node.op).__name__)
+            raise _unsupported_syntax(node, type(node.op).__name__)
         return Unary(operator, self.read(node.operand))
 
     @read.register
@@ -349,18 +351,18 @@ class _Reader:
 
     def _compared(self, operator: ast.cmpop, left: ast.expr, right: ast.expr) -> Node:
         if isinstance(operator, ast.In | ast.NotIn):
-            return self._found(operator, left, right)
+            return self._membership_test(operator, left, right)
         sign = _COMPARISONS.get(type(operator))
         if sign is None:
-            raise _in_the_way(left, type(operator).__name__)
+            raise _unsupported_syntax(left, type(operator).__name__)
         return Comparison(sign, self.read(left), self.read(right))
 
-    def _found(self, operator: ast.cmpop, left: ast.expr, right: ast.expr) -> Node:
+    def _membership_test(self, operator: ast.cmpop, left: ast.expr, right: ast.expr) -> Node:
         """Translate `a in b` or `a not in b`."""
         if isinstance(right, ast.Tuple | ast.List):
             if not all(isinstance(element, ast.Constant) for element in right.elts):
                 # `in` matches NaN by identity, whereas comparing each element with `==` would not.
-                raise _in_the_way(right, f"a membership test on {ast.unparse(right)}")
+                raise _unsupported_syntax(right, f"a membership test on {ast.unparse(right)}")
             value = self.read(left)
             comparison: Node = Constant(False)
             for element in right.elts:
@@ -368,7 +370,7 @@ class _Reader:
         elif isinstance(left, ast.Constant) and type(left.value) is str:
             comparison = Method("__contains__", self.read(right), (left.value,))
         else:
-            raise _in_the_way(left, type(operator).__name__)
+            raise _unsupported_syntax(left, type(operator).__name__)
         return comparison if isinstance(operator, ast.In) else Unary("not", comparison)
 
     @read.register
@@ -406,7 +408,7 @@ class _Reader:
             and CALLS.get(function.id) == len(arguments)
         ):
             return Call(function.id, tuple(map(self.read, arguments)))
-        raise _in_the_way(node, f"{ast.unparse(function)}()")
+        raise _unsupported_syntax(node, f"{ast.unparse(function)}()")
 
     @read.register
     def _(self, node: ast.JoinedStr) -> Node:
@@ -434,8 +436,10 @@ def _after(variables: list[Named], result: Node) -> Node:
     return Steps(tuple(variables), result) if variables else result
 
 
-def _in_the_way(node: ast.AST, what: str) -> UnsupportedFunction:
-    return UnsupportedFunction(f"cannot vectorize {what} in line {getattr(node, 'lineno', '?')}")
+def _unsupported_syntax(node: ast.AST, description: str) -> UnsupportedFunction:
+    return UnsupportedFunction(
+        f"cannot vectorize {description} in line {getattr(node, 'lineno', '?')}"
+    )
 
 
 # ------------------------------------------------------------------------------------- the source

@@ -53,13 +53,13 @@ def merges(function: Any, key_field: int | str | None) -> bool:
     # `create_accumulator` has no side effects, so it is safe to call.
     start = function.create_accumulator()
     if not isinstance(start, tuple):
-        return _fits(start, added, merged, None, key_field)
+        return _is_field_mergeable(start, added, merged, None, key_field)
     if not (isinstance(added, Items) and isinstance(merged, Items)):
         return False
     if not len(start) == len(added.items) == len(merged.items):
         return False
     parts = zip(start, added.items, merged.items, strict=True)
-    return all(_fits(*part, index, key_field) for index, part in enumerate(parts))
+    return all(_is_field_mergeable(*part, index, key_field) for index, part in enumerate(parts))
 
 
 def _result_of(method: Any) -> Node:
@@ -69,26 +69,26 @@ def _result_of(method: Any) -> Node:
     expression = expression_of(function)
     if expression.is_many:
         raise UnsupportedFunction("the method returns a list or a generator")
-    result: Node = _plain(expression.result)
+    result: Node = _inline_variables(expression.result)
     return result
 
 
-def _plain(node: Any) -> Any:
+def _inline_variables(node: Any) -> Any:
     """Return the tree with its local variables inlined."""
     if isinstance(node, Steps):
-        return _plain(node.result)
+        return _inline_variables(node.result)
     if isinstance(node, Named):
-        return _plain(node.value)
+        return _inline_variables(node.value)
     if isinstance(node, Unpacked):
-        return _plain(node.items)
+        return _inline_variables(node.items)
     if isinstance(node, tuple):
-        return tuple(map(_plain, node))
+        return tuple(map(_inline_variables, node))
     if not isinstance(node, Node):
         return node
-    return type(node)(*[_plain(getattr(node, name)) for name in node.__struct_fields__])
+    return type(node)(*[_inline_variables(getattr(node, name)) for name in node.__struct_fields__])
 
 
-def _fits(
+def _is_field_mergeable(
     start: Any, added: Node, merged: Node, index: int | None, key_field: int | str | None
 ) -> bool:
     """Return whether one accumulator field can be merged safely.

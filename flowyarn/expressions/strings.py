@@ -32,12 +32,12 @@ _PARSED: Final = {
 }
 
 
-def parsed(texts: pa.Array, kind: str) -> Value:
+def parsed(strings: pa.Array, kind: str) -> Value:
     """Evaluate `int(string)` or `float(string)` on a column, depending on `kind`."""
     pattern, arrow_type = _PARSED[kind]
-    if not pc.all(pc.match_substring_regex(texts, pattern)).as_py():
+    if not pc.all(pc.match_substring_regex(strings, pattern)).as_py():
         raise RowFallbackRequired(f"{kind}() argument is not a plain decimal number")
-    return read_column(texts.cast(arrow_type))
+    return read_column(strings.cast(arrow_type))
 
 
 def text_of(value: Value) -> pa.Array:
@@ -50,13 +50,15 @@ def text_of(value: Value) -> pa.Array:
     return value
 
 
-def _split(texts: pa.Array, separator: str | None = None, most: int = -1) -> Lists:
+def _split(strings: pa.Array, separator: str | None = None, max_splits: int = -1) -> Lists:
     if separator == "":
         raise RowFallbackRequired("the separator is empty")
     if separator is not None:
-        split = pc.split_pattern(texts, separator, max_splits=most if most >= 0 else None)
+        split = pc.split_pattern(
+            strings, separator, max_splits=max_splits if max_splits >= 0 else None
+        )
         return Lists(split.flatten(), split.offsets.to_numpy().astype(np.int64))
-    split = pc.utf8_split_whitespace(texts)
+    split = pc.utf8_split_whitespace(strings)
     words, offsets = split.flatten(), split.offsets.to_numpy().astype(np.int64)
     is_word = pc.not_equal(words, "").to_numpy(zero_copy_only=False)
     if is_word.all():
@@ -66,33 +68,33 @@ def _split(texts: pa.Array, separator: str | None = None, most: int = -1) -> Lis
 
 
 def _cased(change: Callable[..., Any]) -> Callable[[pa.Array], pa.Array]:
-    def changed(texts: pa.Array) -> pa.Array:
-        if not pc.all(pc.string_is_ascii(texts)).as_py():
+    def changed(strings: pa.Array) -> pa.Array:
+        if not pc.all(pc.string_is_ascii(strings)).as_py():
             raise RowFallbackRequired("a string contains non-ASCII characters")
-        return change(texts)
+        return change(strings)
 
     return changed
 
 
 def _stripped(whitespace: Callable[..., Any], characters: Callable[..., Any]) -> Callable[..., Any]:
-    def stripped(texts: pa.Array, given: str | None = None) -> pa.Array:
-        return whitespace(texts) if given is None else characters(texts, characters=given)
+    def stripped(strings: pa.Array, chars: str | None = None) -> pa.Array:
+        return whitespace(strings) if chars is None else characters(strings, characters=chars)
 
     return stripped
 
 
 def _tested(test: Callable[..., Any]) -> Callable[..., Array]:
-    def tested(texts: pa.Array, part: str) -> Array:
-        truth: Array = test(texts, part).to_numpy(zero_copy_only=False)
+    def tested(strings: pa.Array, part: str) -> Array:
+        truth: Array = test(strings, part).to_numpy(zero_copy_only=False)
         return truth
 
     return tested
 
 
-def _replaced(texts: pa.Array, old: str, new: str) -> pa.Array:
+def _replaced(strings: pa.Array, old: str, new: str) -> pa.Array:
     if old == "":
         raise RowFallbackRequired("the substring to replace is empty")
-    return pc.replace_substring(texts, old, new)
+    return pc.replace_substring(strings, old, new)
 
 
 METHODS: Final[dict[str, Callable[..., Value]]] = {

@@ -86,11 +86,11 @@ class Lists:
             raise RowFallbackRequired("list index out of range")
         return chosen(self.items, (self.offsets[:-1] if index >= 0 else self.offsets[1:]) + index)
 
-    def chosen(self, which: Array) -> Lists:
+    def chosen(self, selection: Array) -> Lists:
         """Return the lists selected by a boolean mask or an index array."""
-        lengths = self.lengths[which]
+        lengths = self.lengths[selection]
         offsets = offsets_of(lengths)
-        places = np.repeat(self.offsets[:-1][which] - offsets[:-1], lengths)
+        places = np.repeat(self.offsets[:-1][selection] - offsets[:-1], lengths)
         return Lists(chosen(self.items, places + np.arange(offsets[-1])), offsets)
 
 
@@ -139,22 +139,22 @@ class Record:
             self._read[position] = read_column(self.fields[position])
         return self._read[position]
 
-    def chosen(self, which: Array) -> Record:
+    def chosen(self, selection: Array) -> Record:
         """Return the records selected by a boolean mask or an index array."""
-        return _Chosen(self, which)
+        return _Chosen(self, selection)
 
 
 class _Chosen(Record):
     """A lazily evaluated selection from a batch of records."""
 
-    def __init__(self, records: Record, which: Array) -> None:
+    def __init__(self, records: Record, selection: Array) -> None:
         super().__init__(records.fields, records._names)
         self._records = records
-        self._which = which
+        self._selection = selection
 
     def __getitem__(self, position: int) -> Value:
         if position not in self._read:
-            self._read[position] = chosen(self._records[position], self._which)
+            self._read[position] = chosen(self._records[position], self._selection)
         return self._read[position]
 
 
@@ -239,18 +239,18 @@ def to_arrow(value: Value, length: int) -> pa.Array:
     raise NotVectorizable("nested records and lists are not supported")
 
 
-def chosen(value: Value, which: Array) -> Value:
+def chosen(value: Value, selection: Array) -> Value:
     """Return the rows of a value that a boolean mask or an index array selects."""
     if isinstance(value, Integers):
-        return Integers(value.values[which], value.low, value.high)
+        return Integers(value.values[selection], value.low, value.high)
     if isinstance(value, np.ndarray):
-        return value[which]
+        return value[selection]
     if isinstance(value, pa.Array):
-        chosen = pa.array(which)
-        return value.filter(chosen) if which.dtype == bool else value.take(chosen)
+        chosen = pa.array(selection)
+        return value.filter(chosen) if selection.dtype == bool else value.take(chosen)
     if isinstance(value, tuple):
-        return tuple([chosen(item, which) for item in value])
-    return value.chosen(which) if isinstance(value, Record | Lists) else value
+        return tuple([chosen(item, selection) for item in value])
+    return value.chosen(selection) if isinstance(value, Record | Lists) else value
 
 
 def merged(mask: Array, yes: Value, no: Value) -> Value:

@@ -91,7 +91,7 @@ class ColumnFileReader(FileSplitReader):
         """Return the PyArrow reader for a path or an open file."""
 
     @abstractmethod
-    def begins_of_groups(self, file: Any) -> Iterable[int]:
+    def row_group_offsets(self, file: Any) -> Iterable[int]:
         """Return the actual or estimated byte offset at which each row group starts."""
 
     @abstractmethod
@@ -130,7 +130,7 @@ class ColumnFileReader(FileSplitReader):
         done_group, done_rows = self.split.position or (-1, 0)
         rows = max(self._form.batch_size, BLOCK_ROWS_MIN)
         group = -1
-        for group, begin in enumerate(self.begins_of_groups(file)):
+        for group, begin in enumerate(self.row_group_offsets(file)):
             if group < done_group or not self.split.start <= begin < self.split.end:
                 continue
             skip = done_rows if group == done_group else 0
@@ -367,36 +367,36 @@ def stored_column(array: pa.Array, field: pa.Field) -> pa.Array:
         return _for_file(array, field.type)
     except pa.ArrowInvalid as error:
         raise TypeMismatchError(
-            f"{short(_first_unfit(array, field.type))} in {field.name} does not fit into a "
+            f"{short(_first_inconvertible(array, field.type))} in {field.name} does not fit into a "
             f"column of type {field.type}",
             detail=str(error),
         ) from error
 
 
-def _for_file(array: pa.Array, wanted: pa.DataType) -> pa.Array:
+def _for_file(array: pa.Array, target_type: pa.DataType) -> pa.Array:
     import pyarrow as pa
     import pyarrow.compute as pc
 
-    if array.type == wanted:
+    if array.type == target_type:
         return array
-    if pa.types.is_struct(array.type) and pa.types.is_timestamp(wanted):
+    if pa.types.is_struct(array.type) and pa.types.is_timestamp(target_type):
         seconds = pc.multiply(pc.struct_field(array, 0), 1_000_000)
         nanos = pc.divide(pc.struct_field(array, 1).cast(pa.int64()), 1_000)
-        return pc.add(seconds, nanos).cast(wanted)
-    if pa.types.is_decimal(wanted):
-        wide = array.cast(pa.decimal256(76, max(wanted.scale, 18) + 18))
-        rounded = pc.round(wide, wanted.scale, round_mode="half_towards_infinity")
-        return rounded.cast(pa.decimal256(76, wanted.scale)).cast(wanted)
-    return array.cast(wanted)
+        return pc.add(seconds, nanos).cast(target_type)
+    if pa.types.is_decimal(target_type):
+        wide = array.cast(pa.decimal256(76, max(target_type.scale, 18) + 18))
+        rounded = pc.round(wide, target_type.scale, round_mode="half_towards_infinity")
+        return rounded.cast(pa.decimal256(76, target_type.scale)).cast(target_type)
+    return array.cast(target_type)
 
 
-def _first_unfit(array: pa.Array, wanted: pa.DataType) -> Any:
+def _first_inconvertible(array: pa.Array, target_type: pa.DataType) -> Any:
     """Return the first value that cannot be converted to the file's column type."""
     import pyarrow as pa
 
     for index in range(len(array)):
         try:
-            _for_file(array.slice(index, 1), wanted)
+            _for_file(array.slice(index, 1), target_type)
         except pa.ArrowInvalid:
             return array[index].as_py()
     return None

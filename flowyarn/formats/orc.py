@@ -89,7 +89,7 @@ class OrcReader(ColumnFileReader):
     def schema_of(self, file: Any) -> pa.Schema:
         return file.schema
 
-    def begins_of_groups(self, file: Any) -> Iterable[int]:
+    def row_group_offsets(self, file: Any) -> Iterable[int]:
         # PyArrow does not expose stripe offsets, so assume that all stripes have the same size.
         return (self._size * index // file.nstripes for index in range(file.nstripes))
 
@@ -177,7 +177,7 @@ class _OrcWriter(ColumnFileWriter):
     def open_file(self, stream: BinaryIO, schema: pa.Schema) -> Any:
         from pyarrow import orc
 
-        self._stream = _LateErrors(stream)
+        self._stream = _DeferredErrorStream(stream)
         return orc.ORCWriter(self._stream, **self._options)
 
     def write_table(self, table: pa.Table) -> None:
@@ -192,7 +192,7 @@ class _OrcWriter(ColumnFileWriter):
         self._stream.check()
 
 
-class _LateErrors(io.RawIOBase):
+class _DeferredErrorStream(io.RawIOBase):
     """A file wrapper that defers write errors until `check` is called.
 
     The ORC library aborts the process if `write` raises an exception.

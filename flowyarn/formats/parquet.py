@@ -81,7 +81,7 @@ class ParquetReader(ColumnFileReader):
     def schema_of(self, file: Any) -> pa.Schema:
         return file.schema_arrow
 
-    def begins_of_groups(self, file: Any) -> Iterable[int]:
+    def row_group_offsets(self, file: Any) -> Iterable[int]:
         """Yield the byte offset of the first column chunk of each row group."""
         for index in range(file.num_row_groups):
             column = file.metadata.row_group(index).column(0)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from flowyarn.common.serialization import DeserializationSchema, SerializationSchema
 from flowyarn.errors import ConfigurationError, InputError
-from flowyarn.formats.schema_registry import HEAD_BYTES, SchemaRegistry, id_in
+from flowyarn.formats.schema_registry import HEAD_BYTES, SchemaRegistry, decode_schema_id
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -86,26 +86,26 @@ class ConfluentRegistryProtobufDeserializationSchema(ProtobufDeserializationSche
     """
 
     def _parsed(self, messages: list[bytes]) -> list[Any]:
-        return super()._parsed([message[_head_bytes(message) :] for message in messages])
+        return super()._parsed([message[_header_length(message) :] for message in messages])
 
 
-def _head_bytes(message: bytes) -> int:
+def _header_length(message: bytes) -> int:
     """Return the length of a message's header, in bytes.
 
     The schema ID is followed by a length-prefixed list of indexes, which identify the message type
     within the `.proto` file. A single zero byte denotes the first message type.
     """
-    id_in(message[:HEAD_BYTES])
+    decode_schema_id(message[:HEAD_BYTES])
     end = HEAD_BYTES
     if message[end : end + 1] == b"\0":
         return end + 1
-    count, end = _number(message, end)
+    count, end = _read_sint32(message, end)
     for _ in range(count):
-        _, end = _number(message, end)
+        _, end = _read_sint32(message, end)
     return end
 
 
-def _number(message: bytes, start: int) -> tuple[int, int]:
+def _read_sint32(message: bytes, start: int) -> tuple[int, int]:
     """Decode a zigzag varint (`sint32`) and return its value and the offset after it."""
     value = shift = 0
     for end in range(start, len(message)):

@@ -23,12 +23,12 @@ _TIMEOUT_S: Final = 10
 _USER_INFO: Final = ("basic.auth.credentials.source", "USER_INFO")
 
 
-def head_of(schema_id: int) -> bytes:
+def encode_schema_header(schema_id: int) -> bytes:
     """Return the message header for a schema ID."""
     return b"\0" + schema_id.to_bytes(4)
 
 
-def id_in(head: bytes) -> int:
+def decode_schema_id(head: bytes) -> int:
     """Return the schema ID from a message header.
 
     Raises:
@@ -89,7 +89,7 @@ class SchemaRegistry:
         """
         from fastavro import parse_schema
 
-        with self._asked(InputError, f"cannot fetch schema {schema_id}") as client:
+        with self._open_client(InputError, f"cannot fetch schema {schema_id}") as client:
             definitions = _with_references(client, client.get_schema(schema_id), set())
         named: dict[str, Any] = {}
         return [parse_schema(json.loads(text), named_schemas=named) for text in definitions][-1]
@@ -109,13 +109,16 @@ class SchemaRegistry:
 
     def registering(self, subject: str) -> AbstractContextManager[Any]:
         """Return a context manager for a client that raises the same errors as `register`."""
-        return self._asked(OutputError, f"cannot register the schema under subject {subject}")
+        return self._open_client(OutputError, f"cannot register the schema under subject {subject}")
 
     @contextmanager
-    def _asked(self, refused: type[InputError | OutputError], what: str) -> Iterator[Any]:
+    def _open_client(
+        self, error_class: type[InputError | OutputError], description: str
+    ) -> Iterator[Any]:
         """Yield a client and translate its exceptions.
 
-        HTTP 404, 409 and 422 responses raise `refused`. All other failures raise `ServiceError`.
+        HTTP 404, 409 and 422 responses raise `error_class`. All other failures raise
+        `ServiceError`.
         """
         from confluent_kafka.schema_registry import SchemaRegistryError
 
@@ -124,7 +127,9 @@ class SchemaRegistry:
                 yield client
         except SchemaRegistryError as error:
             if error.http_status_code in (404, 409, 422):
-                raise refused(f"{what}: {error.error_message}", detail=self._url) from error
+                raise error_class(
+                    f"{description}: {error.error_message}", detail=self._url
+                ) from error
             login = error.http_status_code in (401, 403)
             raise ServiceError(
                 f"the schema registry at {self._url} rejected the request",

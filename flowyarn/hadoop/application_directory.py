@@ -294,11 +294,11 @@ class ApplicationDirectory:
         except FileNotFoundError:
             return None
         except (ClusterError, RuntimeError, OSError) as error:
-            if self._gone(path):
+            if self._is_missing(path):
                 return None
             raise translated(error, path) from error
 
-    def _gone(self, path: str) -> bool:
+    def _is_missing(self, path: str) -> bool:
         """Return whether a file is missing. A file can be deleted while it is being read."""
         try:
             self._filesystem.info(path)

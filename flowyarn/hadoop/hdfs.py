@@ -22,9 +22,9 @@ from flowyarn.errors import (
     ConfigurationError,
 )
 from flowyarn.hadoop.security.gssapi import GssError
-from flowyarn.hadoop.security.kerberos import KEYTAB_KEY, refused
+from flowyarn.hadoop.security.kerberos import KEYTAB_KEY, to_authentication_error
 from flowyarn.hadoop.security.tokens import FILE_VARIABLE, RENEWED_VARIABLE
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 
 if TYPE_CHECKING:
     from fsspec import AbstractFileSystem
@@ -46,7 +46,7 @@ SAFE_MODE_TIMEOUT_S = 60
 
 #: Matches authentication errors: a missing Kerberos ticket, an expired token, or a NameNode that
 #: accepts neither.
-_NOT_BELIEVED = re.compile(r"GSSAPI|GSS_S_|InvalidToken|NoSASLMechanism|No valid SASL")
+_AUTHENTICATION_FAILURE = re.compile(r"GSSAPI|GSS_S_|InvalidToken|NoSASLMechanism|No valid SASL")
 
 #: Matches the prefix of errors in which hdfs-native forwards a NameNode response.
 _RPC_ERROR = re.compile(r'^RPCError\("[\w.$]+", "')
@@ -139,28 +139,28 @@ def retry_timeout_s() -> int:
     return int(os.environ.get(RETRY_TIMEOUT_VARIABLE, _RETRY_TIMEOUT_S))
 
 
-def twice(ask: Callable[[], T]) -> T:
+def retry_once(request: Callable[[], T]) -> T:
     """Return the result of an idempotent HDFS request, retrying once after an I/O error.
 
     hdfs-native waits for an active NameNode before sending a request, but does not retry if that
     NameNode fails while responding.
     """
     try:
-        return ask()
+        return request()
     except (FileNotFoundError, FileExistsError, PermissionError):
         raise
     except OSError:
-        return ask()
+        return request()
 
 
-def set_permission(on: AbstractFileSystem, path: str, mode: int) -> None:
+def set_permission(files: AbstractFileSystem, path: str, mode: int) -> None:
     """Set the permissions of a file or directory.
 
     Raises:
         ClusterError: If the permissions cannot be set.
     """
-    client = getattr(on, "client", None)
-    plain = on._strip_protocol(path)
+    client = getattr(files, "client", None)
+    plain = files._strip_protocol(path)
     if client is None:
         os.chmod(plain, mode)
         return
@@ -170,7 +170,7 @@ def set_permission(on: AbstractFileSystem, path: str, mode: int) -> None:
         raise translated(error, path) from error
 
 
-def take_from_writer(on: AbstractFileSystem, path: str) -> bool:
+def recover_lease(files: AbstractFileSystem, path: str) -> bool:
     """Recover the lease on an open file, and return whether the file is now closed.
 
     The lease is revoked even if the writer is still alive.
@@ -178,15 +178,15 @@ def take_from_writer(on: AbstractFileSystem, path: str) -> bool:
     Raises:
         ClusterError: If the file does not exist or HDFS is unreachable.
     """
-    client = getattr(on, "client", None)
+    client = getattr(files, "client", None)
     assert client is not None, f"{path} is not on HDFS"
     try:
-        return bool(client.recover_lease(on._strip_protocol(path)))
+        return bool(client.recover_lease(files._strip_protocol(path)))
     except (RuntimeError, OSError) as error:
         raise translated(error, path) from error
 
 
-def write_atomically(on: AbstractFileSystem, path: str, data: bytes) -> None:
+def write_atomically(files: AbstractFileSystem, path: str, data: bytes) -> None:
     """Write a small file atomically, replacing any existing file.
 
     Raises:
@@ -194,9 +194,9 @@ def write_atomically(on: AbstractFileSystem, path: str, data: bytes) -> None:
     """
     partial = f"{path}.partial"
     try:
-        with on.open(partial, "wb") as file:
+        with files.open(partial, "wb") as file:
             file.write(data)
-        on.mv(partial, path, overwrite=True)
+        files.mv(partial, path, overwrite=True)
     except (RuntimeError, OSError) as error:
         if isinstance(error, ClusterError):
             raise
@@ -223,8 +223,8 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
             hint="the NameNode leaves safe mode automatically soon after startup; check with "
             "`hdfs dfsadmin -safemode get`",
         )
-    if _NOT_BELIEVED.search(text):
-        return _not_believed(path, first)
+    if _AUTHENTICATION_FAILURE.search(text):
+        return _authentication_error(path, first)
     if "AccessControlException" in text or isinstance(error, PermissionError):
         return HdfsPermissionError(
             f"HDFS denies access to {path}", detail=first, hint=_hint_of_denial(first)
@@ -258,10 +258,10 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
     return ClusterError(f"HDFS rejected the request for {path}", detail=first)
 
 
-def _not_believed(path: str, first: str) -> ClusterError:
+def _authentication_error(path: str, first: str) -> ClusterError:
     """Return the error for a missing Kerberos ticket or, in a container, an invalid token."""
     if FILE_VARIABLE not in os.environ:
-        return refused(GssError(first))
+        return to_authentication_error(GssError(first))
     message = f"this application's token for HDFS has expired, or it has no token for {path}"
     if RENEWED_VARIABLE in os.environ:
         hint = "the JobManager obtains new tokens; check its log for the cause of the failure"
@@ -374,13 +374,13 @@ def _opening(method: Callable[..., Any]) -> Callable[..., Any]:
     return call
 
 
-def _once(ask: Callable[[], T]) -> T:
-    return ask()
+def _once(request: Callable[[], T]) -> T:
+    return request()
 
 
 def _translating(method: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a method so that it waits during safe mode and raises flowyarn errors."""
-    send = _once if method.__name__ == "mv" else twice
+    send = _once if method.__name__ == "mv" else retry_once
 
     @functools.wraps(method)
     def call(self: Any, path: str, *args: Any, **kwargs: Any) -> Any:
@@ -410,6 +410,6 @@ def after_safe_mode(request: Callable[[], T]) -> T:
             if waited_s >= max(retry_timeout_s(), SAFE_MODE_TIMEOUT_S):
                 raise
         if not waited_s:
-            say("HDFS is in safe mode; waiting until it accepts writes")
+            print_to_stderr("HDFS is in safe mode; waiting until it accepts writes")
         time.sleep(_PAUSE_MS / 1000)
         waited_s += _PAUSE_MS / 1000

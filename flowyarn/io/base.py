@@ -850,7 +850,7 @@ class Sink(ABC):
         """
 
     def clean_up(  # noqa: B027
-        self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]
+        self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
     ) -> None:
         """Delete or abort unfinished output that no writer will resume.
 
@@ -861,8 +861,8 @@ class Sink(ABC):
         Args:
             sink_id: The `SinkWriterContext.sink_id` of this sink. Output without this ID belongs to
                 another job.
-            known: The committables and writer state in the last checkpoint. New writers may be
-                restored from this state.
+            checkpointed: The committables and writer state in the last checkpoint. New writers may
+                be restored from this state.
             is_later: Returns whether an `attempt_id`, or a string that starts with its first 16
                 digits, belongs to writers that started after this call was scheduled. Do not modify
                 their output. Such writers exist if another JobManager has taken over the job and

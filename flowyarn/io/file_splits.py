@@ -71,7 +71,7 @@ class FileFinder:
         part_bytes = split_bytes(sum(info.size for info in files), readers)
         splits: list[FileSplit] = []
         for info in files:
-            if readers > 1 and self._can_cut(info, part_bytes):
+            if readers > 1 and self._can_split(info, part_bytes):
                 splits += cut(info, part_bytes)
             else:
                 # Splitting does not help a single reader, and a whole file preserves the record
@@ -79,7 +79,7 @@ class FileFinder:
                 splits.append(whole(info))
         return splits
 
-    def _can_cut(self, info: FileInfo, part_bytes: int) -> bool:
+    def _can_split(self, info: FileInfo, part_bytes: int) -> bool:
         if not self._splits_files or is_compressed(info.path) or info.size <= part_bytes:
             return False
         return self._format.is_splittable(info.path)
@@ -108,29 +108,31 @@ class FileEnumerator(SplitEnumerator[FileSplit]):
         self._finder = finder
         self._interval_ms = interval_ms
         left, seen, complete = restored if restored is not None else ((), (), False)
-        self._left: deque[FileSplit] = deque(left)
+        self._unassigned: deque[FileSplit] = deque(left)
         self._seen: set[str] = set(seen)
         self._complete = complete
-        self._asking: deque[int] = deque()
+        self._waiting_readers: deque[int] = deque()
 
     def start(self) -> None:
         """Start file discovery, unless it is already complete."""
         if not self._complete:
-            self._context.call_async(self._look, self._found, period_ms=self._interval_ms)
+            self._context.call_async(
+                self._discover, self._on_discovered, period_ms=self._interval_ms
+            )
 
-    def _look(self) -> tuple[list[FileInfo], list[FileSplit]]:
+    def _discover(self) -> tuple[list[FileInfo], list[FileSplit]]:
         """Return the new files and their splits. Runs on a background thread."""
         new = [info for info in self._finder.files() if info.path not in self._seen]
         return new, self._finder.splits(new, self._context.parallelism)
 
-    def _found(
+    def _on_discovered(
         self, result: tuple[list[FileInfo], list[FileSplit]] | None, error: BaseException | None
     ) -> None:
         if error is not None:
             raise error
         assert result is not None
         files, splits = result
-        self._left.extend(splits)
+        self._unassigned.extend(splits)
         if self._interval_ms is None:
             self._complete = True
         else:
@@ -138,16 +140,16 @@ class FileEnumerator(SplitEnumerator[FileSplit]):
         self._serve()
 
     def _serve(self) -> None:
-        while self._left and self._asking:
-            self._context.assign_split(self._left.popleft(), self._asking.popleft())
-        while self._complete and self._asking:
-            self._context.signal_no_more_splits(self._asking.popleft())
+        while self._unassigned and self._waiting_readers:
+            self._context.assign_split(self._unassigned.popleft(), self._waiting_readers.popleft())
+        while self._complete and self._waiting_readers:
+            self._context.signal_no_more_splits(self._waiting_readers.popleft())
 
     def handle_split_request(self, subtask_index: int) -> None:
         """Assign a split as soon as one is available."""
-        self._asking.append(subtask_index)
+        self._waiting_readers.append(subtask_index)
         self._serve()
 
     def snapshot_state(self, checkpoint_id: int) -> Any:
         """Return the unassigned splits, the discovered paths, and whether discovery is complete."""
-        return list(self._left), sorted(self._seen), self._complete
+        return list(self._unassigned), sorted(self._seen), self._complete

@@ -132,7 +132,7 @@ def _filesystem(url: str) -> tuple[Any, str]:
 
 
 @contextmanager
-def _translated(what: str, path: str, error_class: type[FlowyarnError]) -> Iterator[None]:
+def _translated(action: str, path: str, error_class: type[FlowyarnError]) -> Iterator[None]:
     """Translate `OSError` and `EOFError` to `error_class`."""
     try:
         yield
@@ -143,13 +143,14 @@ def _translated(what: str, path: str, error_class: type[FlowyarnError]) -> Itera
             path = directory
         raise error_class(
             f"{path} does not exist",
-            detail=f"while {what}" + (f": there is no directory {directory}" if directory else ""),
+            detail=f"while {action}"
+            + (f": there is no directory {directory}" if directory else ""),
             hint="the path must be reachable from where the job runs"
             + (f"; the working directory is {os.getcwd()}" if not _absolute(path) else ""),
         ) from error
     except (OSError, EOFError) as error:
         reason = getattr(error, "strerror", None) or str(error)
-        raise error_class(f"{what} {path} failed: {reason}") from error
+        raise error_class(f"{action} {path} failed: {reason}") from error
 
 
 def _missing_directory(path: str) -> str:
@@ -204,16 +205,16 @@ def list_files(path: str) -> list[FileInfo]:
         return files
 
 
-def _list_directory(directory: str, found: list[FileInfo]) -> None:
+def _list_directory(directory: str, files: list[FileInfo]) -> None:
     with os.scandir(directory) as entries:
         ordered = sorted(entries, key=lambda entry: entry.name)
     for entry in ordered:
         if entry.name.startswith(HIDDEN_PREFIXES):
             continue
         if entry.is_dir():
-            _list_directory(entry.path, found)
+            _list_directory(entry.path, files)
         elif entry.is_file():
-            found.append(FileInfo(entry.path, entry.stat().st_size))
+            files.append(FileInfo(entry.path, entry.stat().st_size))
 
 
 def _list_url(url: str) -> list[FileInfo]:
@@ -268,7 +269,7 @@ def create_with_mode(path: str, data: bytes, mode: int) -> None:
             sync(file)
 
 
-def create_anew(path: str) -> BinaryIO:
+def recreate(path: str) -> BinaryIO:
     """Delete and recreate a file, so that writers of the old file cannot affect the new file."""
     with writing(path):
         if not is_device(path):
@@ -352,7 +353,7 @@ def rename(source: str, target: str) -> None:
         filesystem.mv(inner, inner_target)
 
 
-def rename_anew(source: str, target: str) -> bool:
+def rename_if_absent(source: str, target: str) -> bool:
     """Rename a file unless the target exists, and return whether the file was renamed."""
     with writing(target):
         if not is_local(source):
@@ -395,7 +396,7 @@ def have_same_content(path: str, other: str) -> bool:
                 return True
 
 
-def write_anew(target: str, write: Callable[[BinaryIO], None]) -> None:
+def write_durably(target: str, write: Callable[[BinaryIO], None]) -> None:
     """Create a file, fill it by calling `write`, and sync it to durable storage.
 
     The file is deleted if an error occurs.
@@ -412,7 +413,7 @@ def write_anew(target: str, write: Callable[[BinaryIO], None]) -> None:
             remove(target)
 
 
-def join_beginnings(parts: Iterable[tuple[str, int]], target: str) -> None:
+def concat_prefixes(parts: Iterable[tuple[str, int]], target: str) -> None:
     """Concatenate the first `length` bytes of each `(path, length)` pair into a new file.
 
     Raises:
@@ -421,14 +422,14 @@ def join_beginnings(parts: Iterable[tuple[str, int]], target: str) -> None:
 
     def write(file: BinaryIO) -> None:
         for path, length in parts:
-            _copy_beginning(path, length, file)
+            _copy_prefix(path, length, file)
 
-    write_anew(target, write)
+    write_durably(target, write)
 
 
-def _copy_beginning(path: str, length: int, file: BinaryIO) -> None:
+def _copy_prefix(path: str, length: int, file: BinaryIO) -> None:
     with writing(path):
-        _end_writing(path)
+        _recover_lease(path)
     with open_input(path) as part, writing(path):
         while length > 0:
             data = part.read(min(length, _COPIED_BYTES))
@@ -438,7 +439,7 @@ def _copy_beginning(path: str, length: int, file: BinaryIO) -> None:
             length -= len(data)
 
 
-def _end_writing(path: str) -> None:
+def _recover_lease(path: str) -> None:
     """Recover the lease of an HDFS file, which otherwise reads as empty if its writer was
     killed.
     """
@@ -446,7 +447,7 @@ def _end_writing(path: str) -> None:
         return
     filesystem, _ = _filesystem(path)
     limit = time.monotonic() + _RECOVERY_S_MAX
-    while not hdfs.take_from_writer(filesystem, path):
+    while not hdfs.recover_lease(filesystem, path):
         if time.monotonic() > limit:
             raise OutputError(f"timed out waiting for HDFS to recover the lease on {path}")
         time.sleep(0.1)

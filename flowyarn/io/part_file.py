@@ -96,7 +96,7 @@ def copy_of(parts: Sequence[Part], path: str, context: SinkWriterContext) -> Par
     """
     copy = f"{hidden_path(path, context)}.copy"
     try:
-        fs.join_beginnings(((part.path, part.length) for part in parts), copy)
+        fs.concat_prefixes(((part.path, part.length) for part in parts), copy)
     except FlowyarnError:
         missing_path = next((part.path for part in parts if not fs.exists(part.path)), None)
         if missing_path is None:
@@ -133,7 +133,7 @@ def complete(file: Pending) -> None:
             logger.warning("Cannot commit a file that no longer exists path=%s", file.target)
 
 
-def show_beginning(file: Pending) -> None:
+def publish_prefix(file: Pending) -> None:
     """Publish the checkpointed prefix of a file that another job had open.
 
     The other job may still be running and may commit the entire file under the same name. Its
@@ -146,33 +146,33 @@ def show_beginning(file: Pending) -> None:
         return
     copy = f"{file.parts[0].path}.{uuid.uuid4().hex[:8]}"
     try:
-        fs.join_beginnings(((part.path, part.length) for part in file.parts), copy)
+        fs.concat_prefixes(((part.path, part.length) for part in file.parts), copy)
     except FlowyarnError:
         if all(fs.exists(part.path) for part in file.parts):
             raise
         complete(file)  # an earlier attempt published the file, or it was removed
     else:
-        if not fs.rename_anew(copy, file.target):
+        if not fs.rename_if_absent(copy, file.target):
             fs.remove(copy)
 
 
 def _complete(file: Pending) -> None:
     first = file.parts[0]
     if len(file.parts) == 1 and first.closed:
-        _name(first.path, file)
+        _rename_to_target(first.path, file)
         return
     joined = f"{first.path}.{uuid.uuid4().hex[:8]}"
-    fs.join_beginnings(((part.path, part.length) for part in file.parts), joined)
-    _name(joined, file)
+    fs.concat_prefixes(((part.path, part.length) for part in file.parts), joined)
+    _rename_to_target(joined, file)
     for part in file.parts:
         fs.remove(part.path)
 
 
-def _name(path: str, file: Pending) -> None:
+def _rename_to_target(path: str, file: Pending) -> None:
     """Rename the complete file at `path` to its final name."""
     if file.replaces:
         fs.rename(path, file.target)
-    elif not fs.rename_anew(path, file.target):
+    elif not fs.rename_if_absent(path, file.target):
         if not fs.have_same_content(path, file.target):
             raise OutputTargetError(
                 f"{file.target} was created by another writer while the job ran and is not "
@@ -200,7 +200,10 @@ def check_directory(file: Pending) -> None:
 
 
 def remove_hidden(
-    directory: str, sink_id: str, is_later: Callable[[str], bool], kept: Collection[str] = ()
+    directory: str,
+    sink_id: str,
+    is_later: Callable[[str], bool],
+    retained_paths: Collection[str] = (),
 ) -> None:
     """Remove the hidden files that a sink's writers left in a directory.
 
@@ -209,13 +212,13 @@ def remove_hidden(
         sink_id: The ID of the sink.
         is_later: A predicate on attempt IDs. Files of matching attempts are not removed. See
             `Sink.clean_up`.
-        kept: Paths that must not be removed.
+        retained_paths: Paths that must not be removed.
     """
     for name in fs.names(directory or "/"):
         writer = name.partition(f".inprogress.{sink_id}.")[2]  # see `hidden_path` for the format
         if name.startswith(".") and writer and not is_later(writer.partition("-")[2]):
             path = fs.join(directory, name)
-            if path not in kept:
+            if path not in retained_paths:
                 fs.remove(path)
 
 

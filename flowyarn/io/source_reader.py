@@ -149,7 +149,7 @@ class ConvertingReader(SplitReader[P]):
         self._inner.close()
 
 
-class _Open(Generic[P]):
+class _OpenSplit(Generic[P]):
     """A split that is being read, with its reader, current block and progress."""
 
     __slots__ = ("block", "emitted", "paused", "reader", "skip", "split")
@@ -183,7 +183,7 @@ class SourceReaderBase(SourceReader[P]):
         self.context = context
         self._concurrent = concurrent
         self._waiting: deque[P] = deque()
-        self._open: deque[_Open[P]] = deque()
+        self._open: deque[_OpenSplit[P]] = deque()
         self._no_more_splits = False
         self._fetchers: dict[str, _Fetcher[P]] = {}
 
@@ -276,67 +276,67 @@ class SourceReaderBase(SourceReader[P]):
 
     def _begin(self, split: P) -> None:
         reader = self.create_split_reader(split)
-        self._open.append(_Open(split, reader))
+        self._open.append(_OpenSplit(split, reader))
         if reader.blocking:
             fetcher = _Fetcher(split.split_id, reader, self.context.wake)
             self._fetchers[split.split_id] = fetcher
             fetcher.start()
 
-    def _fill(self, one: _Open[P]) -> bool:
+    def _fill(self, open_split: _OpenSplit[P]) -> bool:
         """Ensure that the split has a current block. Return False if none is available."""
-        if one.block is not None:
+        if open_split.block is not None:
             return True
-        fetcher = self._fetchers.get(one.split.split_id)
-        one.block = fetcher.poll() if fetcher is not None else one.reader.fetch()
-        if one.block is None:
+        fetcher = self._fetchers.get(open_split.split.split_id)
+        open_split.block = fetcher.poll() if fetcher is not None else open_split.reader.fetch()
+        if open_split.block is None:
             return False
-        one.emitted = 0
+        open_split.emitted = 0
         return True
 
-    def _take(self, one: _Open[P], max_rows: int) -> SplitBatch | InputStatus:
+    def _take(self, open_split: _OpenSplit[P], max_rows: int) -> SplitBatch | InputStatus:
         """Return the next slice of the current block, and advance if the block is exhausted."""
-        block = one.block
+        block = open_split.block
         assert block is not None
         batch = block.batch
         part: RecordBatch | None = None
         if batch is not None:
             length = len(batch)
-            if one.skip:
-                dropped = min(one.skip, length)
-                one.skip -= dropped
-                one.emitted = dropped
-            if one.emitted < length:
+            if open_split.skip:
+                dropped = min(open_split.skip, length)
+                open_split.skip -= dropped
+                open_split.emitted = dropped
+            if open_split.emitted < length:
                 if batch.has_columns and not self.context.rows_wanted:
                     max_rows = min(max_rows * COLUMN_ROWS_FACTOR, COLUMN_ROWS_MAX)
                 if block.whole:
                     max_rows = length
-                part = batch.slice(one.emitted, min(max_rows, length - one.emitted))
-                one.emitted += len(part)
-            if one.emitted < length:
+                part = batch.slice(open_split.emitted, min(max_rows, length - open_split.emitted))
+                open_split.emitted += len(part)
+            if open_split.emitted < length:
                 assert part is not None
-                return SplitBatch(one.split.split_id, part)
-        return self._end_block(one, block, part)
+                return SplitBatch(open_split.split.split_id, part)
+        return self._end_block(open_split, block, part)
 
     def _end_block(
-        self, one: _Open[P], block: Block, part: RecordBatch | None
+        self, open_split: _OpenSplit[P], block: Block, part: RecordBatch | None
     ) -> SplitBatch | InputStatus:
         # If blocks are smaller after a restore, the records to skip may span several blocks. The
         # remaining count stays in the state until all of them are skipped.
-        one.split = replace(one.split, position=block.position, skip=one.skip)
-        one.block = None
-        one.emitted = 0
+        open_split.split = replace(open_split.split, position=block.position, skip=open_split.skip)
+        open_split.block = None
+        open_split.emitted = 0
         if not block.finished:
             if part is None:
                 return InputStatus.MORE_AVAILABLE
             if self._concurrent:
                 self._open.rotate(-1)
-            return SplitBatch(one.split.split_id, part)
-        self._open.remove(one)
-        fetcher = self._fetchers.pop(one.split.split_id, None)
+            return SplitBatch(open_split.split.split_id, part)
+        self._open.remove(open_split)
+        fetcher = self._fetchers.pop(open_split.split.split_id, None)
         if fetcher is None:
-            one.reader.close()
-        self.on_split_finished(one.split)
-        return SplitBatch(one.split.split_id, part, finished=True)
+            open_split.reader.close()
+        self.on_split_finished(open_split.split)
+        return SplitBatch(open_split.split.split_id, part, finished=True)
 
 
 class _Fetcher(threading.Thread, Generic[P]):

@@ -78,7 +78,7 @@ class _OneFileSink(Sink, ABC):
         is_restored = context.restored_checkpoint_id is not None
         if not is_restored:
             self._check(target, context)
-        replaces = self.overwrite or _is_earlier_trys(context)
+        replaces = self.overwrite or _is_from_earlier_attempt(context)
         if not context.bounded:
             prefixes = [state for state in recovered if isinstance(state, CommittedPrefix)]
             opened = self._open_growing(prefixes, context)
@@ -92,16 +92,16 @@ class _OneFileSink(Sink, ABC):
         return _HiddenWriter(self.path, target, parts, context, make_text, replaces)
 
     def _open_growing(
-        self, known: Sequence[CommittedPrefix], context: SinkWriterContext
+        self, prefixes: Sequence[CommittedPrefix], context: SinkWriterContext
     ) -> tuple[str, BinaryIO | None, int]:
         """Return the path, open file (None if new) and length for unbounded output."""
-        own_prefixes = [prefix for prefix in known if prefix.sink_id == context.sink_id]
+        own_prefixes = [prefix for prefix in prefixes if prefix.sink_id == context.sink_id]
         for prefix in own_prefixes:
             if fs.exists(prefix.path):
                 # Replace the file with a copy, so that a writer that is still running only writes
                 # to the unlinked original.
                 truncated_path = f"{hidden_path(self.path, context)}.cut"
-                fs.join_beginnings([(prefix.path, prefix.length)], truncated_path)
+                fs.concat_prefixes([(prefix.path, prefix.length)], truncated_path)
                 fs.rename(truncated_path, prefix.path)
         target = fs.resolved(_target(self.path, context))
         if context.restored_checkpoint_id is not None:
@@ -121,10 +121,15 @@ class _OneFileSink(Sink, ABC):
         """Create a committer that renames or concatenates the hidden files."""
         return PartFileCommitter()
 
-    def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
+    def clean_up(
+        self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
+    ) -> None:
         """Remove the hidden files that no checkpoint refers to."""
         retained_paths = [
-            part.path for state in known if isinstance(state, Pending) for part in state.parts
+            part.path
+            for state in checkpointed
+            if isinstance(state, Pending)
+            for part in state.parts
         ]
         remove_hidden(self.path.rpartition("/")[0], sink_id, is_later, retained_paths)
 
@@ -141,16 +146,16 @@ class _OneFileSink(Sink, ABC):
             )
         if self.overwrite:
             if context.parallelism > 1:
-                self._make_room(context)
+                self._remove_conflicting_files(context)
             if context.bounded and context.checkpointed:
                 fs.remove(target)  # so a file found after a restore must be this job's
             return
-        if _is_earlier_trys(context):
+        if _is_from_earlier_attempt(context):
             return
         if fs.exists(target) or (context.parallelism > 1 and _is_file(self.path)):
             raise _exists(target)
 
-    def _make_room(self, context: SinkWriterContext) -> None:
+    def _remove_conflicting_files(self, context: SinkWriterContext) -> None:
         """Remove a file at the directory's path, or output left by a higher parallelism."""
         if _is_file(self.path):
             fs.remove(self.path)
@@ -169,7 +174,7 @@ def _exists(target: str) -> OutputTargetError:
     )
 
 
-def _is_earlier_trys(context: SinkWriterContext) -> bool:
+def _is_from_earlier_attempt(context: SinkWriterContext) -> bool:
     """Return whether an existing file is attributed to an earlier attempt of this job."""
     return context.has_run and not (context.bounded and context.checkpointed)
 
@@ -344,7 +349,7 @@ class _HiddenWriter(_TextWriter):
         self._parts = list(parts)
         self._count = 0
         self._hidden = ""
-        self._kept = False
+        self._retain_file = False
         self._finished = False
 
     def _open(self) -> BinaryIO:
@@ -352,7 +357,7 @@ class _HiddenWriter(_TextWriter):
             self._hidden = f"{hidden_path(self._path, self._context)}.{self._count}"
             self._length = 0
             self._count += 1
-            self._kept = False
+            self._retain_file = False
             self._file = fs.create(self._hidden)
         return self._file
 
@@ -371,7 +376,7 @@ class _HiddenWriter(_TextWriter):
     def prepare_commit(self) -> list[Any]:
         if not (self._finished and self._parts):
             return []
-        self._kept = True
+        self._retain_file = True
         parts, self._parts = self._parts, []
         return [Pending.of(self._target, *parts, replaces=self._replaces)]
 
@@ -379,14 +384,14 @@ class _HiddenWriter(_TextWriter):
         parts = list(self._parts)
         if self._file is not None:
             parts.append(Part(self._hidden, self._length, closed=False))
-        self._kept = True
+        self._retain_file = True
         if not parts:
             return []
         return [Pending.of(self._target, *parts, replaces=self._replaces)]
 
     def close(self) -> None:
         self._close_file()
-        if self._hidden and not self._kept:
+        if self._hidden and not self._retain_file:
             fs.remove(self._hidden)
 
 
@@ -423,7 +428,7 @@ class _GrowingWriter(_TextWriter):
         if self._file is None:
             if not self._replaces and fs.exists(self._target):
                 raise _exists(self._target)  # the file was created after `_check`
-            self._file = fs.create_anew(self._target)
+            self._file = fs.recreate(self._target)
         return self._file
 
     def flush(self, end_of_input: bool) -> None:

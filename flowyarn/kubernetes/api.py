@@ -18,11 +18,11 @@ if TYPE_CHECKING:
     from kubernetes.client import ApiClient
 
 #: The timeout for one response, in seconds.
-ANSWER_S: Final = 30.0
+RESPONSE_TIMEOUT_S: Final = 30.0
 #: The time after which a watch is restarted, in seconds, because its connection may fail silently.
 WATCH_S: Final = 300
 
-_TIMEOUT: Final = (ANSWER_S, ANSWER_S)  # connect and read timeouts
+_TIMEOUT: Final = (RESPONSE_TIMEOUT_S, RESPONSE_TIMEOUT_S)  # connect and read timeouts
 
 Object = dict[str, Any]
 
@@ -100,7 +100,7 @@ class KubernetesApi:
     def get(self, kind: str, name: str) -> Object | None:
         """Return the named object, or None if it does not exist."""
         try:
-            return self._ask("read", kind, name, self.namespace)
+            return self._request("read", kind, name, self.namespace)
         except KubernetesError as error:
             if error.status == 404:
                 return None
@@ -108,16 +108,16 @@ class KubernetesApi:
 
     def create(self, kind: str, body: Object) -> Object:
         """Create an object and return it with the fields that the server filled in."""
-        return self._ask("create", kind, self.namespace, body)
+        return self._request("create", kind, self.namespace, body)
 
     def replace(self, kind: str, body: Object) -> Object:
         """Replace an object. Fails with status 409 if it has changed since `body` was read."""
-        return self._ask("replace", kind, body["metadata"]["name"], self.namespace, body)
+        return self._request("replace", kind, body["metadata"]["name"], self.namespace, body)
 
     def delete(self, kind: str, name: str) -> None:
         """Delete an object and its dependents, ignoring an object that does not exist."""
         try:
-            self._ask("delete", kind, name, self.namespace, propagation_policy="Background")
+            self._request("delete", kind, name, self.namespace, propagation_policy="Background")
         except KubernetesError as error:
             if error.status != 404:
                 raise
@@ -146,7 +146,7 @@ class KubernetesApi:
             label_selector=selector,
             resource_version=listed["metadata"]["resourceVersion"],
             timeout_seconds=WATCH_S,
-            _request_timeout=(ANSWER_S, WATCH_S + ANSWER_S),
+            _request_timeout=(RESPONSE_TIMEOUT_S, WATCH_S + RESPONSE_TIMEOUT_S),
         )
         try:
             for event in events:
@@ -155,7 +155,7 @@ class KubernetesApi:
         except ApiException as error:
             # 410 means that the resource version is too old. The caller starts a new watch.
             if error.status != 410:
-                raise _refusal(error.status, str(error.reason)) from error
+                raise _request_error(error.status, str(error.reason)) from error
         except (HTTPError, OSError) as error:
             raise _unreachable(error) from error
 
@@ -176,16 +176,16 @@ class KubernetesApi:
                 ports=str(port),
             )
         except ApiException as error:
-            raise _refusal(error.status, str(error.reason)) from error
+            raise _request_error(error.status, str(error.reason)) from error
         except OSError as error:
             raise _unreachable(error) from error
         connected: socket.socket = forward.socket(port)
         return connected
 
     def _list(self, kind: str, selector: str) -> Object:
-        return self._ask("list", kind, self.namespace, label_selector=selector)
+        return self._request("list", kind, self.namespace, label_selector=selector)
 
-    def _ask(self, verb: str, kind: str, *arguments: Any, **more: Any) -> Object:
+    def _request(self, verb: str, kind: str, *arguments: Any, **more: Any) -> Object:
         from kubernetes.client.exceptions import ApiException
         from urllib3.exceptions import HTTPError
 
@@ -198,12 +198,12 @@ class KubernetesApi:
         except (HTTPError, OSError) as error:
             raise _unreachable(error) from error
         if status >= 400:
-            raise _refusal(status, text)
+            raise _request_error(status, text)
         result: Object = json.loads(text)
         return result
 
 
-def _refusal(status: int | None, text: str | bytes) -> KubernetesError:
+def _request_error(status: int | None, text: str | bytes) -> KubernetesError:
     """Create an error from the server's message, with a hint if a remedy is known."""
     if isinstance(text, bytes):
         text = text.decode(errors="replace")

@@ -36,7 +36,7 @@ def end_reason(pod: Mapping[str, Any]) -> str:
                 return _joined(waiting["reason"], waiting.get("message"))
         if ended:
             deleted = "deletionTimestamp" in pod["metadata"]
-            return "the pod was deleted" if deleted else _end(ended, pod)
+            return "the pod was deleted" if deleted else _describe_termination(ended, pod)
     return "the pod has terminated" if status.get("phase") in ("Succeeded", "Failed") else ""
 
 
@@ -84,7 +84,7 @@ def _containers(pod: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
                 yield container
 
 
-def _end(ended: Mapping[str, Any], pod: Mapping[str, Any]) -> str:
+def _describe_termination(ended: Mapping[str, Any], pod: Mapping[str, Any]) -> str:
     """Describe how a container terminated."""
     if ended.get("reason") == "OOMKilled":
         limits = [
@@ -106,8 +106,8 @@ def _last_error(text: str) -> str:
     return (errors or lines or [""])[-1]
 
 
-def _joined(what: str, why: str | None) -> str:
-    return f"{what}: {_one_line(why)}" if why else what
+def _joined(summary: str, detail: str | None) -> str:
+    return f"{summary}: {_one_line(detail)}" if detail else summary
 
 
 def _one_line(text: str) -> str:

@@ -29,7 +29,7 @@ if not os.environ.get(PYTHON_ONLY):
 
 
 @functools.cache
-def say_if_missing(logger: logging.Logger) -> None:
+def warn_if_missing(logger: logging.Logger) -> None:
     """Warn, once per process that runs jobs, if the pure Python fallback is in use."""
     if kernel is None:
         logger.warning(

@@ -119,21 +119,21 @@ cdef enum:
 
 cdef dict KINDS = {}
 cdef object kind_of = None
-cdef object own_by_python = None
+cdef object copy_in_python = None
 cdef object bare = object.__new__
 #: Sentinel for a value that only the Python implementation can copy.
 cdef object UNKNOWN = object()
 
 
-def know_classes(classify, own):
+def know_classes(classify, copy):
     """Register the callbacks from `values.py`.
 
     Args:
         classify: Returns the category of a class (see above). Called once per class.
-        own: Copies the values that this module cannot copy.
+        copy: Copies the values that this module cannot copy.
     """
-    global kind_of, own_by_python
-    kind_of, own_by_python = classify, own
+    global kind_of, copy_in_python
+    kind_of, copy_in_python = classify, copy
 
 
 cdef int _kind(type kind) except -1:
@@ -323,16 +323,16 @@ cdef object _copied_row(RowFields value, RowFields copied, _Copies copies, int l
     return copied if _fill_list(copied._values, copies, level) else UNKNOWN
 
 
-def own(value):
+def defensive_copy(value):
     """Return the value itself if it is immutable, or else a deep copy. See `values.py`."""
     if _is_usual(type(value)):
         return value
     copied = _copied(value, _Copies.__new__(_Copies), 0, True)
-    return own_by_python(value) if copied is UNKNOWN else copied
+    return copy_in_python(value) if copied is UNKNOWN else copied
 
 
-def own_all(values):
-    """Apply `own` to each value. A list of immutable values is returned without a copy."""
+def defensive_copies(values):
+    """Copy each mutable value. A list of immutable values is returned without a copy."""
     if type(values) is not list:  # a batch may store its rows in a tuple
         values = list(values)
-    return values if all_immutable(values) else [own(value) for value in values]
+    return values if all_immutable(values) else [defensive_copy(value) for value in values]

@@ -186,7 +186,7 @@ def _columns(rows: Sequence[Any], plan: _Plan) -> pa.RecordBatch:
     return pa.RecordBatch.from_arrays(arrays, schema=plan.schema)
 
 
-def cast_column(column: pa.Array, wanted: pa.DataType) -> pa.Array:
+def cast_column(column: pa.Array, target_type: pa.DataType) -> pa.Array:
     """Cast a column to another type, allowing loss of precision but not overflow.
 
     Raises:
@@ -195,13 +195,13 @@ def cast_column(column: pa.Array, wanted: pa.DataType) -> pa.Array:
     import pyarrow.compute as pc
 
     options = pc.CastOptions(
-        wanted,
+        target_type,
         allow_time_truncate=True,
-        allow_float_truncate=pa.types.is_integer(column.type) and pa.types.is_floating(wanted),
+        allow_float_truncate=pa.types.is_integer(column.type) and pa.types.is_floating(target_type),
     )
     converted = pc.cast(column, options=options)
     if _infinities([converted]) > _infinities([column], pa.float64()):
-        raise pa.ArrowInvalid(f"a value in the column is out of range for type {wanted}")
+        raise pa.ArrowInvalid(f"a value in the column is out of range for type {target_type}")
     return converted
 
 
@@ -252,8 +252,8 @@ def _encode_one(type_info: TypeInformation) -> Callable[[Any], Any] | None:
         encode = _nullable(_encode_one(element))
         return None if encode is None else lambda values: [encode(v) for v in values]
     if isinstance(type_info, MapTypeInfo):
-        keys = _nullable(_encode_one(type_info._key_type_info)) or _same
-        values_ = _nullable(_encode_one(type_info._value_type_info)) or _same
+        keys = _nullable(_encode_one(type_info._key_type_info)) or _identity
+        values_ = _nullable(_encode_one(type_info._value_type_info)) or _identity
         return lambda value: [(keys(k), values_(v)) for k, v in value.items()]
     if isinstance(type_info, TimeIntervalTypeInfo):
         return type_info.to_internal_type
@@ -276,12 +276,12 @@ _BASIC_ENCODERS: dict[BasicType, Callable[[Any], Any]] = {
 }
 
 
-def _same(value: Any) -> Any:
+def _identity(value: Any) -> Any:
     return value
 
 
-def _nullable(one: Callable[[Any], Any] | None) -> Callable[[Any], Any] | None:
-    return None if one is None else lambda value: None if value is None else one(value)
+def _nullable(convert: Callable[[Any], Any] | None) -> Callable[[Any], Any] | None:
+    return None if convert is None else lambda value: None if value is None else convert(value)
 
 
 def _element_type(type_info: TypeInformation) -> TypeInformation | None:
@@ -322,7 +322,7 @@ def milliseconds_of(column: pa.Array) -> array[int]:
     return times
 
 
-def hold_values(type_info: TypeInformation, columns: Iterable[int]) -> bool:
+def stores_plain_values(type_info: TypeInformation, columns: Iterable[int]) -> bool:
     """Return whether the given columns store their field values without encoding.
 
     For example, a BigInteger is stored as a string, and an Instant or a tuple as a struct. Callers
@@ -377,7 +377,7 @@ def _decode_one(type_info: TypeInformation) -> Callable[[Any], Any] | None:
         return _BASIC_DECODERS.get(type_info._basic_type)
     if isinstance(type_info, RowTypeInfo | TupleTypeInfo):
         decoders = [
-            _nullable(_decode_one(field_type)) or _same
+            _nullable(_decode_one(field_type)) or _identity
             for field_type in type_info.get_field_types()
         ]
         names = type_info.get_field_names()
@@ -395,8 +395,8 @@ def _decode_one(type_info: TypeInformation) -> Callable[[Any], Any] | None:
         decode = _nullable(_decode_one(element))
         return None if decode is None else lambda items: [decode(item) for item in items]
     if isinstance(type_info, MapTypeInfo):
-        keys = _nullable(_decode_one(type_info._key_type_info)) or _same
-        values_ = _nullable(_decode_one(type_info._value_type_info)) or _same
+        keys = _nullable(_decode_one(type_info._key_type_info)) or _identity
+        values_ = _nullable(_decode_one(type_info._value_type_info)) or _identity
         return lambda pairs: {keys(k): values_(v) for k, v in pairs}
     if isinstance(type_info, TimeIntervalTypeInfo):
         return type_info.from_internal_type

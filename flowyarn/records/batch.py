@@ -53,12 +53,12 @@ class KeyIds(NamedTuple):
     """Integer IDs for the keys of a batch's records.
 
     Attributes:
-        given_by: The index that assigned the IDs, compared by identity. Equal IDs from the same
+        key_index: The index that assigned the IDs, compared by identity. Equal IDs from the same
             index denote equal keys.
         numbers: One zero-based ID per record.
     """
 
-    given_by: object
+    key_index: object
     numbers: npt.NDArray[np.int32]
 
     def take(self, indices: Sequence[int] | npt.NDArray[np.intp]) -> KeyIds:
@@ -67,7 +67,7 @@ class KeyIds(NamedTuple):
             chosen = self.numbers[indices.start : indices.stop : indices.step]
         else:
             chosen = self.numbers.take(indices)
-        return KeyIds(self.given_by, chosen)
+        return KeyIds(self.key_index, chosen)
 
 
 class RecordBatch:
@@ -238,7 +238,7 @@ class RecordBatch:
             None if self.timestamps is None else array("q", compress(self.timestamps, chosen)),
             None if self.keys is None else list(compress(self.keys, chosen)),
             self.type_info,
-            _moved(self.watermarks, map(bool, chosen)),
+            _shift_watermarks(self.watermarks, map(bool, chosen)),
             None if numbers is None else numbers.take(list(compress(count(), chosen))),
             self.private,
         )
@@ -272,7 +272,9 @@ class RecordBatch:
             import numpy as np
 
             keys = numbers = None
-            watermarks = _moved(watermarks, counts.tolist()) if watermarks else watermarks
+            watermarks = (
+                _shift_watermarks(watermarks, counts.tolist()) if watermarks else watermarks
+            )
             if timestamps is not None:
                 repeated = np.repeat(np.frombuffer(timestamps, np.int64), counts)
                 timestamps = array("q", repeated.tobytes())
@@ -287,11 +289,11 @@ class RecordBatch:
         """
         if self.private:
             return self
-        from flowyarn.records.values import own_all
+        from flowyarn.records.values import defensive_copies
 
         if on_columns and self._rows is None:
             return self.with_records(None, self._columns, self.type_info, private=True)
-        return self.with_records(own_all(self.rows()), None, self.type_info, private=True)
+        return self.with_records(defensive_copies(self.rows()), None, self.type_info, private=True)
 
     def with_timestamps(
         self, timestamps: array[int] | None, watermarks: Watermarks = ()
@@ -380,12 +382,12 @@ def _joined_numbers(batches: Sequence[RecordBatch]) -> KeyIds | None:
     """Concatenate the key IDs, or return None unless all batches have IDs from one index."""
     key_ids = [batch.key_numbers for batch in batches if batch.key_numbers is not None]
     if len(key_ids) < len(batches) or any(
-        ids.given_by is not key_ids[0].given_by for ids in key_ids
+        ids.key_index is not key_ids[0].key_index for ids in key_ids
     ):
         return None
     import numpy as np
 
-    return KeyIds(key_ids[0].given_by, np.concatenate([ids.numbers for ids in key_ids]))
+    return KeyIds(key_ids[0].key_index, np.concatenate([ids.numbers for ids in key_ids]))
 
 
 def _joined_timestamps(batches: Sequence[RecordBatch]) -> array[int] | None:
@@ -426,7 +428,7 @@ def _columns_at(
     return columns.take(pa.array(indices, pa.int64()))
 
 
-def _moved(watermarks: Watermarks, counts: Iterable[int]) -> Watermarks:
+def _shift_watermarks(watermarks: Watermarks, counts: Iterable[int]) -> Watermarks:
     """Return the watermarks with offsets adjusted for record i becoming `counts[i]` records."""
     if not watermarks:
         return ()

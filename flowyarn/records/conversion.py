@@ -99,13 +99,13 @@ def converter(
             if report is None:
                 raise error from None
             report(error)
-            return [_converted_or_not(column, record) for record in records]
+            return [_try_convert(column, record) for record in records]
         return converted if isinstance(converted, list) else list(converted)
 
     return convert
 
 
-def _converted_or_not(column: Column, record: Any) -> Any:
+def _try_convert(column: Column, record: Any) -> Any:
     try:
         return column([record])[0]
     except _Mismatch:
@@ -210,17 +210,17 @@ def _holds_objects(type_info: TypeInformation) -> bool:
 # ----------------------------------------------------------------------------------------- scalars
 
 
-def _scalars(name: str, right: set[type], convert: Callable[[Any], Any] | None) -> Column:
-    """Return a column function that passes values of the `right` types and converts others.
+def _scalars(name: str, exact_types: set[type], convert: Callable[[Any], Any] | None) -> Column:
+    """Return a column function that passes values of the `exact_types` types and converts others.
 
     `convert` raises TypeError or ValueError for an unsupported value. If `convert` is None, only
-    the `right` types and their subclasses are accepted.
+    the `exact_types` types and their subclasses are accepted.
     """
-    passing = frozenset(right | {_NONE})
-    bases = tuple(right)
+    passing = frozenset(exact_types | {_NONE})
+    bases = tuple(exact_types)
     usual = bases[0]
 
-    def one(value: Any) -> Any:
+    def convert_value(value: Any) -> Any:
         if type(value) in passing or (convert is None and isinstance(value, bases)):
             return value
         if convert is None:
@@ -231,7 +231,7 @@ def _scalars(name: str, right: set[type], convert: Callable[[Any], Any] | None) 
         kinds = list(map(type, values))
         if kinds.count(usual) == len(kinds) or passing.issuperset(kinds):
             return values
-        return _each(values, one, name)
+        return _each(values, convert_value, name)
 
     return column
 
@@ -278,7 +278,7 @@ def _integers(name: str, bits: int, code: str) -> Callable[[], Column]:
     """Return a column function factory for `bits`-bit integers with `struct` format `code`."""
     limit = 1 << (bits - 1)
 
-    def one(value: Any) -> int:
+    def convert_value(value: Any) -> int:
         number = operator.index(value)  # accepts int, bool and NumPy integers, but not float
         if not -limit <= number < limit:
             raise OverflowError
@@ -287,13 +287,13 @@ def _integers(name: str, bits: int, code: str) -> Callable[[], Column]:
     def column(values: Values) -> Values:
         if all_are(int, values) and all_fit(code, values):
             return values
-        return _each(values, one, name)
+        return _each(values, convert_value, name)
 
     return lambda: column
 
 
 def _floats() -> Column:
-    def one(value: Any) -> float:
+    def convert_value(value: Any) -> float:
         number = _real(value)
         narrowed = array("f", [number])[0]
         if math.isinf(narrowed) and not math.isinf(number):
@@ -307,7 +307,7 @@ def _floats() -> Column:
                 return values
             if math.inf not in narrowed and -math.inf not in narrowed:
                 return narrowed
-        return _each(values, one, "Float")
+        return _each(values, convert_value, "Float")
 
     return column
 
@@ -434,7 +434,7 @@ def _tuple_column(type_info: TupleTypeInfo) -> Column:
         fields = _transposed(values, width) if all_are(tuple, values) else None
         if fields is None:
             if None in values:
-                return _around_nulls(convert, values)
+                return _convert_non_null(convert, values)
             values = _each(values, as_tuple, expected)
             fields = _transposed(values, width)
             assert fields is not None
@@ -480,7 +480,7 @@ def _row_column(type_info: RowTypeInfo) -> Callable[..., Values]:
         lack_names = fields is not None and not has_declared_names and type(rows[0]) is Row
         if fields is None:
             if None in rows:
-                return _around_nulls(convert, rows)
+                return _convert_non_null(convert, rows)
             has_declared_names = False
             values = _each(rows, as_values, expected)
             fields = _transposed(values, len(names))
@@ -526,7 +526,7 @@ def _values_by_names(value: Any, names: list[str], named: bool) -> Sequence[Any]
     return [attributes.get(name) for name in names]
 
 
-def _around_nulls(convert: Column, values: Values) -> Values:
+def _convert_non_null(convert: Column, values: Values) -> Values:
     """Convert the values that are not None, and leave each None in its position."""
     positions = [index for index, value in enumerate(values) if value is not None]
     non_null = [values[index] for index in positions]
@@ -555,7 +555,7 @@ def _list_column(element: TypeInformation, expected: str) -> Column:
     def convert(lists: Values) -> Values:
         if not all_are(list, lists):
             if None in lists:
-                return _around_nulls(convert, lists)
+                return _convert_non_null(convert, lists)
             lists = _each(lists, as_list, expected)
         flat = list(chain.from_iterable(lists))
         if elements is None or not flat:
@@ -587,7 +587,7 @@ def _map_column(type_info: MapTypeInfo) -> Column:
     def convert(maps: Values) -> Values:
         if not all_are(dict, maps):
             if None in maps:
-                return _around_nulls(convert, maps)
+                return _convert_non_null(convert, maps)
             maps = _each(maps, as_dict, expected)
         old_keys = [list(mapping) for mapping in maps]
         old_values = [list(mapping.values()) for mapping in maps]

@@ -18,7 +18,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from flowyarn.errors import InputError, OutputError, UsageError
-from flowyarn.records.literals import check_literals, read_literals, shown
+from flowyarn.records.literals import check_literals, format_literals, read_literals
 from flowyarn.records.mask import Mask
 
 #: Fields with records and state, which may be confidential.
@@ -86,10 +86,10 @@ class FailedCall:
             check_literals(data)
         except (ValueError, msgspec.ValidationError, RecursionError) as error:
             raise InputError("not a valid failed call", detail=str(error)) from error
-        self.said: dict[str, Any] = data
+        self.data: dict[str, Any] = data
 
     @classmethod
-    def of_file(cls, path: Path) -> FailedCall:
+    def from_file(cls, path: Path) -> FailedCall:
         """Return the failed call that is stored in a file.
 
         Args:
@@ -105,21 +105,21 @@ class FailedCall:
 
     def summary(self) -> str:
         """Return a one-line summary with the time, the operator, the key and the error."""
-        data = self.said
+        data = self.data
         failed_at = datetime.fromtimestamp(data.get("at_ms", 0) / 1000).strftime(
             "%d.%m.%Y %H:%M:%S"
         )
-        key = f", key {shown(data['key'])}" if "key" in data else ""
+        key = f", key {format_literals(data['key'])}" if "key" in data else ""
         return f"{failed_at}  {data['operator']}{key}: {data['error'].partition(chr(10))[0]}"
 
     @property
     def text(self) -> str:
         """The call as a pretty-printed Python literal."""
-        return pformat(self.said, width=_WIDTH, sort_dicts=False)
+        return pformat(self.data, width=_WIDTH, sort_dicts=False)
 
     def describe(self) -> Iterator[str]:
         """Return an iterator over the lines of a human-readable description of the call."""
-        data = self.said
+        data = self.data
         yield data["error"]
         if data.get("line"):
             yield "  line      {}, line {}".format(*data["line"])
@@ -129,11 +129,11 @@ class FailedCall:
                 changed = (
                     " (as modified by the function)" if name in data.get("changed", ()) else ""
                 )
-                yield f"  {name:9} {shown(value)}{changed}"
+                yield f"  {name:9} {format_literals(value)}{changed}"
         if "key" in data:
-            yield f"  key       {shown(data['key'])}"
+            yield f"  key       {format_literals(data['key'])}"
         for name, _, _, value in data.get("state", ()):
-            yield f"  state     {name} = {shown(value)}"
+            yield f"  state     {name} = {format_literals(value)}"
         if data.get("state") and not data.get("state_is_before"):
             yield (
                 "            (state after the call; the next failure records the state "
@@ -157,7 +157,7 @@ class FailedCall:
             OutputError: If a masked value would remain in the call.
         """
         mask, data = self._apply(fields)
-        if missing := set(fields) - mask.met:
+        if missing := set(fields) - mask.matched_fields:
             raise UsageError(f"the call has no field {', '.join(sorted(missing))}")
         for name in (*_DATA, "job", "operator", "error"):
             _check_clean(mask, data.get(name), f"the call's {name}")
@@ -176,11 +176,11 @@ class FailedCall:
         _check_clean(self._apply(fields)[0], literals, "the function's result or the arguments")
 
     def _apply(self, fields: tuple[str, ...]) -> tuple[Mask, dict[str, Any]]:
-        mask, data = Mask(fields), self.said
+        mask, data = Mask(fields), self.data
         parts: dict[str, Any] = {name: data[name] for name in _DATA if name in data}
         # Arguments beyond the named ones belong to *args.
         names = [*data["names"], *map(str, range(len(data["arguments"])))]
-        masked = mask.put_on({**parts, "arguments": [{"$Row": data["arguments"], "names": names}]})
+        masked = mask.apply({**parts, "arguments": [{"$Row": data["arguments"], "names": names}]})
         masked["arguments"] = masked["arguments"][0]["$Row"]
         # A message can quote a value in any format, or only a part of it.
         error = f"{data['error'].partition(':')[0]}: (message removed by --mask)"

@@ -29,10 +29,10 @@ NO_PARTS: Final[Mapping[str, Any]] = {}
 #: The default limit on the number of values to traverse.
 VALUES_MAX: Final = 100_000
 
-_AS_THEY_ARE: Final = frozenset({type(None), bool, int, str, bytes})
+_PRIMITIVE_TYPES: Final = frozenset({type(None), bool, int, str, bytes})
 
 #: Type -> the functions that encode its values as literals and decode them.
-_BY_TEXT: Final[dict[type[Any], tuple[Callable[[Any], Any], Callable[[Any], Any]]]] = {
+_SCALAR_CODECS: Final[dict[type[Any], tuple[Callable[[Any], Any], Callable[[Any], Any]]]] = {
     datetime.datetime: (datetime.datetime.isoformat, datetime.datetime.fromisoformat),
     datetime.date: (datetime.date.isoformat, datetime.date.fromisoformat),
     datetime.time: (datetime.time.isoformat, datetime.time.fromisoformat),
@@ -46,10 +46,10 @@ _BY_TEXT: Final[dict[type[Any], tuple[Callable[[Any], Any], Callable[[Any], Any]
     complex: (repr, complex),
     bytearray: (bytes, bytearray),
 }
-_TYPES_BY_NAME: Final = {cls.__name__: cls for cls in _BY_TEXT}
+_TYPES_BY_NAME: Final = {cls.__name__: cls for cls in _SCALAR_CODECS}
 
 #: Names of types that are restored from their elements, in order.
-_OF_ELEMENTS: Final = {cls.__name__: cls for cls in (set, frozenset, deque)}
+_COLLECTION_TYPES: Final = {cls.__name__: cls for cls in (set, frozenset, deque)}
 
 #: Names of the default factories of a defaultdict that can be restored.
 _DEFAULTS: Final = {cls.__name__: cls for cls in (int, float, str, list, dict, set)}
@@ -85,23 +85,27 @@ class _Writer:
     """An encoder that converts one value to literals.
 
     Args:
-        left: The number of values that may still be traversed.
+        remaining: The number of values that may still be traversed.
         parts: The names of the objects that will also exist at restore time, by object ID.
     """
 
-    def __init__(self, left: int, parts: Mapping[int, str]) -> None:
-        self._left = left
+    def __init__(self, remaining: int, parts: Mapping[int, str]) -> None:
+        self._remaining = remaining
         self._parts = parts
 
     def plain(self, value: Any, depth: int) -> Any:
         """Encode a value at nesting level `depth`."""
         kind = type(value)
-        if kind in _AS_THEY_ARE or (kind is float and math.isfinite(value)):
+        if kind in _PRIMITIVE_TYPES or (kind is float and math.isfinite(value)):
             return value
-        self._left -= 1
+        self._remaining -= 1
         if id(value) in self._parts:
             return self._part(value, depth)
-        if depth >= DEPTH_MAX or self._left < 0 or kind.__module__.startswith("flowyarn_engine."):
+        if (
+            depth >= DEPTH_MAX
+            or self._remaining < 0
+            or kind.__module__.startswith("flowyarn_engine.")
+        ):
             return {"$text": short(value)}
         if kind is list or kind is tuple:
             return kind(self._all(value, depth))
@@ -110,9 +114,9 @@ class _Writer:
                 return dict(zip(value, self._all(value.values(), depth), strict=True))
             keys = self._all(value, depth)
             return {"$dict": list(zip(keys, self._all(value.values(), depth), strict=True))}
-        if kind in _BY_TEXT:
-            return {f"${kind.__name__}": _BY_TEXT[kind][0](value)}
-        if kind in _OF_ELEMENTS.values():
+        if kind in _SCALAR_CODECS:
+            return {f"${kind.__name__}": _SCALAR_CODECS[kind][0](value)}
+        if kind in _COLLECTION_TYPES.values():
             return {f"${kind.__name__}": self._all(value, depth)}
         if kind is Row:
             return self._row(value, depth)
@@ -163,7 +167,7 @@ class _Writer:
             "attributes": dict(zip(attributes, attribute_value, strict=True)),
         }
         if base is not None:
-            tree["holds"] = self.plain(_held(value, base), depth + 1)
+            tree["holds"] = self.plain(_base_content(value, base), depth + 1)
         if isinstance(value, defaultdict) and value.default_factory in _DEFAULTS.values():
             tree["default"] = value.default_factory.__name__  # type: ignore[union-attr]
         return tree
@@ -202,7 +206,7 @@ def _plain_columns(value: Any) -> dict[str, Any]:
     return {"$arrow": base64.b85encode(sink.getvalue()).decode(), "as": name}
 
 
-def _held(value: Any, base: type[Any]) -> Any:
+def _base_content(value: Any, base: type[Any]) -> Any:
     """Return an object's content as an instance of its built-in base class."""
     if base is dict:
         return dict(dict.items(value))
@@ -231,7 +235,7 @@ def _class_name(kind: type[Any]) -> str:
 #: Tag -> the types of the keys of a tagged literal. Only the tag and `_REQUIRED_KEYS` must occur.
 _SHAPES: Final[dict[str, dict[str, Any]]] = {
     **{f"${name}": {f"${name}": str} for name in _TYPES_BY_NAME},
-    **{f"${name}": {f"${name}": list} for name in _OF_ELEMENTS},
+    **{f"${name}": {f"${name}": list} for name in _COLLECTION_TYPES},
     "$timedelta": {"$timedelta": tuple},
     "$bytearray": {"$bytearray": bytes},
     "$text": {"$text": str},
@@ -267,7 +271,7 @@ def check_literals(tree: Any) -> None:
             if not (has_types and is_complete and has_pairs):
                 raise ValueError(f"invalid {tag} value")
         check_literals(list(tree.values()))
-    elif type(tree) not in _AS_THEY_ARE and type(tree) is not float:
+    elif type(tree) not in _PRIMITIVE_TYPES and type(tree) is not float:
         raise ValueError(f"a {type(tree).__name__} is not a valid value")
 
 
@@ -308,7 +312,7 @@ def restored(
     return _Reader(find_class, parts).restored(tree)
 
 
-def shown(tree: Any) -> str:
+def format_literals(tree: Any) -> str:
     """Format literals for display, truncating long output.
 
     The value is decoded first, unless that requires a class of the user's program.
@@ -347,9 +351,9 @@ class _Reader:
             return {key: self.restored(value) for key, value in tree.items()}
         content = tree[tag]
         if tag[1:] in _TYPES_BY_NAME:
-            return _BY_TEXT[_TYPES_BY_NAME[tag[1:]]][1](content)
-        if tag[1:] in _OF_ELEMENTS:
-            return _OF_ELEMENTS[tag[1:]](map(self.restored, content))
+            return _SCALAR_CODECS[_TYPES_BY_NAME[tag[1:]]][1](content)
+        if tag[1:] in _COLLECTION_TYPES:
+            return _COLLECTION_TYPES[tag[1:]](map(self.restored, content))
         match tag:
             case "$dict":
                 return {self.restored(key): self.restored(value) for key, value in content}
@@ -358,7 +362,7 @@ class _Reader:
             case "$object":
                 return self._object(self._class_of(content), tree)
             case "$part":
-                return self._told(self._parts[content], tree)
+                return self._restore_attributes(self._parts[content], tree)
             case "$enum":
                 kind = self._class_of(content)
                 if not issubclass(kind, Enum):
@@ -384,17 +388,17 @@ class _Reader:
         if hasattr(kind, "__struct_fields__"):
             return kind(**self.restored(tree["attributes"]))
         if "holds" not in tree:
-            return self._told(kind.__new__(kind), tree)
+            return self._restore_attributes(kind.__new__(kind), tree)
         content = self.restored(tree["holds"])
         if not isinstance(content, dict | list | set):
-            return self._told(type(content).__new__(kind, content), tree)
+            return self._restore_attributes(type(content).__new__(kind, content), tree)
         instance = kind.__new__(kind)
         (instance.extend if isinstance(instance, list) else instance.update)(content)
         if "default" in tree:
             instance.default_factory = _DEFAULTS[tree["default"]]
-        return self._told(instance, tree)
+        return self._restore_attributes(instance, tree)
 
-    def _told(self, value: Any, tree: dict[str, Any]) -> Any:
+    def _restore_attributes(self, value: Any, tree: dict[str, Any]) -> Any:
         """Set the recorded attributes on an object, and return the object."""
         for name, literal in tree["attributes"].items():
             set_attribute(value, name, self.restored(literal))

@@ -28,7 +28,7 @@ class Mask:
         fields: The names of fields, attributes and arguments.
 
     Attributes:
-        met: The names of the fields that were found.
+        matched_fields: The names of the fields that were found.
     """
 
     def __init__(self, fields: Sequence[str]) -> None:
@@ -38,23 +38,23 @@ class Mask:
         #: The spellings of masked values in lower case, with their placeholders.
         self._spellings: dict[str, str] = {}
         self._pattern = re.compile("(?!)")
-        self.met: set[str] = set()
+        self.matched_fields: set[str] = set()
 
-    def put_on(self, parts: Mapping[str, Any]) -> dict[str, Any]:
+    def apply(self, parts: Mapping[str, Any]) -> dict[str, Any]:
         """Return `parts` with masked values replaced. Its keys are not treated as field names."""
         masked = {name: self._mask_fields(tree) for name, tree in parts.items()}
         self._compile()
         return {name: self._replace(tree, is_key=name == "key") for name, tree in masked.items()}
 
-    def put_on_text(self, text: str) -> str:
-        """Replace the values that `put_on` has masked wherever they occur in a string."""
+    def apply_to_text(self, text: str) -> str:
+        """Replace the values that `apply` has masked wherever they occur in a string."""
         return self._pattern.sub(lambda match: self._spellings.get(match[0].lower(), "*"), text)
 
     def occurs_in(self, tree: Any) -> bool:
         """Return whether literals still contain a masked value in any known spelling."""
         for value in _scalars(tree, self._fields):
             text = value.decode("latin-1") if isinstance(value, bytes) else str(value)
-            if value is _MASKED_COLUMN or self.put_on_text(text).lower() != text.lower():
+            if value is _MASKED_COLUMN or self.apply_to_text(text).lower() != text.lower():
                 return True
         return False
 
@@ -89,7 +89,7 @@ class Mask:
     def _mask_field(self, name: Any, value: Any) -> Any:
         if type(name) is not str or name not in self._fields:
             return self._mask_fields(value)
-        self.met.add(name)
+        self.matched_fields.add(name)
         if type(value) in (str, int, float):
             return _Placeholder(self._placeholder(name, value))
         for scalar in _scalars(value, frozenset(), with_field_names=False):
@@ -117,9 +117,9 @@ class Mask:
         if isinstance(tree, _Placeholder):
             return tree.value
         if type(tree) is str:
-            return self._strings.get(tree) or self.put_on_text(tree)
+            return self._strings.get(tree) or self.apply_to_text(tree)
         if type(tree) is bytes:
-            return self.put_on_text(tree.decode("latin-1")).encode("latin-1", "replace")
+            return self.apply_to_text(tree.decode("latin-1")).encode("latin-1", "replace")
         if type(tree) in (int, float) and tree in self._numbers:
             is_distinctive = len(str(tree).removesuffix(".0")) >= _WORD_LENGTH_MIN
             return type(tree)(self._numbers[tree]) if is_key or is_distinctive else tree

@@ -3,8 +3,8 @@
 A value that is stored, queued or sent to several consumers can be shared as long as it is not
 mutated. Most records are immutable (numbers, strings and tuples of them). The check for a whole
 list only compares the set of its values' *types*, so it costs a few nanoseconds per value. All
-other values are copied as deeply as they are mutable. `own` is the only place that creates these
-copies.
+other values are copied as deeply as they are mutable. `defensive_copy` is the only place that
+creates these copies.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ _NUMPY_SCALARS: Final = {"number", "bool", "bool_", "datetime64"}
 _DEPTH_MAX: Final = 4
 
 #: The maximum dict size at which a loop is faster than building sets of types.
-_FEW: Final = 10
+_SMALL_DICT_SIZE_MAX: Final = 10
 
 C = TypeVar("C", bound=type)
 
@@ -127,7 +127,7 @@ def _may_be_immutable(kind: type) -> bool:
     return kind in IMMUTABLE_TYPES or kind in FROZEN_TYPES
 
 
-def _own(value: Any) -> Any:
+def _defensive_copy(value: Any) -> Any:
     """Return the value itself if it is immutable, and a private copy otherwise.
 
     A value that cannot be copied, such as a lock or a connection, is returned as is.
@@ -136,7 +136,7 @@ def _own(value: Any) -> Any:
     if value_class in TUPLE_TYPES:
         for part in value:
             if type(part) not in IMMUTABLE_TYPES:
-                return _own_tuple(value)
+                return _copy_tuple(value)
         return value
     if value_class in IMMUTABLE_TYPES:
         return value
@@ -145,18 +145,18 @@ def _own(value: Any) -> Any:
         return copier(value)
     if _may_be_immutable(value_class):
         return value if is_immutable(value) else _deep_copy(value)
-    _COPIERS[value_class] = copier = _own_object if _holds_attributes(value_class) else _deep_copy
+    _COPIERS[value_class] = copier = _copy_object if _holds_attributes(value_class) else _deep_copy
     return copier(value)
 
 
-def as_it_is(value: Any) -> Any:
-    """Return the value unchanged. Used instead of `own` where no copy is needed."""
+def no_copy(value: Any) -> Any:
+    """Return the value unchanged. Used instead of `defensive_copy` where no copy is needed."""
     return value
 
 
-def _own_all(values: list[Any]) -> list[Any]:
-    """Apply `own` to each value, or return the same list if all values are immutable."""
-    return values if all_immutable(values) else list(map(own, values))
+def _defensive_copies(values: list[Any]) -> list[Any]:
+    """Apply `defensive_copy` to each value, or return the same list if all values are immutable."""
+    return values if all_immutable(values) else list(map(defensive_copy, values))
 
 
 def _deep_copy(value: Any) -> Any:
@@ -170,7 +170,7 @@ def _deep_copy(value: Any) -> Any:
             return value
 
 
-def _own_tuple(value: tuple[Any, ...]) -> tuple[Any, ...]:
+def _copy_tuple(value: tuple[Any, ...]) -> tuple[Any, ...]:
     """Copy a tuple, with a fast path for a single mutable item, as in `(tag, record)`."""
     mutable_at = -1
     for index, part in enumerate(value):
@@ -182,18 +182,18 @@ def _own_tuple(value: tuple[Any, ...]) -> tuple[Any, ...]:
             mutable_at = index
     if mutable_at < 0:
         return value
-    copied = own(value[mutable_at])
+    copied = defensive_copy(value[mutable_at])
     if len(value) == 2:
         return (value[0], copied) if mutable_at else (copied, value[1])
     return (*value[:mutable_at], copied, *value[mutable_at + 1 :])
 
 
-def _own_list(value: list[Any]) -> Any:
+def _copy_list(value: list[Any]) -> Any:
     return value[:] if all_immutable(value) else _deep_copy(value)
 
 
-def _own_dict(value: dict[Any, Any]) -> Any:
-    if len(value) <= _FEW:
+def _copy_dict(value: dict[Any, Any]) -> Any:
+    if len(value) <= _SMALL_DICT_SIZE_MAX:
         for key, item in value.items():
             if type(item) in _COPIERS:
                 return _deep_copy(value)
@@ -205,11 +205,11 @@ def _own_dict(value: dict[Any, Any]) -> Any:
     return value.copy() if flat else _deep_copy(value)
 
 
-def _own_set(value: set[Any]) -> Any:
+def _copy_set(value: set[Any]) -> Any:
     return value.copy() if all_immutable(value) else _deep_copy(value)
 
 
-def _own_row(value: Row) -> Any:
+def _copy_row(value: Row) -> Any:
     for item in value._values:
         if type(item) not in IMMUTABLE_TYPES:
             return value.__copy__() if all_immutable(value._values) else _deep_copy(value)
@@ -225,7 +225,7 @@ def _holds_attributes(kind: type) -> bool:
     return (
         kind.__dictoffset__ != 0
         and kind.__basicsize__ <= _Plain.__basicsize__
-        and all(getattr(kind, name) is getattr(object, name) for name in _MADE_BY)
+        and all(getattr(kind, name) is getattr(object, name) for name in _CONSTRUCTION_METHODS)
         and not hasattr(kind, "__setstate__")
         and kind not in copyreg.dispatch_table
     )
@@ -237,10 +237,10 @@ class _Plain:
 
 #: Methods that create and pickle an object. Instances can be copied through their `__dict__` only
 #: if the class inherits all of these methods from `object`.
-_MADE_BY: Final = ("__new__", "__reduce_ex__", "__reduce__", "__getstate__")
+_CONSTRUCTION_METHODS: Final = ("__new__", "__reduce_ex__", "__reduce__", "__getstate__")
 
 
-def _own_object(value: Any) -> Any:
+def _copy_object(value: Any) -> Any:
     attributes = value.__dict__
     for item in attributes.values():
         if type(item) not in IMMUTABLE_TYPES and not is_immutable(item):
@@ -252,16 +252,16 @@ def _own_object(value: Any) -> Any:
 
 #: Type -> the function that copies its values. Flat values are copied without pickling.
 _COPIERS: Final[dict[type, Callable[[Any], Any]]] = {
-    list: _own_list,
-    dict: _own_dict,
-    set: _own_set,
-    Row: _own_row,
+    list: _copy_list,
+    dict: _copy_dict,
+    set: _copy_set,
+    Row: _copy_row,
 }
 
 
 def _classified(kind: type) -> int:
     """Return the category of a class, as one of the numeric constants in `kernel.pyx`."""
-    if kind in _COPIERS and _COPIERS[kind] is not _own_object:
+    if kind in _COPIERS and _COPIERS[kind] is not _copy_object:
         return 0
     if kind in IMMUTABLE_TYPES or _may_be_immutable(kind):
         return 1 if kind in IMMUTABLE_TYPES else 3 if kind in FROZEN_TYPES else 2
@@ -269,9 +269,9 @@ def _classified(kind: type) -> int:
 
 
 if kernel is not None:
-    kernel.know_classes(_classified, _own)
+    kernel.know_classes(_classified, _defensive_copy)
 
 is_immutable = _is_immutable if kernel is None else kernel.is_immutable
 all_immutable = _all_immutable if kernel is None else kernel.all_immutable
-own = _own if kernel is None else kernel.own
-own_all = _own_all if kernel is None else kernel.own_all
+defensive_copy = _defensive_copy if kernel is None else kernel.defensive_copy
+defensive_copies = _defensive_copies if kernel is None else kernel.defensive_copies

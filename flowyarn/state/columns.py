@@ -51,7 +51,7 @@ _Convert = Callable[[Any], Any]
 class Column:
     """Infers the Arrow type of a column or nested field.
 
-    Pass all values to `look`, then call `make` to get the type and the converter.
+    Pass all values to `observe`, then call `make` to get the type and the converter.
 
     Args:
         maps: Whether to always treat dicts as maps, regardless of their keys.
@@ -68,11 +68,11 @@ class Column:
         self._keys: Column | None = None
         self._by_key: dict[str, Column] | None = None if maps else {}
         self._values: Column | None = None
-        self._alike = True
+        self._has_same_keys = True
 
     # ------------------------------------------------------------------------------ type inference
 
-    def look(self, values: Collection[Any]) -> None:
+    def observe(self, values: Collection[Any]) -> None:
         """Update the inferred type with more values."""
         kinds = set(map(type, values))
         kinds.discard(NoneType)
@@ -82,43 +82,45 @@ class Column:
                 self._scalars.add(_scalar_type(value_class, same))
             elif issubclass(value_class, Record):
                 self._holds_records = True
-                self.look([element.value() for element in same])
+                self.observe([element.value() for element in same])
             elif issubclass(value_class, tuple):
-                self._look_at_fields(list(map(numbered, same)))
+                self._observe_fields(list(map(numbered, same)))
             elif issubclass(value_class, Fields):
-                self._look_at_fields(same)
+                self._observe_fields(same)
             elif issubclass(value_class, dict):
-                self._look_at_dicts(same)
+                self._observe_dicts(same)
             elif issubclass(value_class, _LISTS):
                 self._items = self._items or Column()
-                self._items.look([item for element in same for item in element])
+                self._items.observe([item for element in same for item in element])
             else:
                 self._scalars.add(pa.string())
 
-    def _look_at_fields(self, objects: list[Fields]) -> None:
+    def _observe_fields(self, objects: list[Fields]) -> None:
         for name in dict.fromkeys(name for fields in objects for name in fields):
             column = self._fields.setdefault(name, Column())
-            column.look([fields[name] for fields in objects if name in fields])
+            column.observe([fields[name] for fields in objects if name in fields])
 
-    def _look_at_dicts(self, dicts: list[dict[Any, Any]]) -> None:
+    def _observe_dicts(self, dicts: list[dict[Any, Any]]) -> None:
         names = dict.fromkeys(name for mapping in dicts for name in mapping)
         self._keys = self._keys or Column()
-        self._keys.look(names)
+        self._keys.observe(names)
         if not all(type(name) is str for name in names):
-            self._take_for_maps()
+            self._switch_to_map()
         if self._by_key is not None and len({*self._by_key, *names}) > _FIELDS_MAX:
-            self._take_for_maps()
+            self._switch_to_map()
         if self._by_key is None:
             self._values = self._values or Column()
-            self._values.look([value for mapping in dicts for value in mapping.values()])
+            self._values.observe([value for mapping in dicts for value in mapping.values()])
             return
         before = self._by_key.keys() or names.keys()
-        self._alike = self._alike and all(mapping.keys() == before for mapping in dicts)
+        self._has_same_keys = self._has_same_keys and all(
+            mapping.keys() == before for mapping in dicts
+        )
         for name in names:
             column = self._by_key.setdefault(name, Column())
-            column.look([mapping[name] for mapping in dicts if name in mapping])
+            column.observe([mapping[name] for mapping in dicts if name in mapping])
 
-    def _take_for_maps(self) -> None:
+    def _switch_to_map(self) -> None:
         self._values = self._any_value()
         self._by_key = None
 
@@ -143,12 +145,12 @@ class Column:
         self._keys = self._keys or Column()
         self._keys.add(other._keys)
         if self._by_key is None or other._by_key is None:
-            self._take_for_maps()
+            self._switch_to_map()
             assert self._values is not None, "set by the previous call"
             self._values.add(other._any_value())
             return
         same = not self._by_key or self._by_key.keys() == other._by_key.keys()
-        self._alike = self._alike and other._alike and same
+        self._has_same_keys = self._has_same_keys and other._has_same_keys and same
         for name, column in other._by_key.items():
             self._by_key.setdefault(name, Column()).add(column)
 
@@ -162,7 +164,7 @@ class Column:
         arrow_type, convert = self._make()
         if not self._holds_records:
             return arrow_type, convert
-        return arrow_type, lambda value: _if_any(convert or _same, _opened(value))
+        return arrow_type, lambda value: _if_any(convert or _same, _unwrap(value))
 
     def _make(self) -> tuple[pa.DataType, _Convert | None]:
         if sum(map(bool, (self._scalars, self._items, self._fields, self._keys))) > 1:
@@ -174,7 +176,7 @@ class Column:
             return _struct(self._fields)
         if self._keys is None:
             return self._scalar()
-        if self._by_key and self._alike:
+        if self._by_key and self._has_same_keys:
             return _struct(self._by_key)
         values = self._any_value()
         value_type, value = values.make()
@@ -233,7 +235,7 @@ def _struct(fields: dict[str, Column]) -> tuple[pa.DataType, _Convert]:
     columns = {name: column.make() for name, column in fields.items()}
 
     def convert(value: Any) -> dict[str, Any]:
-        value = _opened(value)
+        value = _unwrap(value)
         return {
             name: change(field_value) if change is not None else field_value
             for name, (_, change) in columns.items()
@@ -243,8 +245,8 @@ def _struct(fields: dict[str, Column]) -> tuple[pa.DataType, _Convert]:
     return pa.struct([(name, arrow_type) for name, (arrow_type, _) in columns.items()]), convert
 
 
-def _opened(value: Any) -> Any:
-    """Unwrap records and convert tuples to numbered fields, as `Column.look` does."""
+def _unwrap(value: Any) -> Any:
+    """Unwrap records and convert tuples to numbered fields, as `Column.observe` does."""
     while isinstance(value, Record):
         value = value.value()
     return numbered(value) if isinstance(value, tuple) else value
@@ -252,7 +254,7 @@ def _opened(value: Any) -> Any:
 
 def plain(value: Any) -> Any:
     """Convert a value to JSON-compatible types."""
-    value = _opened(value)
+    value = _unwrap(value)
     if isinstance(value, dict):
         return {text(key): plain(item) for key, item in value.items()}
     if isinstance(value, _LISTS):

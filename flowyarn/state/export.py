@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 from flowyarn.errors import UsageError
-from flowyarn.io.filesystems import exists, write_all, write_anew
+from flowyarn.io.filesystems import exists, write_all, write_durably
 from flowyarn.system.read_only import reject_write
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ def write(state: SavepointState, path: str) -> None:
         )
     if exists(path):
         reject_write(f"overwrite {path}")
-    write_anew(path, lambda file: _WRITERS[ending](state, file))
+    write_durably(path, lambda file: _WRITERS[ending](state, file))
 
 
 def json_lines(state: SavepointState) -> Iterator[str]:
@@ -54,8 +54,8 @@ def _write_json(state: SavepointState, file: BinaryIO) -> None:
     text = io.StringIO()
     for line in json_lines(state):
         text.write(line + "\n")
-        _pass_on(text, file, _TEXT_CHARACTERS)
-    _pass_on(text, file)
+        _flush(text, file, _TEXT_CHARACTERS)
+    _flush(text, file)
 
 
 def _write_csv(state: SavepointState, file: BinaryIO) -> None:
@@ -68,11 +68,11 @@ def _write_csv(state: SavepointState, file: BinaryIO) -> None:
             json.dumps(value, ensure_ascii=False) if isinstance(value, dict | list) else value
             for value in row.values()
         )
-        _pass_on(text, file, _TEXT_CHARACTERS)
-    _pass_on(text, file)
+        _flush(text, file, _TEXT_CHARACTERS)
+    _flush(text, file)
 
 
-def _pass_on(text: io.StringIO, file: BinaryIO, least: int = 0) -> None:
+def _flush(text: io.StringIO, file: BinaryIO, least: int = 0) -> None:
     if text.tell() >= least:
         write_all(file, text.getvalue().encode())
         text.seek(0)

@@ -12,7 +12,7 @@ from flowyarn.common.types import Row
 from flowyarn.errors import StateError, TypeMismatchError
 from flowyarn.records.conversion import converter
 from flowyarn_engine.keys.groups import KeyGrouper, key_group_range
-from flowyarn_engine.keys.validation import PLAIN_KEYS, usable
+from flowyarn_engine.keys.validation import PLAIN_KEYS, normalize_key
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.backends import TIMERS
 from flowyarn_engine.state.snapshot import Distribution, Piece, StateInfo
@@ -112,12 +112,12 @@ class NewState:
                 values = self._values(part, self.value)
                 if self.key is None:
                     info = StateInfo(self.name, self.distribution, "items", type=self.type)
-                    yield from self._written(info, values)
+                    yield from self._serialize(info, values)
                     continue
                 keys = self._values(part, self.key, is_key=True)
                 if self.distribution == "broadcast":
                     info = StateInfo(self.name, "broadcast", type=self.type)
-                    yield from self._written(info, dict(zip(keys, values, strict=True)).items())
+                    yield from self._serialize(info, dict(zip(keys, values, strict=True)).items())
                 else:
                     yield from self._by_key_group(keys, values, max_parallelism)
 
@@ -146,9 +146,9 @@ class NewState:
                 key_groups=(groups[0], groups[-1]),
                 type=self.type,
             )
-            yield from self._written(info, entries if self.content == TIMERS else entries.items())
+            yield from self._serialize(info, entries if self.content == TIMERS else entries.items())
 
-    def _written(self, info: StateInfo, entries: Any) -> Iterator[Piece]:
+    def _serialize(self, info: StateInfo, entries: Any) -> Iterator[Piece]:
         rest = iter(entries)
         while chunk := list(islice(rest, PIECE_ENTRIES)):
             pairs = info.distribution == "broadcast" or info.content not in (TIMERS, "items")
@@ -207,4 +207,4 @@ def _key(key: Any) -> Any:
     """Normalize a key as a job would. A Row without field names becomes a tuple."""
     if isinstance(key, Row) and key._fields == [f"f{index}" for index in range(len(key))]:
         key = tuple(key)
-    return usable(key)
+    return normalize_key(key)

@@ -140,12 +140,12 @@ def find_operator(content: CheckpointMetadata, name: str) -> OperatorMetadata:
     )
 
 
-def _unknown(message: str, name: str, known: list[str]) -> StateError:
-    known = list(dict.fromkeys(known))
-    near = difflib.get_close_matches(name, known, n=1)
+def _unknown(message: str, name: str, available: list[str]) -> StateError:
+    available = list(dict.fromkeys(available))
+    near = difflib.get_close_matches(name, available, n=1)
     return StateError(
         message,
-        detail=f"available: {', '.join(known)}" if known else "available: none",
+        detail=f"available: {', '.join(available)}" if available else "available: none",
         hint=f"did you mean {near[0]}?" if near else None,
     )
 

@@ -64,7 +64,7 @@ class SavepointState:
         self.column_names = _column_names(sections[0])
         self._directory = directory
         self._sections = sections
-        self._made: Any = None
+        self._column_types: Any = None
 
     def __str__(self) -> str:
         return f"{self.name} ({self.kind}) of {self.operator}"
@@ -136,15 +136,15 @@ class SavepointState:
         """Return the cached result of `Column.make` for each column."""
         from flowyarn.state.columns import Column
 
-        if self._made is None:
+        if self._column_types is None:
             is_map = self._sections[0].content == "map"
             inferred = {name: Column(maps=is_map and name == "value") for name in self.column_names}
             for columns in self.columns():
                 with self._without_cycles():
                     for name, values in columns.items():
-                        inferred[name].look(values)
-            self._made = {name: column.make() for name, column in inferred.items()}
-        return self._made
+                        inferred[name].observe(values)
+            self._column_types = {name: column.make() for name, column in inferred.items()}
+        return self._column_types
 
     def rows(self) -> Iterator[dict[str, Any]]:
         """Read the state row by row as JSON-compatible values.
@@ -232,7 +232,7 @@ def _parts(piece: Piece) -> Iterator[tuple[list[Any], ...]]:
         else:
             keys, values = read
             if state.with_ttl:
-                values = [_without_stamps(state, value) for value in values]
+                values = [_without_timestamps(state, value) for value in values]
             if state.by_namespace:
                 yield [key for key, _ in keys], [window for _, window in keys], values
             elif state.namespace is not None:
@@ -250,7 +250,7 @@ def _split(data: Any) -> Any:
     return split
 
 
-def _without_stamps(state: StateInfo, value: Any) -> Any:
+def _without_timestamps(state: StateInfo, value: Any) -> Any:
     """Remove the TTL last-access timestamps from a value."""
     if state.content == "list":
         return [item for item, _ in value]

@@ -37,7 +37,7 @@ from flowyarn_engine.keys.groups import MAX_PARALLELISM_DEFAULT_MIN, MAX_PARALLE
 from flowyarn_engine.state.backends import TIMERS
 from flowyarn_engine.state.snapshot import Distribution, Section, encode_snapshot
 from flowyarn_engine.state.timers import EVENT_TIMERS, PROCESSING_TIMERS
-from flowyarn_engine.state.types import following
+from flowyarn_engine.state.types import resolve_state_type
 
 #: State descriptor class -> content kind of the state.
 _CONTENTS: Final[dict[type[StateDescriptor], str]] = {
@@ -159,10 +159,10 @@ class SavepointWriter:
         Raises:
             StateError: If the descriptor does not support `kind`.
         """
-        content, types = _described(descriptor, kind)
+        content, types = _content_and_types(descriptor, kind)
         keys = None if kind in ("list", "union") else Place(_listed(key), types[0], make_key)
         values = Place(_listed(value), types[1], make_value)
-        declared = following(f"state {descriptor.name!r}", "", descriptor.type_info)
+        declared = resolve_state_type(f"state {descriptor.name!r}", "", descriptor.type_info)
         state = NewState(descriptor.name, kind, content, table, values, keys, declared)
         return self._add(operator, state)
 
@@ -287,7 +287,7 @@ class SavepointWriter:
                 [operator] = [
                     candidate for candidate in content.operators if candidate.id == operator_id
                 ]
-                operator.subtasks[0].sections.extend(_written(operator, state, table, path))
+                operator.subtasks[0].sections.extend(_write_state(operator, state, table, path))
             source = files_of(self._directory or path)
             existing_files = _files_of(self._content)
             directory.write(source, self._directory, metadata.write(content), existing_files)
@@ -299,7 +299,7 @@ class SavepointWriter:
         return path
 
 
-def _described(
+def _content_and_types(
     descriptor: StateDescriptor, kind: Distribution
 ) -> tuple[str, tuple[TypeInformation | None, TypeInformation]]:
     """Return the content kind of a state, and its key and value types."""
@@ -340,7 +340,7 @@ def _files_of(content: CheckpointMetadata) -> list[str]:
     )
 
 
-def _written(
+def _write_state(
     operator: OperatorMetadata, state: NewState, table: Any, directory: str
 ) -> list[StateSection]:
     """Write a state to a new file and return its sections."""

@@ -8,7 +8,7 @@ import tempfile
 from pathlib import Path
 
 from flowyarn.errors import ClusterError
-from flowyarn.system.user import is_safe_place
+from flowyarn.system.user import is_secure_directory
 
 
 def cache_directory(name: str) -> Path:
@@ -38,7 +38,7 @@ def _in_home() -> Path | None:
     try:
         base = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "flowyarn")
         base.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        return base if is_safe_place(base.parent) and _make_private(base) else None
+        return base if is_secure_directory(base.parent) and _make_private(base) else None
     except (OSError, RuntimeError):  # Path.home raises RuntimeError for a user without a home
         return None
 

@@ -42,7 +42,7 @@ _HINT = (
 
 def dumps(
     obj: Any,
-    what: str,
+    description: str,
     pickler: Callable[..., Any] | None = None,
     *,
     purpose: str = "shipped to the tasks",
@@ -52,7 +52,8 @@ def dumps(
 
     Args:
         obj: The object to pickle.
-        what: A description of the object for error messages, such as "the function of 'Map'".
+        description: A description of the object for error messages, such as "the function of
+            'Map'".
         pickler: A factory for a custom pickler, which must subclass `pickler_class()`.
         purpose: The intended use of the bytes, completing "cannot be ..." in error messages.
         hint: The hint for error messages.
@@ -68,7 +69,7 @@ def dumps(
         path, culprit = _find_culprit(obj)
         where = f"referenced through {path}" if path else "the object itself cannot be pickled"
         raise SerializationError(
-            f"{what} cannot be {purpose}: {_describe(culprit)} cannot be pickled",
+            f"{description} cannot be {purpose}: {_describe(culprit)} cannot be pickled",
             detail=f"{where}\n{type(error).__name__}: {error}",
             hint=hint,
         ) from error
@@ -231,7 +232,7 @@ def _find_culprit(obj: Any) -> tuple[str, Any]:
         for step, part in _parts(obj):
             if id(part) not in seen and not _picklable(part):
                 seen.add(id(part))
-                if not _is_ours(obj):
+                if not _is_internal(obj):
                     path.append(step)
                 obj = part
                 break
@@ -240,7 +241,7 @@ def _find_culprit(obj: Any) -> tuple[str, Any]:
     return " -> ".join(path), obj
 
 
-def _is_ours(obj: Any) -> bool:
+def _is_internal(obj: Any) -> bool:
     """Return whether `obj` is an internal flowyarn object, which error messages omit."""
     return type(obj).__module__.startswith(("flowyarn.", "flowyarn_engine."))
 

@@ -16,7 +16,7 @@ from flowyarn import missing_modules
 from flowyarn.errors import FlowyarnError, JobFailedError
 
 #: Paths of flowyarn and of Python's import system, whose frames are irrelevant to the user.
-_OURS = (
+_INTERNAL_PATHS = (
     # Not resolved, because frames use the paths under which the files were imported.
     str(Path(__file__).parents[1]),
     str(Path(importlib.__file__).parent),
@@ -62,7 +62,7 @@ def program_line(error: BaseException) -> str | None:
     return f"{place}: {text}" if text else place
 
 
-def place_in_program(error: FlowyarnError) -> None:
+def add_program_location(error: FlowyarnError) -> None:
     """Append the error's location in the user's program to its detail."""
     if line := program_line(error):
         error.detail = f"{error.detail}\nin {line}" if error.detail else f"in {line}"
@@ -78,7 +78,7 @@ def program_traceback(error: BaseException) -> str:
         # A SyntaxError in the program itself includes its location and has no frames to show.
         frames = None
     formatted = traceback.TracebackException(type(error), error, frames, compact=True)
-    hidden = _is_machinery if refuses_argument(error) else missing_modules.__file__.__eq__
+    hidden = _is_machinery if is_rejected_argument(error) else missing_modules.__file__.__eq__
     formatted.stack = traceback.StackSummary.from_list(
         [frame for frame in formatted.stack if not hidden(frame.filename)]
     )
@@ -92,14 +92,14 @@ def program_traceback(error: BaseException) -> str:
     return text
 
 
-def refuses_argument(error: BaseException) -> bool:
+def is_rejected_argument(error: BaseException) -> bool:
     """Return whether the error is a TypeError or ValueError raised inside flowyarn."""
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
     is_argument_error = isinstance(error, TypeError | ValueError) and bool(frames)
     return is_argument_error and _is_machinery(frames[-1].f_code.co_filename)
 
 
-def own_frames(error: BaseException) -> str:
+def format_user_frames(error: BaseException) -> str:
     """Format the traceback without flowyarn's frames and its standard library calls."""
     formatted = traceback.TracebackException.from_exception(error, compact=True)
     # If Ctrl-C was pressed twice, the context is the first interrupt.
@@ -132,4 +132,4 @@ def _from_user_code(trace: TracebackType | None) -> TracebackType | None:
 
 
 def _is_machinery(filename: str) -> bool:
-    return filename.startswith(("<frozen ", *_OURS)) or _ENGINE in filename
+    return filename.startswith(("<frozen ", *_INTERNAL_PATHS)) or _ENGINE in filename

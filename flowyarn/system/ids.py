@@ -26,10 +26,10 @@ def random_id(random_bytes: RandomBytes = os.urandom) -> str:
 
 def is_id(text: str) -> bool:
     """Return whether a string is a well-formed ID."""
-    return len(text) == ID_HEX_DIGITS and begins_id(text)
+    return len(text) == ID_HEX_DIGITS and is_id_prefix(text)
 
 
-def begins_id(text: str) -> bool:
+def is_id_prefix(text: str) -> bool:
     """Return whether a string is a well-formed ID or an ID prefix of at least 8 digits."""
     in_length = SHORT_ID_HEX_DIGITS <= len(text) <= ID_HEX_DIGITS
     return in_length and all(c in "0123456789abcdefABCDEF" for c in text)

@@ -25,7 +25,7 @@ class PauseDetector:
 
     Args:
         limit_s: The pause duration in seconds after which the process may have been declared dead.
-        ask: Requests confirmation that the process is still needed. The response must call `go_on`
+        ask: Requests confirmation that the process is still needed. The response must call `resume`
             if it is, and `end` otherwise.
         now_s: A clock in seconds that keeps running while the machine is suspended.
     """
@@ -66,7 +66,7 @@ class PauseDetector:
             if self._now_s() - asked_s <= self._limit_s:
                 self._seen_s = asked_s
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Confirm that the process is still needed. Thread-safe."""
         self._answered.set()
 
@@ -79,7 +79,7 @@ class PauseDetector:
         self._answered.set()
 
 
-_standstill: PauseDetector | None = None
+_detector: PauseDetector | None = None
 
 
 def watch(limit_s: float, ask: Callable[[], None], *, is_writer: bool = True) -> PauseDetector:
@@ -91,18 +91,18 @@ def watch(limit_s: float, ask: Callable[[], None], *, is_writer: bool = True) ->
         is_writer: Whether the calling thread, which is the main thread, writes. If true, the check
             also runs on SIGCONT, even in the middle of a batch.
     """
-    global _standstill
-    _standstill = PauseDetector(limit_s, ask)
+    global _detector
+    _detector = PauseDetector(limit_s, ask)
 
     def continued(number: int, frame: FrameType | None) -> None:
         before_writing()
 
     if is_writer:
         signal.signal(signal.SIGCONT, continued)
-    return _standstill
+    return _detector
 
 
 def before_writing() -> None:
     """Check for a pause. Call this immediately before writing to an external system."""
-    if _standstill is not None:
-        _standstill.check()
+    if _detector is not None:
+        _detector.check()

@@ -31,9 +31,15 @@ def pip_install(python: str, requirements: Path, packages: Path | None, target: 
     command = [*_pip(python), "install", "--quiet", "--no-input", "--target", str(target)]
     if packages is not None:
         command += ["--no-index", "--find-links", str(packages)]
-        command += ["--find-links", str(_built(python, packages, target.with_name("wheels")))]
+        command += [
+            "--find-links",
+            str(_build_wheels(python, packages, target.with_name("wheels"))),
+        ]
     done = subprocess.run(
-        [*command, *_named(requirements, target)], capture_output=True, text=True, check=False
+        [*command, *_requirements_options(requirements, target)],
+        capture_output=True,
+        text=True,
+        check=False,
     )
     return (done.stderr or done.stdout).strip() if done.returncode else None
 
@@ -43,7 +49,7 @@ def _pip(python: str) -> list[str]:
     return [python, "-P", "-m", "pip"]
 
 
-def _named(requirements: Path, target: Path) -> list[str]:
+def _requirements_options(requirements: Path, target: Path) -> list[str]:
     """Return pip's options for a requirements file, extracting inline constraints.
 
     The constraints are written to files in the parent directory of `target`.
@@ -61,7 +67,7 @@ def _named(requirements: Path, target: Path) -> list[str]:
     return [*options, "-r", str(requirements)]
 
 
-def _built(python: str, packages: Path, wheels: Path) -> Path:
+def _build_wheels(python: str, packages: Path, wheels: Path) -> Path:
     """Build wheels from the source distributions and return the wheel directory.
 
     Build dependencies such as setuptools are rarely in `packages`, so the build may use the index.

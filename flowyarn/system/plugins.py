@@ -24,18 +24,18 @@ class Plugins:
 
     Args:
         group: The name of the entry point group.
-        own: The built-in plugins, as a mapping from name to `module:object`.
+        builtin: The built-in plugins, as a mapping from name to `module:object`.
     """
 
-    def __init__(self, group: str, own: Mapping[str, str]) -> None:
+    def __init__(self, group: str, builtin: Mapping[str, str]) -> None:
         self.group = group
-        self.own = dict(own)
+        self.builtin = dict(builtin)
 
     def names(self) -> list[str]:
         """Return the sorted names of all built-in and installed plugins."""
         from importlib.metadata import entry_points
 
-        return sorted({*self.own, *entry_points(group=self.group).names})
+        return sorted({*self.builtin, *entry_points(group=self.group).names})
 
     def load(self, name: str) -> Any:
         """Return the plugin with the given name, or None if it does not exist.
@@ -43,8 +43,8 @@ class Plugins:
         Raises:
             ConfigurationError: If the package that provides the plugin cannot be imported.
         """
-        if name in self.own:
-            module, _, attribute = self.own[name].partition(":")
+        if name in self.builtin:
+            module, _, attribute = self.builtin[name].partition(":")
             return getattr(import_module(module), attribute)
         from importlib.metadata import entry_points
 

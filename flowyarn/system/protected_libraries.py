@@ -11,7 +11,7 @@ from typing import Final
 _NAMES: Final = ("google.protobuf.message", "cloudpickle", "mmh3", "msgspec")
 
 
-def load_own_libraries() -> None:
+def load_protected_libraries() -> None:
     """Import the protected libraries. Call this before adding job paths to `sys.path`."""
     for name in _NAMES:
         importlib.import_module(name)

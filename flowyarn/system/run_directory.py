@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from flowyarn.errors import ClusterError
-from flowyarn.system.user import is_safe_place
+from flowyarn.system.user import is_secure_directory
 
 #: The maximum length of the directory's path. Linux limits the path of a Unix socket to 107 bytes,
 #: including a file name such as `rest-65535.sock`.
@@ -46,16 +46,18 @@ def run_directory(*, make: bool = True) -> Path:
         ClusterError: If the path exists but is not a directory owned by the current user.
     """
     if override := os.environ.get("FLOW_RUN_DIR"):
-        return own_directory(Path(override), make=make)
+        return private_directory(Path(override), make=make)
     try:
         home, host = Path.home() / ".flowyarn", socket.gethostname()
         if len(os.fsencode(home / "run" / host)) <= _PATH_BYTES_MAX:
             home.mkdir(mode=0o700, exist_ok=True)
-            if is_safe_place(home):
-                return own_directory(own_directory(home / "run", make=make) / host, make=make)
+            if is_secure_directory(home):
+                return private_directory(
+                    private_directory(home / "run", make=make) / host, make=make
+                )
     except (OSError, RuntimeError):  # Path.home raises RuntimeError for a user without a home
         pass
-    return own_directory(Path("/tmp", f"flowyarn-run-{os.getuid()}"), make=make)
+    return private_directory(Path("/tmp", f"flowyarn-run-{os.getuid()}"), make=make)
 
 
 def installation_directory(*, make: bool = True) -> Path:
@@ -74,7 +76,7 @@ def installation_directory(*, make: bool = True) -> Path:
         return Path(override)
     home = Path(__file__).resolve().parents[2]
     digest = hashlib.sha256(os.fsencode(home)).hexdigest()[:8]
-    return own_directory(run_directory(make=make) / f"{home.name}-{digest}", make=make)
+    return private_directory(run_directory(make=make) / f"{home.name}-{digest}", make=make)
 
 
 def failed_calls_directory(*, make: bool = True) -> Path:
@@ -88,7 +90,7 @@ def failed_calls_directory(*, make: bool = True) -> Path:
     """
     override = os.environ.get(FAILED_CALLS_VARIABLE)
     directory = Path(override) if override else run_directory(make=make) / "failed-calls"
-    return own_directory(directory, make=make)
+    return private_directory(directory, make=make)
 
 
 def socket_path(kind: str, port: int, *, make: bool = True) -> Path:
@@ -105,7 +107,7 @@ def socket_path(kind: str, port: int, *, make: bool = True) -> Path:
     return run_directory(make=make) / f"{kind}-{port}.sock"
 
 
-def page_file(port: int) -> Path:
+def web_ui_access_file(port: int) -> Path:
     """Return the path of the file that gives CLI commands access to a local REST server.
 
     The file is JSON with a full-access `token` and the `page` to open in the user's browser.
@@ -116,7 +118,7 @@ def page_file(port: int) -> Path:
     return socket_path("rest", port).with_suffix(".json")
 
 
-def own_directory(directory: Path, *, make: bool = True) -> Path:
+def private_directory(directory: Path, *, make: bool = True) -> Path:
     """Restrict a directory to the current user and return its path.
 
     Create the directory if it is missing and `make` is true.

@@ -9,7 +9,7 @@ import sys
 from flowyarn.system.text import printable
 
 
-def say(text: str) -> None:
+def print_to_stderr(text: str) -> None:
     """Print a message of one or more lines to standard error.
 
     Control characters are escaped, because the message may quote untrusted input such as a

@@ -21,7 +21,7 @@ class Terminated(KeyboardInterrupt):
     """A termination signal other than SIGINT. The argument is the signal number."""
 
 
-def is_wished(interrupt: BaseException) -> bool:
+def is_user_interrupt(interrupt: BaseException) -> bool:
     """Return whether the exception represents Ctrl-C rather than another signal."""
     return type(interrupt) is KeyboardInterrupt
 
@@ -31,7 +31,7 @@ def interrupt(signum: int) -> KeyboardInterrupt:
     return KeyboardInterrupt() if signum == signal.SIGINT else Terminated(signum)
 
 
-def let_go_of_terminal(signum: int) -> None:
+def detach_from_terminal(signum: int) -> None:
     """On SIGHUP, redirect the standard streams from the terminal to /dev/null.
 
     Every termination handler calls this function first, because writing to a closed terminal would
@@ -48,7 +48,7 @@ def let_go_of_terminal(signum: int) -> None:
 
 
 @contextlib.contextmanager
-def ending_in_order() -> Iterator[None]:
+def graceful_termination() -> Iterator[None]:
     """Raise `Terminated` on SIGTERM or SIGHUP, then re-raise the signal after the block cleans up.
 
     Signals that the program already handles or ignores are not affected.
@@ -63,7 +63,7 @@ def ending_in_order() -> Iterator[None]:
         ]
 
     def end(signum: int, frame: FrameType | None) -> None:
-        let_go_of_terminal(signum)
+        detach_from_terminal(signum)
         raise Terminated(signum)
 
     for signal_number in handled_signals:

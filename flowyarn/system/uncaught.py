@@ -16,10 +16,10 @@ import sys
 from types import TracebackType
 
 from flowyarn.errors import FlowyarnError, JobError
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 
 
-def show_errors_of_ours() -> None:
+def install_excepthook() -> None:
     """Install `sys.excepthook` unless the program has set its own. This is idempotent."""
     if sys.excepthook is sys.__excepthook__:
         sys.excepthook = _show
@@ -41,25 +41,30 @@ _CELL = re.compile(r"^\d+\.py, ")
 
 
 def _show(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
-    from flowyarn.system.error_text import describe, own_frames, place_in_program, refuses_argument
-
-    is_flowyarn_error = isinstance(error, FlowyarnError | KeyboardInterrupt) or refuses_argument(
-        error
+    from flowyarn.system.error_text import (
+        add_program_location,
+        describe,
+        format_user_frames,
+        is_rejected_argument,
     )
+
+    is_flowyarn_error = isinstance(
+        error, FlowyarnError | KeyboardInterrupt
+    ) or is_rejected_argument(error)
     if not is_flowyarn_error or sys.flags.dev_mode:
         sys.__excepthook__(kind, error, trace)
         return
     if not isinstance(error, FlowyarnError):
-        say(own_frames(error).rstrip("\n"))
+        print_to_stderr(format_user_frames(error).rstrip("\n"))
         return
 
     if not isinstance(error, JobError):
-        place_in_program(error)
-    if not reader_left(error):
-        say(describe(error))
+        add_program_location(error)
+    if not is_broken_stdout_pipe(error):
+        print_to_stderr(describe(error))
 
 
-def reader_left(error: BaseException) -> bool:
+def is_broken_stdout_pipe(error: BaseException) -> bool:
     """Return whether the error is a broken pipe on standard output (`python job.py | head`).
 
     Such an error need not be reported. In that case, standard output is also redirected to

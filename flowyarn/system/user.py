@@ -16,7 +16,7 @@ def user_name() -> str:
         return str(os.getuid())
 
 
-def is_safe_place(directory: Path) -> bool:
+def is_secure_directory(directory: Path) -> bool:
     """Return whether only the current user and root can replace the user's files in a directory.
 
     Any user who owns or can write to an ancestor directory could replace a file between the
@@ -40,7 +40,7 @@ def is_safe_place(directory: Path) -> bool:
     return True
 
 
-def is_open_to_all(directory: Path) -> bool:
+def is_world_writable(directory: Path) -> bool:
     """Return whether every local user can replace the contents of a directory.
 
     Raises:

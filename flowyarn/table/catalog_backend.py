@@ -40,7 +40,7 @@ class WritableCatalogBackend(CatalogBackend, ABC):
 
     connector: str
 
-    def called(self, name: str) -> None:
+    def set_catalog_name(self, name: str) -> None:
         """Receive the name of the catalog. This method is called before any other."""
 
     @abstractmethod
@@ -103,5 +103,5 @@ def open_catalog(name: str, options: Mapping[str, str]) -> CatalogBackend:
     require_declaration(factory, "catalog type", str(catalog_type))
     backend: CatalogBackend = factory(options)
     if isinstance(backend, WritableCatalogBackend):
-        backend.called(name)
+        backend.set_catalog_name(name)
     return backend

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from flowyarn.errors import SqlError
 from flowyarn.system.read_only import EVERYTHING, is_allowed
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.system.text import printable
 from flowyarn.table.catalog_backend import CatalogBackend, WritableCatalogBackend, open_catalog
 from flowyarn.table.table_descriptor import PendingChange, TableDescriptor
@@ -133,4 +133,4 @@ class CatalogOverlay(WritableCatalogBackend):
         # `flow apply` allows everything while it compares jobs, and executes the DDL afterwards.
         if not is_allowed(EVERYTHING):
             path = ".".join([self._name, *names])
-            say(printable(f"note: not executed in read-only mode: {statement} {path}"))
+            print_to_stderr(printable(f"note: not executed in read-only mode: {statement} {path}"))

@@ -92,7 +92,7 @@ class CatalogStore:
             )
         return catalog_options
 
-    def keep(self, name: str, catalog: Mapping[str, str]) -> None:
+    def save(self, name: str, catalog: Mapping[str, str]) -> None:
         """Store the options of a new catalog, including its passwords.
 
         Raises:
@@ -116,7 +116,7 @@ class CatalogStore:
         if (directory := self._directory) is not None:
             _path(directory, name)
 
-    def forget(self, name: str) -> None:
+    def remove(self, name: str) -> None:
         """Remove a catalog from the store."""
         directory = self._directory
         if directory is None or name not in self.names():

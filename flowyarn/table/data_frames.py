@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.common.types import Row, RowKind
 from flowyarn.errors import ConfigurationError
 from flowyarn.records.data_types import DataType, RowField, RowType
-from flowyarn.table.functions.type_inference import inside, type_of_values
+from flowyarn.table.functions.type_inference import element_converter, type_of_values
 
 if TYPE_CHECKING:
     import numpy as np
@@ -111,9 +111,9 @@ def _series(data_type: DataType, values: Sequence[Any]) -> pd.Series[Any]:
 def _as_object(data_type: DataType) -> Callable[[Any], Any] | None:
     """Return a converter of arrays to NumPy arrays and rows to dicts, or None if not needed."""
     if data_type.name == "ARRAY":
-        return partial(_array, data_type.parameters[0], inside(data_type, _as_object))
+        return partial(_array, data_type.parameters[0], element_converter(data_type, _as_object))
     if not isinstance(data_type, RowType):
-        return inside(data_type, _as_object)
+        return element_converter(data_type, _as_object)
     names = data_type.names
     parts = [_as_object(field_type) for field_type in data_type.field_types()]
 

@@ -104,23 +104,23 @@ class MapView(dict[K, V], DataView):
         return not self
 
 
-class _Removing(Iterator[Any]):
+class _RemovableIterator(Iterator[Any]):
     """An iterator over a copy of a map's entries that supports removal from the map.
 
     Args:
         entries: The map.
-        shown: A function that extracts the key, the value or both from an entry.
+        extract: A function that extracts the key, the value or both from an entry.
     """
 
-    def __init__(self, entries: MapView[Any, Any], shown: Callable[[Any], Any]) -> None:
+    def __init__(self, entries: MapView[Any, Any], extract: Callable[[Any], Any]) -> None:
         self._entries = entries
-        self._left = iter(list(dict.items(entries)))
-        self._shown = shown
+        self._remaining = iter(list(dict.items(entries)))
+        self._extract = extract
         self._last: tuple[Any, Any] | None = None
 
     def __next__(self) -> Any:
-        self._last = next(self._left)
-        return self._shown(self._last)
+        self._last = next(self._remaining)
+        return self._extract(self._last)
 
     def remove(self) -> None:
         """Remove the most recently returned entry from the map."""
@@ -135,19 +135,19 @@ class _Removing(Iterator[Any]):
 class _Keys(KeysView[Any]):
     _mapping: MapView[Any, Any]
 
-    def __iter__(self) -> _Removing:
-        return _Removing(self._mapping, itemgetter(0))
+    def __iter__(self) -> _RemovableIterator:
+        return _RemovableIterator(self._mapping, itemgetter(0))
 
 
 class _Values(ValuesView[Any]):
     _mapping: MapView[Any, Any]
 
-    def __iter__(self) -> _Removing:
-        return _Removing(self._mapping, itemgetter(1))
+    def __iter__(self) -> _RemovableIterator:
+        return _RemovableIterator(self._mapping, itemgetter(1))
 
 
 class _Items(ItemsView[Any, Any]):
     _mapping: MapView[Any, Any]
 
-    def __iter__(self) -> _Removing:
-        return _Removing(self._mapping, tuple)
+    def __iter__(self) -> _RemovableIterator:
+        return _RemovableIterator(self._mapping, tuple)

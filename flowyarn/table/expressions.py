@@ -8,7 +8,7 @@ from typing import Any, Final
 from flowyarn.errors import ProgramError
 from flowyarn.records.data_types import DataType
 from flowyarn.table.expression import Expression, JsonOnNull, node_of
-from flowyarn.table.sql.json_calls import json_part, kept_json
+from flowyarn.table.sql.json_calls import json_aggregate_value, json_part
 from flowyarn.table.sql.nodes import Call, Cast, Literal, Name, Node, Star, Word
 from flowyarn.table.sql.statements import parse_expression
 
@@ -129,8 +129,12 @@ def chosen_columns(names: Sequence[str], node: Call) -> list[str]:
         ProgramError: If a referenced column does not exist.
     """
 
-    def place(one: Node) -> int:
-        name = one.value if isinstance(one, Literal) else getattr(one, "parts", (None,))[-1]
+    def place(reference: Node) -> int:
+        name = (
+            reference.value
+            if isinstance(reference, Literal)
+            else getattr(reference, "parts", (None,))[-1]
+        )
         if isinstance(name, int) and 0 < name <= len(names):
             return name - 1
         if name not in names:
@@ -503,7 +507,7 @@ def json_object_agg(on_null: Any, key_expr: Any, value_expr: Any) -> Expression:
         key_expr: The key for each row.
         value_expr: The value for each row.
     """
-    return _call("JSON_OBJECTAGG", key_expr, _kept_json(on_null, value_expr))
+    return _call("JSON_OBJECTAGG", key_expr, _json_aggregate_argument(on_null, value_expr))
 
 
 def json_array_agg(on_null: Any, item_expr: Any) -> Expression:
@@ -514,12 +518,14 @@ def json_array_agg(on_null: Any, item_expr: Any) -> Expression:
             them.
         item_expr: The array element for each row.
     """
-    return _call("JSON_ARRAYAGG", _kept_json(on_null, item_expr))
+    return _call("JSON_ARRAYAGG", _json_aggregate_argument(on_null, item_expr))
 
 
-def _kept_json(on_null: Any, value: Any) -> Expression:
+def _json_aggregate_argument(on_null: Any, value: Any) -> Expression:
     expression = lit_of(value)
-    return Expression(kept_json(expression.node, on_null.name), None, expression.functions)
+    return Expression(
+        json_aggregate_value(expression.node, on_null.name), None, expression.functions
+    )
 
 
 def _json(name: str, on_null: Any, args: Sequence[Any]) -> Expression:

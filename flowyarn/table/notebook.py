@@ -19,12 +19,12 @@ if TYPE_CHECKING:
 #: Maximum number of rows to display.
 ROWS_MAX: Final = 20
 #: Maximum number of rows to retain. For a long-running stream, the oldest rows are evicted.
-KEPT_MAX: Final = 10_000
+RETAINED_ROWS_MAX: Final = 10_000
 #: Preview limits: seconds to read a stream, and number of changes to read from any table.
 LOOK_S: Final = 5.0
 CHANGES_MAX: Final = 10_000
 #: Interval between redraws of a cell, in seconds.
-DRAWN_S: Final = 0.5
+REDRAW_INTERVAL_S: Final = 0.5
 
 _NULL: Final = '<td style="opacity: 0.5">NULL</td>'
 
@@ -40,7 +40,7 @@ class Contents:
     def __init__(self, fields: Sequence[RowField], *, newest: bool = False) -> None:
         self._fields = tuple(fields)
         self._newest = newest
-        self._texts: list[Callable[[Any], Any]] = [
+        self._formatters: list[Callable[[Any], Any]] = [
             text_of(field.data_type, UTC) for field in fields
         ]
         #: The HTML cells of the row at each position, and the reverse mapping.
@@ -55,7 +55,7 @@ class Contents:
         """Apply a changelog row."""
         cells = "".join(
             _NULL if value is None else f"<td>{escape(str(text(value)))}</td>"
-            for text, value in zip(self._texts, row, strict=True)
+            for text, value in zip(self._formatters, row, strict=True)
         )
         kind = row.get_row_kind()
         if kind in (RowKind.DELETE, RowKind.UPDATE_BEFORE):
@@ -68,7 +68,7 @@ class Contents:
             self._free = None
             self._rows[place] = cells
             self._places.setdefault(cells, []).append(place)
-            if len(self._rows) > KEPT_MAX:
+            if len(self._rows) > RETAINED_ROWS_MAX:
                 self._remove(self._rows[next(iter(self._rows)) if self._newest else place])
         self.changes += 1
 
@@ -83,11 +83,11 @@ class Contents:
         del self._rows[place]
         return place
 
-    def html(self, goes_on: str = "") -> str:
+    def html(self, suffix: str = "") -> str:
         """Render up to `ROWS_MAX` rows as an HTML table.
 
         Args:
-            goes_on: A suffix for the row count that indicates an incomplete result.
+            suffix: A suffix for the row count that indicates an incomplete result.
         """
         names = "".join(
             f'<th title="{escape(str(field.data_type))}">{escape(field.name)}</th>'
@@ -100,16 +100,16 @@ class Contents:
         if self._total > len(places):
             caption = f"the {'last' if self._newest else 'first'} {len(places)} of {caption}"
         head = f"<thead><tr>{names}</tr></thead><tbody>{body}</tbody>"
-        return f"<table>{head}</table><small>{escape(caption + goes_on)}</small>"
+        return f"<table>{head}</table><small>{escape(caption + suffix)}</small>"
 
 
 class _Reader:
     """Background row reader that lets a cell be redrawn while no rows arrive."""
 
-    def __init__(self, contents: Contents, rows: Iterable[Row], most: int | None) -> None:
+    def __init__(self, contents: Contents, rows: Iterable[Row], max_changes: int | None) -> None:
         self.error: Exception | None = None
         self.lock = threading.Lock()
-        self._contents, self._rows, self._most = contents, rows, most
+        self._contents, self._rows, self._max_changes = contents, rows, max_changes
         self._thread = threading.Thread(target=self._run, name="table-in-notebook", daemon=True)
         self._thread.start()
 
@@ -123,7 +123,7 @@ class _Reader:
             for row in self._rows:
                 with self.lock:
                     self._contents.add(row)
-                if self._contents.changes == self._most:
+                if self._contents.changes == self._max_changes:
                     return
         except Exception as error:  # The cell displays errors from user functions.
             self.error = error
@@ -164,7 +164,7 @@ def _look_at_stream(reader: _Reader, result: TableResult) -> bool:
     """
     client = result.get_job_client()
     until_s: float | None = None
-    while not reader.ended(DRAWN_S / 5):
+    while not reader.ended(REDRAW_INTERVAL_S / 5):
         if until_s is None:
             vertices = client.progress().vertices if client is not None else ()
             if all(vertex.status in ("RUNNING", "FINISHED") for vertex in vertices):
@@ -191,7 +191,7 @@ def follow(result: TableResult) -> Contents:
     start_s = time.monotonic()
     suffix = ""
     try:
-        while not reader.ended(DRAWN_S):
+        while not reader.ended(REDRAW_INTERVAL_S):
             with reader.lock:
                 bundle = _bundle(contents, f" after {time.monotonic() - start_s:.0f} s")
             handle.update(bundle, raw=True)
@@ -205,16 +205,16 @@ def follow(result: TableResult) -> Contents:
     return contents
 
 
-def show(contents: Contents, goes_on: str = "") -> Any:
+def show(contents: Contents, suffix: str = "") -> Any:
     """Display rows in a notebook cell and return the display handle for updating them."""
     from IPython.display import display
 
-    return display(_bundle(contents, goes_on), raw=True, display_id=True)
+    return display(_bundle(contents, suffix), raw=True, display_id=True)
 
 
-def _bundle(contents: Contents, goes_on: str) -> dict[str, str]:
+def _bundle(contents: Contents, suffix: str) -> dict[str, str]:
     """Return a MIME bundle with the rows as HTML and a plain-text fallback."""
-    return {"text/html": contents.html(goes_on), "text/plain": f"{contents.changes} changes"}
+    return {"text/html": contents.html(suffix), "text/plain": f"{contents.changes} changes"}
 
 
 def _end(result: TableResult) -> None:

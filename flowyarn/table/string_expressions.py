@@ -43,7 +43,7 @@ _NUMBERS: Final = {"L": DataTypes.BIGINT(), "F": DataTypes.FLOAT(), "D": DataTyp
 #: Bounds of an over window. `expressions.py` represents them as specially named columns.
 _LIMITS: Final = ("UNBOUNDED_ROW", "UNBOUNDED_RANGE", "CURRENT_ROW", "CURRENT_RANGE")
 #: Functions that have a different internal name.
-_INSIDE: Final = {"WITHCOLUMNS": "$WITH_COLUMNS", "WITHOUTCOLUMNS": "$WITHOUT_COLUMNS"}
+_INTERNAL_NAMES: Final = {"WITHCOLUMNS": "$WITH_COLUMNS", "WITHOUTCOLUMNS": "$WITHOUT_COLUMNS"}
 
 
 class _Text(SqlText):
@@ -154,8 +154,8 @@ class _Parser(StatementParser):
                 return Call("IF", self._values())
             if self.take("NULLOF"):
                 return Cast(node_of(None), self.in_brackets(self.data_type))
-            if self.take_one(_INSIDE):
-                return Call(_INSIDE[word], self._values())
+            if self.take_one(_INTERNAL_NAMES):
+                return Call(_INTERNAL_NAMES[word], self._values())
         elif self.take_one(_LIMITS):
             return Name((f"${word.lower()}",))
         elif (word in RESERVED and word != "CASE") or (
@@ -167,7 +167,7 @@ class _Parser(StatementParser):
     def _name_or_call(self) -> Node:
         return Name((self.name(),))
 
-    def _written_number(self) -> Node:
+    def _number_literal(self) -> Node:
         text = self.advance().text.upper()
         digits, letter = (text[:-1], text[-1]) if text[-1].isalpha() else (text, "")
         if letter == "P":
@@ -220,26 +220,26 @@ def _applied(value: Node, method: str, arguments: Sequence[Node]) -> Node:
 def with_method_calls(node: N, functions: Mapping[str, Any]) -> N:
     """Rewrite calls such as `upperCase(a)` to `a.upperCase`, unless a UDF has that name."""
 
-    def change(one: Node) -> Node | None:
-        if not isinstance(one, Call) or one.name.lower() in functions:
+    def change(candidate: Node) -> Node | None:
+        if not isinstance(candidate, Call) or candidate.name.lower() in functions:
             return None
-        method = _methods().get(one.name.upper())
-        if method is None or one.name.upper() in function_names():
+        method = _methods().get(candidate.name.upper())
+        if method is None or candidate.name.upper() in function_names():
             return None
-        arguments = rewritten(one.arguments, change)
+        arguments = rewritten(candidate.arguments, change)
         if method.upper() in function_names():
-            return replace(one, name=method.upper(), arguments=arguments)
+            return replace(candidate, name=method.upper(), arguments=arguments)
         return _applied(arguments[0], method, arguments[1:]) if arguments else None
 
     changed: N = rewritten(node, change)
     return changed
 
 
-def as_old_type(given: DataType | str) -> DataType:
+def as_old_type(data_type: DataType | str) -> DataType:
     """Convert a `DataType`, a SQL type name or a legacy name such as `"LONG"` to a `DataType`."""
-    if isinstance(given, DataType):
-        return given
-    parser = _Parser(_Text(str(given)))
+    if isinstance(data_type, DataType):
+        return data_type
+    parser = _Parser(_Text(str(data_type)))
     return parser.whole(parser.data_type)
 
 

@@ -121,12 +121,12 @@ class Table(Queried):
                 expanded.append(expression)
         return expanded
 
-    def _items(self, given: Sequence[Expression], place: int = 0) -> list[SelectItem]:
+    def _items(self, expressions: Sequence[Expression], start_index: int = 0) -> list[SelectItem]:
         """Convert expressions to select items, using Flink's default names for unnamed columns.
 
-        `place` is the index of the first item in the select list.
+        `start_index` is the index of the first item in the select list.
         """
-        functions = {**self._session.catalogs.functions, **named_functions(given)}
+        functions = {**self._session.catalogs.functions, **named_functions(expressions)}
         aggregates: list[Node] = []
 
         def note(node: Node) -> Node | None:
@@ -144,7 +144,7 @@ class Table(Queried):
             return node
 
         items = []
-        for number, expression in enumerate(given, place):
+        for number, expression in enumerate(expressions, start_index):
             rewritten(expression.node, note)
             name = expression.given_name
             if name is None and expression.node in aggregates:

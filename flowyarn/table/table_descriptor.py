@@ -104,18 +104,18 @@ class TableDescriptor:
         """A builder for a `TableDescriptor`."""
 
         def __init__(self, connector: str) -> None:
-            self._made = TableDescriptor(connector)
+            self._descriptor = TableDescriptor(connector)
 
         def schema(self, schema: Schema) -> TableDescriptor.Builder:
             """Set the table's schema."""
-            self._made = replace(self._made, schema=schema)
+            self._descriptor = replace(self._descriptor, schema=schema)
             return self
 
         def option(self, key: str | ConfigOption[Any], value: Any) -> TableDescriptor.Builder:
             """Set a connector option. The value is stored as a string."""
             name = key.key if isinstance(key, ConfigOption) else key
-            options = {**self._made.options, name: format_value(value)}
-            self._made = replace(self._made, options=options)
+            options = {**self._descriptor.options, name: format_value(value)}
+            self._descriptor = replace(self._descriptor, options=options)
             return self
 
         def format(
@@ -139,17 +139,17 @@ class TableDescriptor:
 
         def partitioned_by(self, *partition_keys: str) -> TableDescriptor.Builder:
             """Set the columns by which the table is partitioned."""
-            self._made = replace(self._made, partition_keys=partition_keys)
+            self._descriptor = replace(self._descriptor, partition_keys=partition_keys)
             return self
 
         def comment(self, comment: str) -> TableDescriptor.Builder:
             """Set the table's comment."""
-            self._made = replace(self._made, comment=comment)
+            self._descriptor = replace(self._descriptor, comment=comment)
             return self
 
         def build(self) -> TableDescriptor:
             """Return the configured `TableDescriptor`."""
-            return self._made
+            return self._descriptor
 
 
 @dataclass(frozen=True)

@@ -541,12 +541,12 @@ class TableEnvironment:
             assert owner is not None, "an external catalog always has a backend"
             owner.drop(database, name)
             dropped = True
-        return self._dropped(dropped, table_path, ignore_if_not_exists)
+        return self._check_dropped(dropped, table_path, ignore_if_not_exists)
 
-    def _dropped(self, known: bool, path: str, ignore: bool) -> bool:
-        if not (known or ignore):
+    def _check_dropped(self, dropped: bool, path: str, ignore: bool) -> bool:
+        if not (dropped or ignore):
             raise SqlError(f"table or view {path!r} does not exist")
-        return known
+        return dropped
 
     def drop_temporary_view(self, view_path: str) -> bool:
         """Drop a view that is registered in this session.
@@ -587,7 +587,9 @@ class TableEnvironment:
             >>> t_env.drop_view("numbers")
             True
         """
-        return self._dropped(self.drop_temporary_view(view_path), view_path, ignore_if_not_exists)
+        return self._check_dropped(
+            self.drop_temporary_view(view_path), view_path, ignore_if_not_exists
+        )
 
     def from_path(self, path: str) -> Table:
         """Return a registered table or view.
@@ -1106,7 +1108,7 @@ class StreamTableEnvironment(TableEnvironment):
             )
         keys = schema.primary_key if is_upsert else ()
         relation = relation_with_schema(
-            self._session, data_stream, schema, are_changes=True, latest_of=keys
+            self._session, data_stream, schema, are_changes=True, upsert_key=keys
         )
         return Table(self._session, relation)
 
@@ -1263,7 +1265,7 @@ class BatchTableEnvironment(TableEnvironment):
 E = TypeVar("E", bound=TableEnvironment)
 
 
-def _with_mode(made: E, settings: EnvironmentSettings) -> E:
+def _with_mode(table_env: E, settings: EnvironmentSettings) -> E:
     if not settings.is_streaming_mode():
-        made._env.set_runtime_mode(RuntimeExecutionMode.BATCH)
-    return made
+        table_env._env.set_runtime_mode(RuntimeExecutionMode.BATCH)
+    return table_env

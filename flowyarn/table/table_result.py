@@ -66,7 +66,7 @@ class TableResult:
         self._contents: Contents | None = None
 
     @classmethod
-    def of_texts(cls, names: Sequence[str], rows: Iterable[Sequence[str | None]]) -> TableResult:
+    def of_strings(cls, names: Sequence[str], rows: Iterable[Sequence[str | None]]) -> TableResult:
         """Return a result of STRING columns that are never truncated, as used for SHOW.
 
         Args:
@@ -150,7 +150,7 @@ class TableResult:
         if not self.fields:
             yield "OK"
             return
-        formatters = [_text_of(field.data_type) for field in self.fields]
+        formatters = [_formatter_for(field.data_type) for field in self.fields]
         names = [field.name for field in self.fields]
         if self.is_text:
             yield from [str(value) for row in rows for value in row]
@@ -159,15 +159,17 @@ class TableResult:
         if self.with_kinds:
             names, widths = ["op", *names], [2, *map(self._width_of, self.fields)]
             formatted_rows = (
-                [row.get_row_kind().short_string, *_shown(row, formatters)] for row in rows
+                [row.get_row_kind().short_string, *_format_row(row, formatters)] for row in rows
             )
         else:
             # All rows are read before printing starts, so column widths can fit the values.
             formatted_rows = [
-                [_cut(cell, self._width) for cell in _shown(row, formatters)] for row in rows
+                [_truncate(cell, self._width) for cell in _format_row(row, formatters)]
+                for row in rows
             ]
             widths = [
-                max(map(_columns, column)) for column in zip(names, *formatted_rows, strict=True)
+                max(map(_display_width, column))
+                for column in zip(names, *formatted_rows, strict=True)
             ]
         border = "+".join(["", *["-" * (width + 2) for width in widths], ""])
         yield border
@@ -191,20 +193,20 @@ class TableResult:
             width = (8 if data_type.name == "TIME" else 19) + (digits + 1 if digits else 0)
         if data_type.nullable:
             width = max(width, len(_NULL))
-        return max(width, _columns(field.name))
+        return max(width, _display_width(field.name))
 
 
-def _text_of(data_type: DataType) -> Callable[[Any], str]:
+def _formatter_for(data_type: DataType) -> Callable[[Any], str]:
     """Return a formatter for values of a type. Timestamps are already in local time."""
     write = text_of(data_type, UTC)
     return lambda value: _NULL if value is None else str(write(value))
 
 
-def _shown(row: Row, texts: Sequence[Callable[[Any], str]]) -> list[str]:
-    return [formatter(value) for formatter, value in zip(texts, row, strict=True)]
+def _format_row(row: Row, formatters: Sequence[Callable[[Any], str]]) -> list[str]:
+    return [formatter(value) for formatter, value in zip(formatters, row, strict=True)]
 
 
-def _columns(text: str) -> int:
+def _display_width(text: str) -> int:
     """Return the display width of a string in terminal columns."""
     if text.isascii():
         return len(text)
@@ -214,18 +216,18 @@ def _columns(text: str) -> int:
     return wcswidth(_CONTROL_CHARACTER.sub(" ", text))
 
 
-def _cut(text: str, width: int) -> str:
-    if _columns(text) <= width:
+def _truncate(text: str, width: int) -> str:
+    if _display_width(text) <= width:
         return text
     prefix = text[: width - 3]
-    while _columns(prefix) > width - 3:
+    while _display_width(prefix) > width - 3:
         prefix = prefix[:-1]
     return f"{prefix}..."
 
 
-def _line(texts: Sequence[str], widths: Sequence[int]) -> str:
+def _line(values: Sequence[str], widths: Sequence[int]) -> str:
     cells = []
-    for text, width in zip(texts, widths, strict=True):
-        truncated = _cut(text, width)
-        cells.append(f" {' ' * (width - _columns(truncated))}{truncated} ")
+    for text, width in zip(values, widths, strict=True):
+        truncated = _truncate(text, width)
+        cells.append(f" {' ' * (width - _display_width(truncated))}{truncated} ")
     return "|".join(["", *cells, ""])

@@ -22,8 +22,8 @@ from flowyarn.common.types import Row, row_maker
 from flowyarn.datastream.utils import ArgumentTypeError, ArgumentValueError
 from flowyarn.errors import ProgramError
 from flowyarn.records.data_types import DataType, DataTypes, RowField, RowType
-from flowyarn.table.functions.type_inference import inside
-from flowyarn.table.functions.udf_conversion import declared
+from flowyarn.table.functions.type_inference import element_converter
+from flowyarn.table.functions.udf_conversion import result_converter
 from flowyarn.table.sql.statements import parse_type
 
 if TYPE_CHECKING:
@@ -251,7 +251,7 @@ class FunctionWrapper:
         self.name = name or getattr(function, "__name__", type(function).__name__)
         self.input_types = None if input_types is None else list(map(as_type, _listed(input_types)))
         self.aliases: tuple[str, ...] = ()
-        self._given: list[Callable[[Any], Any] | None] = []
+        self._argument_converters: list[Callable[[Any], Any] | None] = []
         #: The data types of a vectorized function's arguments.
         self._types: Sequence[DataType] = ()
 
@@ -261,7 +261,7 @@ class FunctionWrapper:
         renamed.aliases = names
         return renamed
 
-    def taking(self, types: Sequence[DataType], zone: datetime.tzinfo) -> Self:
+    def with_argument_types(self, types: Sequence[DataType], zone: datetime.tzinfo) -> Self:
         """Return the function specialized for the given argument types.
 
         The function receives ROW values as `Row` objects with field names, or as a DataFrame if it
@@ -271,20 +271,20 @@ class FunctionWrapper:
             types: The data types of the arguments.
             zone: The session time zone.
         """
-        converters = [_as_given(zone, data_type) for data_type in types]
+        converters = [_argument_converter(zone, data_type) for data_type in types]
         if not self.vectorized and not any(converters):
             return self
         typed = copy.copy(self)
-        typed._types, typed._given = types, converters if any(converters) else []
+        typed._types, typed._argument_converters = types, converters if any(converters) else []
         return typed
 
     def arguments(self, values: Sequence[Any]) -> Sequence[Any]:
         """Convert internal values to the arguments that the function receives."""
-        if not self._given:
+        if not self._argument_converters:
             return values
         return [
             value if convert is None or value is None else convert(value)
-            for convert, value in zip(self._given, values, strict=True)
+            for convert, value in zip(self._argument_converters, values, strict=True)
         ]
 
     def is_deterministic(self) -> bool:
@@ -303,7 +303,11 @@ class FunctionWrapper:
     def eval(self) -> Callable[..., Any]:
         """The callable that evaluates the function for argument values."""
         function: Callable[..., Any] = getattr(self.function, "eval", None) or self.function
-        return (lambda *values: function(*self.arguments(values))) if self._given else function
+        return (
+            (lambda *values: function(*self.arguments(values)))
+            if self._argument_converters
+            else function
+        )
 
     def __call__(self, *args: Any) -> Expression:
         """Return an expression that calls the function with the argument expressions."""
@@ -323,7 +327,7 @@ class ScalarFunctionWrapper(FunctionWrapper):
                 hint="pass a result type, for example result_type=DataTypes.STRING()",
             )
         self.result_type = as_type(result_type)
-        self._result = declared(self.result_type, self.name)
+        self._result = result_converter(self.result_type, self.name)
 
     @property
     def eval(self) -> Callable[..., Any]:
@@ -344,7 +348,7 @@ class ScalarFunctionWrapper(FunctionWrapper):
 
         pd = load_pandas()
 
-        if self._given:
+        if self._argument_converters:
             rows = [self.arguments(row) for row in zip(*columns, strict=True)]
             columns = list(zip(*rows, strict=True))
         arguments = [column_of(*pair) for pair in zip(self._types, columns, strict=True)]
@@ -384,7 +388,7 @@ class TableFunctionWrapper(FunctionWrapper):
             self.names, types = types[0].names, types[0].field_types()
         self.result_types = types
         columns = [RowField(f"f{index}", data_type) for index, data_type in enumerate(types)]
-        self._result = declared(RowType(columns), self.name)
+        self._result = result_converter(RowType(columns), self.name)
 
     def rows(self, *arguments: Any) -> Iterator[tuple[Any, ...]]:
         """Call the function and yield its rows, converted to the declared types."""
@@ -408,7 +412,7 @@ class AggregateFunctionWrapper(FunctionWrapper):
         if declared_type is None:
             raise ProgramError(f"the result type of {self.name} is missing")
         self.result_type = as_type(declared_type)
-        self._result = declared(self.result_type, self.name)
+        self._result = result_converter(self.result_type, self.name)
 
     def accumulate(self, accumulator: Any, *values: Any) -> None:
         """Add an input row to the accumulator."""
@@ -510,7 +514,7 @@ def _listed(types: Any) -> list[Any]:
     return list(types) if isinstance(types, list | tuple) else [types]
 
 
-def _as_given(zone: datetime.tzinfo, data_type: DataType) -> Callable[[Any], Any] | None:
+def _argument_converter(zone: datetime.tzinfo, data_type: DataType) -> Callable[[Any], Any] | None:
     """Return a converter from internal values to function arguments, or None if none is needed.
 
     The converter adds field names to rows and the time zone to TIMESTAMP_LTZ values.
@@ -518,9 +522,9 @@ def _as_given(zone: datetime.tzinfo, data_type: DataType) -> Callable[[Any], Any
     if data_type.name == "TIMESTAMP_LTZ":
         return lambda moment: moment.replace(tzinfo=datetime.UTC).astimezone(zone)
     if not isinstance(data_type, RowType):
-        return inside(data_type, partial(_as_given, zone))
+        return element_converter(data_type, partial(_argument_converter, zone))
     make = row_maker(data_type.names)
-    inner = [_as_given(zone, field_type) for field_type in data_type.field_types()]
+    inner = [_argument_converter(zone, field_type) for field_type in data_type.field_types()]
 
     def row(values: Any) -> Row:
         converted = [
@@ -532,15 +536,15 @@ def _as_given(zone: datetime.tzinfo, data_type: DataType) -> Callable[[Any], Any
     return row
 
 
-def as_type(given: DataType | str) -> DataType:
+def as_type(data_type: DataType | str) -> DataType:
     """Return the argument as a `DataType`, parsing an SQL type string such as "INT"."""
-    if isinstance(given, str):
-        return parse_type(given)
-    if not isinstance(given, DataType):
+    if isinstance(data_type, str):
+        return parse_type(data_type)
+    if not isinstance(data_type, DataType):
         raise ProgramError(
-            f"{given!r} is not a data type", hint="use a type such as DataTypes.INT()"
+            f"{data_type!r} is not a data type", hint="use a type such as DataTypes.INT()"
         )
-    return given
+    return data_type
 
 
 class _Unnest:
@@ -578,19 +582,19 @@ class _Unnest:
         return self._no_row if element is None else tuple(element)
 
 
-def unnest(given: DataType, numbered: bool = False) -> _Unnest | None:
+def unnest(collection_type: DataType, numbered: bool = False) -> _Unnest | None:
     """Return the UNNEST function for an ARRAY or MAP type, or None for any other type.
 
     Args:
-        given: The type of the collection.
+        collection_type: The type of the collection.
         numbered: Whether to append the 1-based position of each element (WITH ORDINALITY).
     """
-    if given.name == "MAP":
-        key, value = given.parameters
+    if collection_type.name == "MAP":
+        key, value = collection_type.parameters
         return _Unnest([RowField("KEY", key), RowField("VALUE", value)], False, numbered)
-    if given.name != "ARRAY":
+    if collection_type.name != "ARRAY":
         return None
-    element = given.parameters[0]
+    element = collection_type.parameters[0]
     if isinstance(element, RowType):
         return _Unnest(list(element.fields), True, numbered)
     return _Unnest([RowField("EXPR$0", element)], False, numbered)

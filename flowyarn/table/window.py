@@ -56,7 +56,7 @@ class GroupWindow:
         self.call = call
 
 
-class _Open:
+class _GroupWindowBuilder:
     """A builder for a group window that is not fully specified yet."""
 
     def __init__(self, kind: str, lengths: Sequence[Any], time: Any = None) -> None:
@@ -64,13 +64,13 @@ class _Open:
         self._lengths = list(lengths)
         self._time = time
 
-    def every(self, slide: Expression | str) -> _Open:
+    def every(self, slide: Expression | str) -> _GroupWindowBuilder:
         """Set the slide, which is the distance between the starts of consecutive windows."""
-        return _Open(self._kind, [_length(slide), *self._lengths], self._time)
+        return _GroupWindowBuilder(self._kind, [_length(slide), *self._lengths], self._time)
 
-    def on(self, time_field: Any) -> _Open:
+    def on(self, time_field: Any) -> _GroupWindowBuilder:
         """Set the time attribute by which rows are assigned to windows."""
-        return _Open(self._kind, self._lengths, as_expression(time_field))
+        return _GroupWindowBuilder(self._kind, self._lengths, as_expression(time_field))
 
     def alias(self, alias: str) -> GroupWindow:
         """Assign an alias and return the completed window."""
@@ -95,7 +95,7 @@ class Tumble:
     """Builder for tumbling windows, which have a fixed duration or row count and do not overlap."""
 
     @staticmethod
-    def over(size: Expression | str) -> _Open:
+    def over(size: Expression | str) -> _GroupWindowBuilder:
         """Start defining a tumbling window of the given size.
 
         Args:
@@ -108,14 +108,14 @@ class Tumble:
         Raises:
             ProgramError: If `size` is a string that is not a valid window length.
         """
-        return _Open("TUMBLE", [_length(size)])
+        return _GroupWindowBuilder("TUMBLE", [_length(size)])
 
 
 class Slide:
     """Builder for sliding windows, which have a fixed duration or row count and can overlap."""
 
     @staticmethod
-    def over(size: Expression | str) -> _Open:
+    def over(size: Expression | str) -> _GroupWindowBuilder:
         """Start defining a sliding window of the given size.
 
         Args:
@@ -128,14 +128,14 @@ class Slide:
         Raises:
             ProgramError: If `size` is a string that is not a valid window length.
         """
-        return _Open("HOP", [_length(size)])
+        return _GroupWindowBuilder("HOP", [_length(size)])
 
 
 class Session:
     """Builder for session windows, which close after a period of inactivity."""
 
     @staticmethod
-    def with_gap(gap: Expression | str) -> _Open:
+    def with_gap(gap: Expression | str) -> _GroupWindowBuilder:
         """Start defining a session window with the given gap.
 
         Args:
@@ -148,7 +148,7 @@ class Session:
         Raises:
             ProgramError: If `gap` is a string that is not a valid window length.
         """
-        return _Open("SESSION", [_length(gap)])
+        return _GroupWindowBuilder("SESSION", [_length(gap)])
 
 
 class Over:

@@ -148,7 +148,7 @@ def check_operator(
     rng = random.Random(seed)
     backpressure = rng.random() < 0.5
     with make(room=lambda: not (backpressure and rng.random() < 0.3)) as harness:
-        groups = _cut(script.steps, rng, watermarks)
+        groups = _group_steps(script.steps, rng, watermarks)
         if checkpoints and not harness.batch:
             _play_with_failures(
                 harness, groups, lambda group: _play(harness, group, rng, input_types), rng
@@ -188,12 +188,12 @@ def _play_rescaled(
 ) -> Subtasks:
     """Run a script on several subtasks, rescaling them at random points."""
     subtasks = Subtasks(template, rng.randint(1, 3))
-    for group in _cut(script.steps, rng, watermarks=False):
+    for group in _group_steps(script.steps, rng, watermarks=False):
         for index, subtask in enumerate(subtasks.running):
             subtask_steps = [
                 step
                 for step in group
-                if step[0] != "record" or index in subtasks.of_record(step[1], step[3])
+                if step[0] != "record" or index in subtasks.target_indexes(step[1], step[3])
             ]
             if subtask_steps:
                 _play(subtask, subtask_steps, rng, input_types)
@@ -259,7 +259,7 @@ def _play_with_failures(
             checkpoint = None
 
 
-def _cut(
+def _group_steps(
     steps: list[tuple[str, Any, int | None, int]], rng: random.Random, watermarks: bool
 ) -> list[list[tuple[str, Any, int | None, int]]]:
     """Split script steps into random groups, each with the records of at most one input.

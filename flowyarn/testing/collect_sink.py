@@ -43,7 +43,7 @@ class CollectSink(Sink):
         """The records collected so far, ordered by subtask index."""
         return [value for value, _ in self._read()]
 
-    def texts(self) -> list[str]:
+    def strings(self) -> list[str]:
         """Return the records collected so far, formatted as `print()` writes them.
 
         For example, a `Row` becomes `+I[a, 1]` and None becomes `null`.

@@ -29,7 +29,7 @@ from flowyarn_engine.state.pickling import find_class_of_data
 from flowyarn_engine.taskmanager.failures.capture import parts_of
 
 
-def call_again(
+def create_replay(
     call: FailedCall,
     graph: JobGraph,
     load_blob: Callable[[str], bytes],
@@ -49,7 +49,7 @@ def call_again(
     Raises:
         ProgramError: If the job has no operator with the recorded ID or name.
     """
-    call_data = call.said
+    call_data = call.data
     operators = [operator for vertex in graph.vertices for operator in vertex.operators]
     matches = [operator for operator in operators if operator.id == call_data["operator_id"]]
     matches = matches or [
@@ -89,23 +89,28 @@ class FailedCallReplay:
     Use it as a context manager, which opens and closes the user functions.
 
     Args:
-        said: The recorded data of the failed call.
+        call_data: The recorded data of the failed call.
         harness: The harness that runs the operator.
-        more: Additional objects to search for the function, such as downstream partitioners.
+        partitioners: Additional objects to search for the function, such as downstream
+            partitioners.
         may_import: Whether the classes of recorded values may be imported.
     """
 
     def __init__(
-        self, said: dict[str, Any], harness: OperatorHarness, more: list[Any], may_import: bool
+        self,
+        call_data: dict[str, Any],
+        harness: OperatorHarness,
+        partitioners: list[Any],
+        may_import: bool,
     ) -> None:
         self._find_class = partial(find_class_of_data, may_import=may_import)
-        self._said = said
+        self._call_data = call_data
         self._harness = harness
         (self._operator,) = harness.chain.operators.values()
-        self._more = more
+        self._partitioners = partitioners
 
     def __enter__(self) -> FailedCallReplay:
-        call_data, operator = self._said, self._operator
+        call_data, operator = self._call_data, self._operator
         self._key = self._restored(call_data["key"]) if "key" in call_data else None
         self._window = self._restored(call_data.get("window"))
         if "key" in call_data:
@@ -134,7 +139,7 @@ class FailedCallReplay:
         Raises:
             ProgramError: If the function or a recorded class no longer exists in the program.
         """
-        call_data, operator = self._said, self._operator
+        call_data, operator = self._call_data, self._operator
         if call_data["function"][0].endswith(".open"):
             return lambda: None  # the function was opened already, when the context was entered
         function = self._function()
@@ -169,8 +174,8 @@ class FailedCallReplay:
     def _function(self) -> Callable[..., Any]:
         """Look up the function by name, or by its role in the operator if it was renamed."""
         blob = self._operator.context.blob
-        functions = dict(callables_in(blob.spec, blob.keys, self._more))
-        name, number = self._said["function"]
+        functions = dict(callables_in(blob.spec, blob.keys, self._partitioners))
+        name, number = self._call_data["function"]
         if (name, number) in functions:
             return functions[name, number]
         method = name.rpartition(".")[2]
@@ -182,14 +187,14 @@ class FailedCallReplay:
         if isinstance(part := getattr(blob.spec, "method", None), str):
             return method_of(blob.spec.function, part)  # type: ignore[attr-defined]
         raise ProgramError(
-            f"operator {self._said['operator']!r} has no function {name} in this program",
+            f"operator {self._call_data['operator']!r} has no function {name} in this program",
             detail="available functions: "
             f"{', '.join(dict.fromkeys(other for other, _ in functions))}",
         )
 
     def state(self) -> dict[str, Any]:
         """Return the current keyed state of the call's key, by state name."""
-        if "key" not in self._said:
+        if "key" not in self._call_data:
             return {}
         return {state.name: state.value for state in state_of_key(_backend(self._operator))}
 

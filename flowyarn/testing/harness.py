@@ -221,8 +221,8 @@ class OperatorHarness:
             attempt_id="2" * 32,
             checkpointed=checkpointed,
         )
-        self._promised = Configuration(self.configuration).get(options.OBJECT_REUSE)
-        self._fed = MutationDetector()
+        self._object_reuse = Configuration(self.configuration).get(options.OBJECT_REUSE)
+        self._input_mutation_detector = MutationDetector()
         self.output = CollectingOutput(room)
         self._sides = {tag: CollectingOutput() for tag in side_outputs}
         self._recipe = (
@@ -437,7 +437,9 @@ class OperatorHarness:
     def __exit__(self, error: type[BaseException] | None, *_: object) -> None:
         self.chain.close()
         if error is None:
-            self._fed.check("passed to a function, which pipeline.object-reuse forbids")
+            self._input_mutation_detector.check(
+                "passed to a function, which pipeline.object-reuse forbids"
+            )
             self.output.check_unchanged()
 
     def process_elements(
@@ -479,8 +481,8 @@ class OperatorHarness:
             batch: The batch to process.
             input: The zero-based index of the input that receives the batch.
         """
-        if self._promised and batch.has_rows and not batch.watermarks:
-            self._fed.remember(batch.rows())
+        if self._object_reuse and batch.has_rows and not batch.watermarks:
+            self._input_mutation_detector.remember(batch.rows())
             for index in range(len(batch)):
                 self._feed_piece(batch.slice(index, 1), input)
         else:
@@ -643,7 +645,7 @@ class OperatorHarness:
         if position is not None:
             self._watermark, counts = position
             for output, count in zip((self.output, *self._sides.values()), counts, strict=True):
-                output.take_back(count)
+                output.truncate(count)
         self.chain = self._build()
         self.open(restored, None if self._watermark == NO_TIMESTAMP else self._watermark)
 

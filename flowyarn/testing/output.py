@@ -127,7 +127,7 @@ class CollectingOutput:
         elif isinstance(element, StreamStatus):
             self.emitted.append(Emitted("status", element.idle))
 
-    def take_back(self, count: int) -> None:
+    def truncate(self, count: int) -> None:
         """Discard all elements after the first `count`, and reset the watermark accordingly.
 
         Args:

@@ -29,7 +29,7 @@ class Subtasks:
 
     def __init__(self, template: OperatorHarness, parallelism: int) -> None:
         self._template = template
-        self._gone: list[OperatorHarness] = []
+        self._closed: list[OperatorHarness] = []
         self.running: list[OperatorHarness] = []
         self._start([None] * parallelism, None)
 
@@ -39,7 +39,7 @@ class Subtasks:
             for index, state in enumerate(restored)
         ]
 
-    def of_record(self, record: Any, input_index: int) -> Sequence[int]:
+    def target_indexes(self, record: Any, input_index: int) -> Sequence[int]:
         """Return the indexes of the subtasks that receive a record."""
         key = self._template.keys[input_index]
         if key is None:
@@ -55,11 +55,11 @@ class Subtasks:
         states = [subtask.snapshot() for subtask in self.running]
         for subtask in self.running:
             subtask.chain.close()
-        self._gone += self.running
+        self._closed += self.running
         now_ms, watermark_ms = self.running[0].clock.now_ms(), self.running[0].position()[0]
         self._template.clock.advance(now_ms - self._template.clock.now_ms())
         restored_watermark_ms = None if watermark_ms == NO_TIMESTAMP else watermark_ms
-        self._start(dealt_out(states, parallelism), restored_watermark_ms)
+        self._start(redistribute_state(states, parallelism), restored_watermark_ms)
 
     def results(self, tag: str | None = None) -> Results:
         """Count the records that all past and current subtasks emitted.
@@ -68,7 +68,7 @@ class Subtasks:
             tag: The tag of a side output, or None for the main output.
         """
         counts: Results = Counter()
-        for subtask in (*self._gone, *self.running):
+        for subtask in (*self._closed, *self.running):
             counts += results(subtask.emitted if tag is None else subtask.side_emitted(tag))
         return counts
 
@@ -85,7 +85,7 @@ def results(emitted: Iterable[Emitted]) -> Results:
     return counts
 
 
-def dealt_out(states: Sequence[Snapshot], parallelism: int) -> list[Snapshot]:
+def redistribute_state(states: Sequence[Snapshot], parallelism: int) -> list[Snapshot]:
     """Redistribute the state of all subtasks to `parallelism` new subtasks."""
     shares: list[Snapshot] = [{} for _ in range(parallelism)]
     broadcast: dict[tuple[str, str], int] = {}

@@ -19,11 +19,11 @@ from flowyarn.datastream.operator_specs import OperatorBlob, SinkSpec
 from flowyarn.io.base import DeliveryGuarantee, Sink
 from flowyarn.system.cloudpickle_io import dumps, loads
 from flowyarn.testing.harness import OperatorHarness
-from flowyarn.testing.sources import _shown
+from flowyarn.testing.sources import _summarize
 from flowyarn_engine.coordination.sink import SinkCoordinator
 from flowyarn_engine.keys.groups import key_group, subtask_for_key_group
 from flowyarn_engine.operators.sinks.operator import COMMITTABLES_STATE, WRITER_STATE
-from flowyarn_engine.rpc.attempts import run_of
+from flowyarn_engine.rpc.attempts import run_prefix
 from flowyarn_engine.state.snapshot import items_of, items_piece
 
 #: The time in seconds that the coordinator may take to handle its messages.
@@ -94,7 +94,9 @@ def check_sink(
     if guarantee is not DeliveryGuarantee.EXACTLY_ONCE:
         expected_counts, actual_counts = Counter(set(expected_counts)), Counter(set(actual_counts))
     lost, extra = expected_counts - actual_counts, actual_counts - expected_counts
-    assert not lost and not extra, f"seed {seed}: lost {_shown(lost)}, unexpected {_shown(extra)}"
+    assert not lost and not extra, (
+        f"seed {seed}: lost {_summarize(lost)}, unexpected {_summarize(extra)}"
+    )
 
 
 class _Checkpoint(NamedTuple):
@@ -183,7 +185,7 @@ class SinkRun:
         self._coordinator: SinkCoordinator | None = None  # None if the sink has nothing to commit
         #: Coordinators of paused leaders, which have not yet noticed that another leader replaced
         #: them.
-        self._asleep: list[tuple[SinkCoordinator, _Coordination]] = []
+        self._paused_leaders: list[tuple[SinkCoordinator, _Coordination]] = []
 
     def run(self) -> None:
         """Write all records."""
@@ -192,9 +194,9 @@ class SinkRun:
             zombies = self._writers
             self._write(self._rng.randrange(30))
             if self._rng.random() < 0.5:
-                self._wake()
+                self._resume_paused_leaders()
             if self._last is not None and self._last.number > self._restored + 3:
-                self._move()
+                self._restart_as_new_job()
             elif not self._checkpoint():
                 self._fail()
                 self._start()
@@ -226,7 +228,7 @@ class SinkRun:
         self._restored = 0 if last is None else last.number
         self._position = 0 if last is None else last.position
         self._number = 0 if last is None else last.number
-        run = run_of(f"{self.jobs:06}", "1-a", self._attempts)
+        run = run_prefix(f"{self.jobs:06}", "1-a", self._attempts)
         self._context = _Coordination(f"job{self.jobs}", run, parallelism)
         if self._sink.two_phase:
             blob = OperatorBlob(spec=SinkSpec(sink=self._sink), bounded=self._bounded)
@@ -314,21 +316,21 @@ class SinkRun:
         if self._coordinator is not None:
             if self._last is not None and self._rng.random() < 0.5:
                 self._coordinator.commit(self._last.committables)
-                self._asleep.append((self._coordinator, self._context))
+                self._paused_leaders.append((self._coordinator, self._context))
             else:
                 self._coordinator.close()
         for writer in self._writers:
             if self._rng.random() < 0.5:
                 writer.chain.close()
 
-    def _wake(self) -> None:
+    def _resume_paused_leaders(self) -> None:
         """Resume the stale leaders, which still assume leadership, end the job and clean up."""
-        for coordinator, context in self._asleep:
+        for coordinator, context in self._paused_leaders:
             coordinator.end(finished=False)
             context.settle(coordinator)
-        self._asleep.clear()
+        self._paused_leaders.clear()
 
-    def _move(self) -> None:
+    def _restart_as_new_job(self) -> None:
         """Stop the job, and resume it as a new job with a random parallelism."""
         for writer in self._writers:
             writer.chain.close()

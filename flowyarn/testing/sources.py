@@ -24,7 +24,7 @@ from flowyarn_engine.operators.sources.operator import SPLITS_STATE
 from flowyarn_engine.state.snapshot import items_of, items_piece
 
 #: The number of simulation steps during which the job may fail. It then runs to completion.
-TROUBLED_STEPS: Final = 400
+FAILURE_STEPS: Final = 400
 #: The number of extra simulation steps after the last record of an unbounded source, to detect
 #: duplicates.
 MORE_STEPS: Final = 100
@@ -60,16 +60,18 @@ def check_source(source: Source, expected: Iterable[Any], seed: int = 0) -> None
     expected_counts = Counter(map(repr, expected))
     run = SourceRun(source, Random(seed))
     try:
-        run.steps(TROUBLED_STEPS)
+        run.steps(FAILURE_STEPS)
         run.finish(expected_counts.total())
         actual_counts = Counter(map(repr, run.records))
     finally:
         run.close()
     lost, extra = expected_counts - actual_counts, actual_counts - expected_counts
-    assert not lost and not extra, f"seed {seed}: lost {_shown(lost)}, extra {_shown(extra)}"
+    assert not lost and not extra, (
+        f"seed {seed}: lost {_summarize(lost)}, extra {_summarize(extra)}"
+    )
 
 
-def _shown(records: Counter[str]) -> str:
+def _summarize(records: Counter[str]) -> str:
     """Format the number of records and up to five examples."""
     examples = ", ".join(list(records.elements())[:5])
     return f"{records.total()}{f' ({examples} ...)' if examples else ''}"
@@ -126,8 +128,10 @@ class SourceRun:
         #: The in-flight events of each reader, as (ID of the preceding checkpoint, event).
         self._down: list[deque[tuple[int, bytes | None]]] = [deque() for _ in range(parallelism)]
         self._up: list[deque[bytes]] = [deque() for _ in range(parallelism)]
-        self._held: list[list[tuple[int, bytes | None]]] = [[] for _ in range(parallelism)]
-        self._cut = [self._checkpoint_id] * parallelism
+        self._deferred_events: list[list[tuple[int, bytes | None]]] = [
+            [] for _ in range(parallelism)
+        ]
+        self._snapshot_ids = [self._checkpoint_id] * parallelism
         self._untriggered: set[int] = set()
         self._parts: dict[int, tuple[list[Any], list[Any]]] = {}
         self._state = b""
@@ -196,7 +200,7 @@ class SourceRun:
             on_step(number)
             self._step()
             if self.rng.random() < 0.02 and all(
-                checkpoint_id == self._checkpoint_id for checkpoint_id in self._cut
+                checkpoint_id == self._checkpoint_id for checkpoint_id in self._snapshot_ids
             ):
                 self._checkpoint()
             if fails and self.rng.random() < 0.02:
@@ -230,7 +234,7 @@ class SourceRun:
             assert self._coordinator is not None
             self._coordinator.handle_event(index, self._up[index].popleft())
         elif action == 1:
-            self._hear(index)
+            self._deliver_to_reader(index)
         elif action == 2:
             self._call()
         elif not self.ended[index]:
@@ -255,7 +259,7 @@ class SourceRun:
             if is_periodic:
                 self.calls.append((work, handler, is_periodic))
 
-    def _hear(self, index: int) -> None:
+    def _deliver_to_reader(self, index: int) -> None:
         """Deliver an event or the barrier, which may arrive after post-snapshot events."""
         if index in self._untriggered and self.rng.random() < 0.3:
             self._untriggered.discard(index)
@@ -268,13 +272,13 @@ class SourceRun:
             pieces = reader.snapshot()[self.operator_id]
             splits = [split for piece in pieces for split in items_of(piece)]
             self._parts[index] = splits, list(reader.records)
-            self._cut[index] = after
-            self._down[index].extendleft(reversed(self._held[index]))
-            self._held[index] = []
+            self._snapshot_ids[index] = after
+            self._down[index].extendleft(reversed(self._deferred_events[index]))
+            self._deferred_events[index] = []
             if len(self._parts) == self.parallelism:
                 self._complete()
-        elif after > self._cut[index]:
-            self._held[index].append((after, payload))
+        elif after > self._snapshot_ids[index]:
+            self._deferred_events[index].append((after, payload))
         else:
             reader.chain.handle_event(self.operator_id, payload)
 

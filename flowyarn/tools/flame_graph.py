@@ -23,7 +23,7 @@ _FUNCTIONS_MAX: Final = 20
 
 #: Widths are percentages of the enclosing `svg` element. To zoom in on a call and its callees, a
 #: click only has to change that element.
-_PICTURE: Final = """\
+_SVG_TEMPLATE: Final = """\
 <svg xmlns="http://www.w3.org/2000/svg" width="100%" height="{height}">
 <style>
 text {{ font: 12px sans-serif; pointer-events: none; fill: #1c2430; }}
@@ -61,10 +61,10 @@ def label(call: Profile) -> str:
 
 def svg(profile: Profile, duration_ms: int) -> str:
     """Return a standalone SVG flame graph with callers on top and widths proportional to time."""
-    calls = list(_drawn(profile, 0.0, 1.0, 0))
+    calls = list(_svg_elements(profile, 0.0, 1.0, 0))
     height = _ROW * (3 + max(depth for depth, _ in calls))
     title = _TITLE.format(name=label(profile), seconds=duration_ms / 1000)
-    return _PICTURE.format(
+    return _SVG_TEMPLATE.format(
         height=height,
         row=_ROW + 2,
         title=escape(title),
@@ -72,7 +72,9 @@ def svg(profile: Profile, duration_ms: int) -> str:
     )
 
 
-def _drawn(call: Profile, start: float, share: float, depth: int) -> Iterator[tuple[int, str]]:
+def _svg_elements(
+    call: Profile, start: float, share: float, depth: int
+) -> Iterator[tuple[int, str]]:
     """Yield the depth and the SVG element of a call and each of its descendants."""
     waits = 1 - call["cpu"] / call["time"] if call["time"] else 0.0
     tooltip = f"{label(call)}\n{share:.1%} of the time, {waits:.0%} of that waiting"
@@ -86,7 +88,7 @@ def _drawn(call: Profile, start: float, share: float, depth: int) -> Iterator[tu
     for child in call["children"]:
         part = share * child["time"] / call["time"]
         if part >= _SHARE_MIN:
-            yield from _drawn(child, start, part, depth + 1)
+            yield from _svg_elements(child, start, part, depth + 1)
         start += part
 
 

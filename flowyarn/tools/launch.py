@@ -78,10 +78,10 @@ def launch(
     requirements = program.requirements or configuration.pop("python.requirements", "")
     file, _, packages = requirements.partition("#")
     files = _split([*program.python_files, configuration.pop("python.files", "")])
-    _refuse_missing("-pyfs", files)
+    _check_paths_exist("-pyfs", files)
     unpacked = _split([*program.archives, configuration.pop("python.archives", "")])
     archives = [_with_directory(archive) for archive in unpacked]
-    _refuse_missing("-pyarch", [path for path, _ in archives])
+    _check_paths_exist("-pyarch", [path for path, _ in archives])
     client = program.client_executable or configuration.get("python.client.executable")
     if client:
         check_interpreter(client)
@@ -127,25 +127,25 @@ def _show_resources(cluster: ClusterOptions, yarn: YarnOptions) -> int:
     return 0
 
 
-def _find_program(said: ProgramOptions, application: bool) -> tuple[Program, Sequence[str]]:
+def _find_program(options: ProgramOptions, application: bool) -> tuple[Program, Sequence[str]]:
     """Return the program that the options specify, and its arguments."""
-    program_name, arguments = _program_and_arguments(said)
-    if application and program_name and program_name.startswith(IN_IMAGE) and not said.entry:
+    program_name, arguments = _program_and_arguments(options)
+    if application and program_name and program_name.startswith(IN_IMAGE) and not options.entry:
         program = Program(kind="file", target=program_name)
     else:
-        program = find_program(program_name, entry=said.entry, module=said.module)
+        program = find_program(program_name, entry=options.entry, module=options.module)
     if application and str(Path(program.target).parent) in ("/dev", "/dev/fd"):
         raise UsageError(
             "a program that runs on the cluster must be a file",
             detail="the program is shipped with the other files in its directory, but "
             f"{program.target} is not a regular file",
         )
-    return program, (*said.first_arguments, *arguments)
+    return program, (*options.first_arguments, *arguments)
 
 
 def _run_application(
     target: str,
-    found: Program,
+    program: Program,
     arguments: Sequence[str],
     context_json: str,
     imports: Sequence[str],
@@ -159,22 +159,22 @@ def _run_application(
     else:
         from flowyarn.deployment.yarn.application import run_application
     application_id, web = run_application(
-        found, arguments, json.loads(context_json), imports, configuration
+        program, arguments, json.loads(context_json), imports, configuration
     )
     print(f"Application id: {application_id}\nJobManager Web Interface: {web}", flush=True)
     return 0
 
 
-def _check(where: Target, yarn: YarnOptions, application: bool) -> None:
+def _check(target: Target, yarn: YarnOptions, application: bool) -> None:
     """Reject options that do not apply to the target."""
-    if application and where.name not in APPLICATIONS:
+    if application and target.name not in APPLICATIONS:
         raise UsageError(
-            f"target {where.name} does not support running main() on the cluster",
+            f"target {target.name} does not support running main() on the cluster",
             hint=f"flow run-application -t {' or -t '.join(APPLICATIONS)}",
         )
-    if yarn.given and where.name not in (YARN_PER_JOB, YARN_APPLICATION):
+    if yarn.new_cluster_flags and target.name not in (YARN_PER_JOB, YARN_APPLICATION):
         raise UsageError(
-            f"{', '.join(yarn.given)}: only valid when starting a new YARN cluster",
+            f"{', '.join(yarn.new_cluster_flags)}: only valid when starting a new YARN cluster",
             hint="pass -m yarn-cluster to start a cluster for the job",
         )
 
@@ -187,14 +187,14 @@ def _embedded_and_detached() -> UsageError:
     )
 
 
-def _program_and_arguments(said: ProgramOptions) -> tuple[str | None, Sequence[str]]:
+def _program_and_arguments(options: ProgramOptions) -> tuple[str | None, Sequence[str]]:
     """Return the program and its arguments. With -py or -pym, PROGRAM is the first argument."""
-    if said.python is not None and said.module is not None:
+    if options.python is not None and options.module is not None:
         raise UsageError("-py and -pym are mutually exclusive", hint="pass only one of them")
-    if said.python is None and said.module is None:
-        return said.program, said.arguments
-    rest = said.arguments if said.program is None else (said.program, *said.arguments)
-    return said.python, rest
+    if options.python is None and options.module is None:
+        return options.program, options.arguments
+    rest = options.arguments if options.program is None else (options.program, *options.arguments)
+    return options.python, rest
 
 
 def _context(
@@ -227,7 +227,7 @@ def _context(
     )
 
 
-def _refuse_missing(option: str, paths: Sequence[str]) -> None:
+def _check_paths_exist(option: str, paths: Sequence[str]) -> None:
     """Report a missing local file early, before the program fails because of it."""
     for path in paths:
         local = path.removeprefix("file://")

@@ -79,14 +79,15 @@ class YarnOptions:
         containers: The value of -n.
         application_id: The value of -id or -yid.
         query: Whether -q or -yq was passed.
-        given: The names of the passed options that describe a new cluster, for error messages.
+        new_cluster_flags: The names of the passed options that describe a new cluster, for error
+            messages.
     """
 
     properties: Mapping[str, str] = field(default_factory=dict)
     containers: int | None = None
     application_id: str | None = None
     query: bool = False
-    given: tuple[str, ...] = ()
+    new_cluster_flags: tuple[str, ...] = ()
 
     def minimum_slots(self, configuration: Mapping[str, str]) -> dict[str, str]:
         """Return the minimum-slots setting that -n implies for the configured TaskManager size."""

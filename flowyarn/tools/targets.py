@@ -18,7 +18,7 @@ from flowyarn.errors import (
     UsageError,
 )
 from flowyarn.system.ids import is_id
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.tools.options import ClusterOptions, YarnOptions
 
 if TYPE_CHECKING:
@@ -92,31 +92,31 @@ def find_target(
     chosen = target_name or values.get("execution.target")
     if yarn.application_id:
         chosen = YARN_SESSION
-    return _of_configuration(values, chosen, overrides)
+    return _target_from_configuration(values, chosen, overrides)
 
 
 _APPLICATION_ID = "yarn.application.id"
 
 
-def _of_configuration(
-    values: dict[str, str], chosen: str | None, said: Mapping[str, str]
+def _target_from_configuration(
+    values: dict[str, str], chosen: str | None, overrides: Mapping[str, str]
 ) -> Target:
     """Resolve the target when the command line specifies no address.
 
     Args:
         values: The complete configuration.
         chosen: The requested `execution.target`, if any.
-        said: The part of the configuration that was set on the command line.
+        overrides: The part of the configuration that was set on the command line.
     """
     if chosen in (LOCAL, YARN_PER_JOB, YARN_APPLICATION):
         return Target(chosen, values)
     if chosen in (KUBERNETES_SESSION, KUBERNETES_APPLICATION):
         return Target(chosen, {**values, "execution.target": chosen})
     if chosen == YARN_SESSION or (chosen is None and values.get(_APPLICATION_ID)):
-        return _session(values, said)
+        return _session(values, overrides)
     if values.get("rest.address"):
         return Target(REMOTE, values)
-    if chosen is None and (target := _last_session(values, said)):
+    if chosen is None and (target := _last_session(values, overrides)):
         return target
     # The address of the leading JobManager is looked up in ZooKeeper.
     if values.get("high-availability.type") == "zookeeper":
@@ -125,17 +125,17 @@ def _of_configuration(
 
     standalone = find_standalone()
     if isinstance(standalone, Stale):
-        say(f"warning: {standalone.path} is ignored: {standalone.reason}")
+        print_to_stderr(f"warning: {standalone.path} is ignored: {standalone.reason}")
     elif standalone is not None:
         return _remote(values, standalone.rest)
     return Target(REMOTE if chosen == REMOTE else LOCAL, values)
 
 
-def _session(values: dict[str, str], said: Mapping[str, str]) -> Target:
+def _session(values: dict[str, str], overrides: Mapping[str, str]) -> Target:
     """Return the specified YARN application, or else the most recently started session."""
     if values.get(_APPLICATION_ID):
         return Target(YARN_SESSION, values)
-    if target := _last_session(values, said):
+    if target := _last_session(values, overrides):
         return target
     raise ClusterError(
         "no YARN session is specified, and none was started on this machine",
@@ -143,7 +143,7 @@ def _session(values: dict[str, str], said: Mapping[str, str]) -> Target:
     )
 
 
-def _last_session(values: dict[str, str], said: Mapping[str, str]) -> Target | None:
+def _last_session(values: dict[str, str], overrides: Mapping[str, str]) -> Target | None:
     """Return the most recently started YARN session, or None.
 
     The session's properties override the configuration file, and the command line overrides both.
@@ -159,10 +159,15 @@ def _last_session(values: dict[str, str], said: Mapping[str, str]) -> Target | N
     if session is None:
         return None
     application_id = session.application_id
-    values = {**values, **session.properties, **check(said)[0], _APPLICATION_ID: application_id}
+    values = {
+        **values,
+        **session.properties,
+        **check(overrides)[0],
+        _APPLICATION_ID: application_id,
+    }
     from flowyarn.deployment.yarn.yarn_cluster import ApplicationGoneError, YarnCluster
 
-    say(f"Found the YARN session {application_id} in {path}")
+    print_to_stderr(f"Found the YARN session {application_id} in {path}")
     try:
         YarnCluster(values, application_id).running()
     except ApplicationGoneError as error:
@@ -193,7 +198,7 @@ def _remote(values: dict[str, str], address: str) -> Target:
     return Target(REMOTE, values)
 
 
-def whole_id(client: RestClient, job_id: str) -> str:
+def resolve_job_id(client: RestClient, job_id: str) -> str:
     """Expand a job ID prefix, as shown in logs and the web UI, to the full ID.
 
     Raises:

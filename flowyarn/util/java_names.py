@@ -43,9 +43,9 @@ class JavaNames:
         return lambda: JavaNames(method())
 
 
-def no_jvm(what: str) -> NoJvmError:
+def no_jvm(feature: str) -> NoJvmError:
     """Return the error for a feature that requires a JVM."""
     return NoJvmError(
-        f"{what} is not supported: there is no JVM",
+        f"{feature} is not supported: there is no JVM",
         hint="see docs/concepts/differences.md for alternatives to Java features",
     )

@@ -20,22 +20,24 @@ _LINK: Final = re.compile(r"\]\((?!\w+:|#)([^)#\s]+)")
 _API: Final = "reference/api/"
 
 #: Page URI -> the file or directory that the page displays.
-_shown: dict[str, Path] = {}
+_page_sources: dict[str, Path] = {}
 
 
 def on_files(files: Files, config: Any) -> Files:
     """Add the pages that are not in docs/."""
-    _shown.clear()
-    _shown.update({file.src_uri: DOCS / file.src_uri for file in files.documentation_pages()})
-    _shown["index.md"] = HOME / "README.md"
-    pending = list(_shown.values())
+    _page_sources.clear()
+    _page_sources.update(
+        {file.src_uri: DOCS / file.src_uri for file in files.documentation_pages()}
+    )
+    _page_sources["index.md"] = HOME / "README.md"
+    pending = list(_page_sources.values())
     while pending:
         for target in _targets(pending.pop()):
             page = _page_of(target)
-            if page not in _shown:
-                _shown[page] = target
+            if page not in _page_sources:
+                _page_sources[page] = target
                 pending.append(target)
-    for page, path in _shown.items():
+    for page, path in _page_sources.items():
         if not path.is_relative_to(DOCS):
             files.append(File.generated(config, page, content=_text(path)))
     documented: set[str] = set()
@@ -48,16 +50,16 @@ def on_files(files: Files, config: Any) -> Files:
 
 def on_page_markdown(markdown: str, page: Any, config: Any, files: Files) -> str:
     """Rewrite repository links to point to the pages of the site."""
-    path = _shown.get(page.file.src_uri)
+    path = _page_sources.get(page.file.src_uri)
     if path is None:
         return markdown
     directory = os.path.dirname(page.file.src_uri)
 
-    def renewed(link: re.Match[str]) -> str:
+    def rewrite_link(link: re.Match[str]) -> str:
         target = _resolved(path, link[1])
         return link[0] if target is None else f"]({os.path.relpath(_page_of(target), directory)}"
 
-    return _LINK.sub(renewed, markdown)
+    return _LINK.sub(rewrite_link, markdown)
 
 
 def _pages_of_nav(nav: Any) -> list[str]:

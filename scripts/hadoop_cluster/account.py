@@ -30,7 +30,7 @@ def become() -> None:
     ctypes.CDLL(None).prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
 
 
-def give(directory: Path) -> None:
+def ensure_daemon_directory(directory: Path) -> None:
     """Create a directory if it is missing, and make the daemon account own its contents."""
     directory.mkdir(parents=True, exist_ok=True)
     if is_needed() and directory.lstat().st_uid != ID:
@@ -39,7 +39,7 @@ def give(directory: Path) -> None:
                 os.chown(name, ID, ID, follow_symlinks=False)
 
 
-def show(secret: Path) -> None:
+def grant_read_access(secret: Path) -> None:
     """Make a file readable only by the daemons, in a directory that others cannot list."""
     secret.chmod(0o600)
     if is_needed():
@@ -47,7 +47,7 @@ def show(secret: Path) -> None:
         os.chown(secret, ID, ID)
 
 
-def named(name: str) -> dict[Path, str]:
+def account_files(name: str) -> dict[Path, str]:
     """Return passwd and group file contents that add `name` for the daemons' user and group."""
     user, group = (ID, ID) if is_needed() else (os.getuid(), os.getgid())
     lines = {

@@ -13,11 +13,11 @@ from typing import Any
 
 from hadoop_cluster import distribution
 from hadoop_cluster.daemon import Daemons, Process, end
-from hadoop_cluster.desired_state import settled
+from hadoop_cluster.desired_state import resolve_settings
 from hadoop_cluster.errors import HadoopError
-from hadoop_cluster.home import USUAL_PORTS, Home, Settings, taken
+from hadoop_cluster.home import USUAL_PORTS, Home, Settings, first_used_address
 from hadoop_cluster.kerberos import USER, Realm
-from hadoop_cluster.launcher import Launcher, wanted
+from hadoop_cluster.launcher import Launcher, daemon_names
 from hadoop_cluster.probe import Probe
 from hadoop_cluster.web import TRUSTED_VARIABLE, Authority
 
@@ -54,7 +54,7 @@ class Cluster:
         with self._locked():
             running = self._daemons.running()
             previous = self._home.settings()
-            settings = settled(previous, **desired_state)
+            settings = resolve_settings(previous, **desired_state)
             if (
                 running
                 and previous is not None
@@ -65,7 +65,7 @@ class Cluster:
                     "directories or other settings",
                     "stop it first (scripts/hadoop stop)",
                 )
-            names = wanted(settings)
+            names = daemon_names(settings)
             missing = [name for name in names if name not in running]
             if missing:
                 if not running:
@@ -75,7 +75,7 @@ class Cluster:
             self._home.save(settings)
             self._daemons.stop([name for name in running if name not in names])
             if missing:
-                self._end_leftovers()
+                self._terminate_orphaned_containers()
                 launcher.prepare()
                 try:
                     launcher.start(missing)
@@ -108,7 +108,7 @@ class Cluster:
         status: dict[str, Any] = {"home": str(self._home.path), "running": False, "daemons": {}}
         if settings is None:
             return status
-        names = wanted(settings)
+        names = daemon_names(settings)
         status["running"] = all(name in running for name in names)
         status["nodes"] = settings.nodes
         status["isolated"] = self._isolated(running)
@@ -161,7 +161,7 @@ class Cluster:
             yield
 
     def _check_ports(self, settings: Settings) -> None:
-        used = taken(settings.ports, settings.nodes, settings.masters)
+        used = first_used_address(settings.ports, settings.nodes, settings.masters)
         if used is not None:
             raise HadoopError(
                 f"{used[0]}:{used[1]} is taken by another process",
@@ -194,8 +194,8 @@ class Cluster:
     def _wait(self, settings: Settings, probe: Probe) -> None:
         deadline = time.monotonic() + START_TIMEOUT
         while reason := probe.missing():
-            for name in sorted({*wanted(settings)} - self._daemons.running().keys()):
-                log, complaint = self._daemons.log(name), self._daemons.complaint(name)
+            for name in sorted({*daemon_names(settings)} - self._daemons.running().keys()):
+                log, complaint = self._daemons.log(name), self._daemons.failure_reason(name)
                 raise HadoopError(f"the {name} exited: {complaint}", f"its log is {log}")
             if time.monotonic() > deadline:
                 raise HadoopError(
@@ -207,10 +207,10 @@ class Cluster:
     def _stop_processes(self, names: list[str] | dict[str, Process]) -> None:
         nodes = [name for name in names if name.startswith("nodemanager")]
         self._daemons.stop(nodes)
-        self._end_leftovers()
+        self._terminate_orphaned_containers()
         self._daemons.stop([name for name in names if name not in nodes])
 
-    def _end_leftovers(self) -> None:
+    def _terminate_orphaned_containers(self) -> None:
         """Terminate the containers that a dead NodeManager left behind."""
         running = self._daemons.running()
         for directory in self._home.data.glob("node[0-9]*"):

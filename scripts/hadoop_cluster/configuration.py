@@ -58,7 +58,7 @@ def write(home: Home, settings: Settings, jars: Sequence[Path]) -> None:
     for node in range(settings.nodes):
         values = {**yarn, **_node(home, settings, node)}
         if settings.https:
-            values = web.by_https(values)
+            values = web.with_https_addresses(values)
         _write(node_configuration(home, node), {**common, "yarn-site.xml": values})
 
 

@@ -123,7 +123,7 @@ class Daemons:
         for name in stopping:
             (self._run / f"{name}.json").unlink(missing_ok=True)
 
-    def complaint(self, name: str) -> str:
+    def failure_reason(self, name: str) -> str:
         """Return the log line that most likely explains a failure, or "" if there is no log."""
         try:
             lines = self.log(name).read_text(errors="replace").splitlines()

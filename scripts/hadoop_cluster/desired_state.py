@@ -11,15 +11,15 @@ from hadoop_cluster.home import (
     NODES_MAX,
     USUAL_PORTS,
     Settings,
+    first_used_address,
     free_ports,
     ports_from,
-    taken,
 )
 
 _PORT_MIN, _PORT_MAX = 1024, 65_535 - len(USUAL_PORTS)
 
 
-def settled(
+def resolve_settings(
     before: Settings | None,
     *,
     nodes: int | None = None,
@@ -74,7 +74,7 @@ def settled(
 
 
 def _chosen_ports(settings: Settings) -> dict[str, int]:
-    used = taken(USUAL_PORTS, settings.nodes, settings.masters)
+    used = first_used_address(USUAL_PORTS, settings.nodes, settings.masters)
     if used is None:
         return dict(USUAL_PORTS)
     ports = free_ports(settings.nodes, settings.masters)

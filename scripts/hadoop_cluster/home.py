@@ -171,7 +171,9 @@ def ports_from(base: int) -> dict[str, int]:
     return {name: base + index for index, name in enumerate(USUAL_PORTS)}
 
 
-def taken(ports: Mapping[str, int], nodes: int, masters: int = 1) -> tuple[str, int] | None:
+def first_used_address(
+    ports: Mapping[str, int], nodes: int, masters: int = 1
+) -> tuple[str, int] | None:
     """Return the first (host, port) that is in use, or None if all are free.
 
     The second master of a high-availability pair runs on the second host.
@@ -196,7 +198,7 @@ def free_ports(nodes: int, masters: int = 1) -> dict[str, int]:
     bases = list(_PORT_BASES)
     random.shuffle(bases)
     for base in bases:
-        if taken(ports := ports_from(base), nodes, masters) is None:
+        if first_used_address(ports := ports_from(base), nodes, masters) is None:
             return ports
     raise HadoopError(
         "no free ports were found",

@@ -31,13 +31,13 @@ class View:
 
     Attributes:
         hidden: Directories that appear empty.
-        kept: Directories that remain visible, even below hidden directories.
+        visible: Directories that remain visible, even below hidden directories.
         temporary: The directory that is mounted at /tmp.
         files: Maps files in /etc to the files that replace them.
     """
 
     hidden: tuple[Path, ...]
-    kept: tuple[Path, ...]
+    visible: tuple[Path, ...]
     temporary: Path
     files: Mapping[Path, Path] = field(default_factory=dict)
 
@@ -54,11 +54,12 @@ class View:
         mount("none", Path("/"), "", _MS_REC | _MS_PRIVATE)
         # Open the paths before mounts hide them. They remain reachable through /proc/self/fd.
         visible = [
-            (os.open(directory, os.O_PATH | os.O_DIRECTORY), directory) for directory in self.kept
+            (os.open(directory, os.O_PATH | os.O_DIRECTORY), directory)
+            for directory in self.visible
         ]
         temporary = os.open(self.temporary, os.O_PATH | os.O_DIRECTORY)
         files = [(file, os.open(source, os.O_PATH)) for file, source in self.files.items()]
-        _own_etc(mount, self.files.keys())
+        _mount_private_etc(mount, self.files.keys())
         for directory in self.hidden:
             if directory.is_dir() and not _is_below(directory, _TEMPORARY):
                 mount("none", directory, "tmpfs", _MS_NOSUID | _MS_NODEV)
@@ -75,7 +76,7 @@ class View:
             account.become()
 
 
-def why_not(view: View) -> str:
+def isolation_error(view: View) -> str:
     """Try to enter the view in a child process, and return the error message, or "" on success."""
     reader, writer = os.pipe()
     child = os.fork()
@@ -94,7 +95,9 @@ def why_not(view: View) -> str:
     return reason
 
 
-def _own_etc(mount: Callable[[str, Path, str, int], None], replaced: Collection[Path]) -> None:
+def _mount_private_etc(
+    mount: Callable[[str, Path, str, int], None], replaced: Collection[Path]
+) -> None:
     """Replace /etc with a directory that has the same entries but is private to this namespace.
 
     A mount over a host file is lost when that file is replaced. This happens to /etc/passwd

@@ -18,13 +18,13 @@ from hadoop_cluster.home import Home, Settings, node_host
 
 REALM = "FLOW.TEST"
 # The user who runs containers, and a second, unrelated user.
-USER, STRANGER = "alice", "bob"
+USER, OTHER_USER = "alice", "bob"
 SUPERUSER = "hdfs"
 # A principal that the cluster's auth_to_local rules map to USER.
 RENAMED = "a.smith"
 # The service name of an external Hive Metastore. See scripts/services.d/hive-metastore.sh.
 METASTORE = "hive"
-_USERS = (USER, STRANGER, SUPERUSER, RENAMED)
+_USERS = (USER, OTHER_USER, SUPERUSER, RENAMED)
 _PACKAGES = ("krb5-kdc", "krb5-admin-server", "krb5-user")
 # The directories in which Debian installs administration commands.
 _SYSTEM = "/usr/sbin:/sbin"
@@ -111,8 +111,8 @@ class Realm:
             path.unlink(missing_ok=True)
             commands.append(f"ktadd -norandkey -k {path} {' '.join(names)}")
         _run(["kadmin.local"], self.environ, "\n".join([*commands, ""]))
-        account.show(self.services)
-        account.show(self.cookie_secret)
+        account.grant_read_access(self.services)
+        account.grant_read_access(self.cookie_secret)
 
     @property
     def environ(self) -> dict[str, str]:

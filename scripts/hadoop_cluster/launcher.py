@@ -14,7 +14,7 @@ from hadoop_cluster import account, configuration, distribution, secured
 from hadoop_cluster.daemon import Daemons, Process
 from hadoop_cluster.errors import HadoopError
 from hadoop_cluster.home import Home, Settings
-from hadoop_cluster.isolation import View, why_not
+from hadoop_cluster.isolation import View, isolation_error
 from hadoop_cluster.kerberos import USER, Realm
 from hadoop_cluster.masters import Master, masters
 from hadoop_cluster.web import Authority
@@ -24,7 +24,7 @@ _NODE_MANAGER = Master("org.apache.hadoop.yarn.server.nodemanager.NodeManager", 
 _CHECKOUT = Path(__file__).resolve().parents[2]
 
 
-def wanted(settings: Settings) -> list[str]:
+def daemon_names(settings: Settings) -> list[str]:
     """Return the names of all daemons in a cluster with these settings."""
     nodes = [f"nodemanager{node}" for node in range(settings.nodes)]
     return [*([KDC] if settings.kerberos else []), *masters(settings, Path()), *nodes]
@@ -65,11 +65,11 @@ class Launcher:
         # account's name matches the submitting user's. The HDFS superuser is also determined by the
         # name of the account that starts HDFS.
         name = USER if settings.kerberos else getpass.getuser()
-        for file, text in account.named(name).items():
+        for file, text in account.account_files(name).items():
             (home.path / "run" / file.name).write_text(text)
         for directory in ("ha",) if settings.ha else ("namenode", "datanode"):
-            account.give(home.data / directory)
-        account.give(home.path / "tmp")
+            account.ensure_daemon_directory(home.data / directory)
+        account.ensure_daemon_directory(home.path / "tmp")
         configuration.write(home, settings, self._jars)
         distribution.write_commands(
             home.path, home.configuration, self._jars, self._java, self._java_options
@@ -137,7 +137,7 @@ class Launcher:
         if node is not None:
             directory = configuration.node_configuration(home, node)
             for part in ("local", "logs", "tmp"):
-                account.give(configuration.node_data(home, node) / part)
+                account.ensure_daemon_directory(configuration.node_data(home, node) / part)
             environ["HOME"] = "/nonexistent"
         environ["HADOOP_CONF_DIR"] = str(directory)
         classes = ":".join([str(directory), *(f"{jars}/*" for jars in self._jars)])
@@ -176,13 +176,13 @@ class Launcher:
             files[Path("/etc/krb5.conf")] = self._realm.configuration
         return View(
             hidden=tuple(directories),
-            kept=visible,
+            visible=visible,
             temporary=temporary,
             files=files,
         )
 
     def _may_isolate(self) -> bool:
-        reason = why_not(self._view(self._home.path / "tmp"))
+        reason = isolation_error(self._view(self._home.path / "tmp"))
         if reason and account.is_needed():
             raise HadoopError(
                 f"cannot run Hadoop as root without node isolation ({reason}): any user of this "

@@ -13,7 +13,7 @@ from flowyarn.hadoop.security.gssapi import GssError, ticket
 from flowyarn.hadoop.web_client import HadoopWebClient
 from hadoop_cluster.errors import HadoopError
 from hadoop_cluster.home import Home, Settings
-from hadoop_cluster.kerberos import STRANGER, USER, Realm
+from hadoop_cluster.kerberos import OTHER_USER, USER, Realm
 from hadoop_cluster.masters import NAME_NODES
 from hadoop_cluster.secured import RPC
 from hadoop_cluster.web import Authority
@@ -65,7 +65,7 @@ class Probe:
         Raises:
             HadoopError: If HDFS is not writable.
         """
-        users = [USER, STRANGER] if self._settings.kerberos else [getpass.getuser()]
+        users = [USER, OTHER_USER] if self._settings.kerberos else [getpass.getuser()]
         homes = {f"/user/{user}": user for user in users}
         if self._settings.kerberos == RPC:
             self._make_directories_by_rpc(homes)

@@ -104,7 +104,7 @@ class Authority:
         )
         self.trusted.write_text(certificate.read_text() + system_certificates)
         authority.chmod(0o600)
-        account.show(self.keys)
+        account.grant_read_access(self.keys)
 
 
 def server(authority: Authority) -> dict[str, object]:
@@ -121,20 +121,20 @@ def server(authority: Authority) -> dict[str, object]:
 
 def hdfs(values: Mapping[str, object]) -> dict[str, object]:
     """Return the hdfs-site.xml properties in `values`, extended for HTTPS-only access."""
-    return {**by_https(values), "dfs.http.policy": "HTTPS_ONLY"}
+    return {**with_https_addresses(values), "dfs.http.policy": "HTTPS_ONLY"}
 
 
 def yarn(values: Mapping[str, object], authority: Authority) -> dict[str, object]:
     """Return the yarn-site.xml properties in `values`, extended for HTTPS-only access."""
     return {
-        **by_https(values),
+        **with_https_addresses(values),
         "yarn.http.policy": "HTTPS_ONLY",
         # Make containers trust the CA, as the nodes of a corporate cluster would.
         "yarn.nodemanager.admin-env": f"{TRUSTED_VARIABLE}={authority.trusted}",
     }
 
 
-def by_https(values: Mapping[str, object]) -> dict[str, object]:
+def with_https_addresses(values: Mapping[str, object]) -> dict[str, object]:
     """Return a copy of `values` with each web server address also under its HTTPS key."""
     properties = dict(values)
     for key, value in values.items():

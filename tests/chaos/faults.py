@@ -86,7 +86,7 @@ class Faults:
             self._moment = self._await_moment(self._chance.choice(("", "", *_MOMENTS)), over)
             if not over():
                 self._break_something()
-        self._mend_what_is_due(float("inf"))
+        self._run_due_repairs(float("inf"))
 
     def _await_moment(self, pattern: str, over: Callable[[], bool]) -> str:
         """Wait for a new checkpoint to match `pattern`. Return a log suffix, or "" if none does."""
@@ -100,7 +100,7 @@ class Faults:
         """Wait for `seconds` or until `over` returns true, running repairs as they become due."""
         end = time.monotonic() + seconds
         while time.monotonic() < end and not over():
-            self._mend_what_is_due(time.monotonic())
+            self._run_due_repairs(time.monotonic())
             time.sleep(0.002)
 
     def _newest(self, pattern: str) -> int:
@@ -109,7 +109,7 @@ class Faults:
         depth = len(self._checkpoints.parts) + 1
         return max((int(parts[depth].removeprefix("chk-")) for parts in found), default=0)
 
-    def _mend_what_is_due(self, now: float) -> None:
+    def _run_due_repairs(self, now: float) -> None:
         while due := [one for one in self._mend if one[0] <= now]:
             first = min(due, key=lambda one: one[0])
             self._mend.remove(first)
@@ -136,7 +136,7 @@ class Faults:
         process = self._pick(what, which) if what != self._spare else None
         if process is None:
             return
-        self._tell(f"kill -9 {what} {process.pid}")
+        self._record_fault(f"kill -9 {what} {process.pid}")
         process.send_signal(signal.SIGKILL)
         if what == "TaskManager":
             self._later((0.0, 3.0), self._cluster.start_task_manager)
@@ -156,7 +156,9 @@ class Faults:
                 process.send_signal(signal.SIGCONT)
 
         process.send_signal(signal.SIGSTOP)
-        self._tell(f"{what} {process.pid} suspended for {self._later(_SLEEP_S, wake):.1f} s")
+        self._record_fault(
+            f"{what} {process.pid} suspended for {self._later(_SLEEP_S, wake):.1f} s"
+        )
 
     def _job_managers(self) -> list[subprocess.Popen[bytes]]:
         return [self._cluster.job_manager]
@@ -182,7 +184,7 @@ class Faults:
             rest = connect({**self._cluster.client_options, "client.timeout": "2 s"})
             for job in rest.get("/jobs")["jobs"]:
                 rest.patch(f"/jobs/{job['id']}/rescaling?parallelism={parallelism}")
-                self._tell(f"parallelism {parallelism}")
+                self._record_fault(f"parallelism {parallelism}")
 
     def _next_parallelism(self, which: float) -> int:
         return 1 + int(which * self._cluster.slot_count)
@@ -194,7 +196,7 @@ class Faults:
         processes.
         """
         self._limit_files(0)
-        self._tell(f"disk full for {self._later(_FULL_S, self._free_disk):.1f} s")
+        self._record_fault(f"disk full for {self._later(_FULL_S, self._free_disk):.1f} s")
 
     def _free_disk(self) -> None:
         self._limit_files(resource.RLIM_INFINITY)
@@ -217,9 +219,9 @@ class Faults:
                 jobs[0].chmod(0o700)
 
         jobs[0].chmod(mode)
-        self._tell(f"checkpoints chmod {mode:03o} for {self._later(_FULL_S, admit):.1f} s")
+        self._record_fault(f"checkpoints chmod {mode:03o} for {self._later(_FULL_S, admit):.1f} s")
 
-    def _tell(self, what: str) -> None:
+    def _record_fault(self, what: str) -> None:
         self.count += 1
         self._say(what + self._moment)
 

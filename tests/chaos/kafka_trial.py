@@ -49,7 +49,7 @@ class KafkaFaults(Faults):
             mend = Thread(target=_start, args=[broker]).start if killed else partial(_wake, broker)
             away_s = self._later(_AWAY_S, mend)
             what = "is killed and stays down" if killed else "sleeps"
-            self._tell(f"broker on port {broker.port} {what} for {away_s:.1f} s")
+            self._record_fault(f"broker on port {broker.port} {what} for {away_s:.1f} s")
 
 
 def _start(broker: KafkaServer) -> None:

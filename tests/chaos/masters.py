@@ -119,10 +119,12 @@ class MasterFaults(Faults):
     def _break_server(self, what: str, killed: bool) -> None:
         self._away.add(what)
         self._servers[what].signal(signal.SIGKILL if killed else signal.SIGSTOP)
-        away_s = self._later(_AWAY_S, partial(self._mend_server, what, killed))
-        self._tell(f"{what} {'is killed, and away' if killed else 'sleeps'} for {away_s:.1f} s")
+        away_s = self._later(_AWAY_S, partial(self._restore_server, what, killed))
+        self._record_fault(
+            f"{what} {'is killed, and away' if killed else 'sleeps'} for {away_s:.1f} s"
+        )
 
-    def _mend_server(self, what: str, killed: bool) -> None:
+    def _restore_server(self, what: str, killed: bool) -> None:
         if killed:
             self._servers[what].start()
         else:

@@ -40,7 +40,7 @@ class Reboots(Faults):
             self._reboot() if reboots else self._sleep_all(which)
 
     def _reboot(self) -> None:
-        self._mend_what_is_due(float("inf"))  # a suspended process cannot handle SIGTERM
+        self._run_due_repairs(float("inf"))  # a suspended process cannot handle SIGTERM
         managers = [*self._cluster.task_managers(), self._cluster.job_manager]
         family = [one for manager in managers for one in _family(manager)]
         self._chance.shuffle(family)
@@ -49,7 +49,7 @@ class Reboots(Faults):
                 process.send_signal(signal.SIGTERM)
         for manager in managers:
             manager.wait(_END_S)
-        self._tell("reboot")
+        self._record_fault("reboot")
         self._cluster.start_job_manager()
         for _ in managers[1:]:
             self._cluster.start_task_manager()
@@ -68,7 +68,7 @@ class Reboots(Faults):
         for process in family:
             process.send_signal(signal.SIGSTOP)
         night_s = self._later(_NIGHT_S, wake)
-        self._tell(f"machine of TaskManager {manager.pid} suspended for {night_s:.1f} s")
+        self._record_fault(f"machine of TaskManager {manager.pid} suspended for {night_s:.1f} s")
 
 
 def _family(manager: subprocess.Popen[bytes]) -> list[psutil.Process]:

@@ -69,19 +69,19 @@ def start_writer(sink: FileSink) -> tuple[subprocess.Popen[str], list[Any]]:
         stderr=subprocess.DEVNULL,
         text=True,
     )
-    return writer, pickle.loads(bytes.fromhex(says(writer)))
+    return writer, pickle.loads(bytes.fromhex(read_line(writer)))
 
 
-def says(writer: subprocess.Popen[str]) -> str:
+def read_line(writer: subprocess.Popen[str]) -> str:
     assert writer.stdout is not None
     return writer.stdout.readline().strip()
 
 
-def goes_on(writer: subprocess.Popen[str]) -> bool:
+def try_write_more(writer: subprocess.Popen[str]) -> bool:
     assert writer.stdin is not None
     writer.stdin.write("go on\n")
     writer.stdin.flush()
-    return says(writer) == "went on"
+    return read_line(writer) == "went on"
 
 
 @pytest.mark.parametrize("killed", [True, False])
@@ -89,12 +89,14 @@ def test_clean_up_commits_only_checkpointed_data(sink: FileSink, killed: bool) -
     writer, state = start_writer(sink)
     with writer:
         try:
-            assert goes_on(writer), "a checkpoint must not close the file"
+            assert try_write_more(writer), "a checkpoint must not close the file"
             if killed:
                 writer.kill()
                 writer.wait()
             sink.clean_up("sink", state, lambda _: False)
-            assert killed or not goes_on(writer), "HDFS must reject a writer that lost its lease"
+            assert killed or not try_write_more(writer), (
+                "HDFS must reject a writer that lost its lease"
+            )
         finally:
             writer.kill()
     [name] = fs.names(sink.base_path)

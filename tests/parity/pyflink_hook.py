@@ -69,7 +69,7 @@ class DataStreamTestSinkFunction(CollectSink):
         if is_python_object:
             records = [str(one) if stringify else one for one in self.records]
         else:
-            records = self.texts()
+            records = self.strings()
         self.clear()
         return records
 
@@ -128,7 +128,7 @@ def as_local_time(found: re.Match[str]) -> str:
 def results(minor: int) -> list[str]:
     """Return the materialized rows, formatted as "+I[1, a]", or as "1,a" before PyFlink 1.13."""
     rows: Counter[str] = Counter()
-    for text in TestSink.sink.texts():
+    for text in TestSink.sink.strings():
         rows[text[2:]] += 1 if text.startswith("+") else -1
     TestSink.sink.clear()
     texts = list((+rows).elements())
@@ -178,7 +178,7 @@ def tables_of_tests(minor: int) -> types.ModuleType:
         cases = flowyarn.testing.test_case_utils
         cases.PyFlinkBlinkStreamTableTestCase = cases.PyFlinkStreamTableTestCase = StreamTables
         cases.PyFlinkBlinkBatchTableTestCase = cases.PyFlinkBatchTableTestCase = BatchTables
-    connectors._CONNECTORS.own["test-sink"] = f"{__name__}:TestSink"
+    connectors._CONNECTORS.builtin["test-sink"] = f"{__name__}:TestSink"
     return utils
 
 

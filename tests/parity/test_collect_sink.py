@@ -15,7 +15,7 @@ def test_each_sink_collects_its_own_records(env) -> None:
     pairs.sink_to(rows)
     pairs.map(lambda row: row[0]).add_sink(lengths)
     env.execute()
-    assert sorted(rows.texts()) == ["+I[-25536, null]", "+I[1, a]"]
+    assert sorted(rows.strings()) == ["+I[-25536, null]", "+I[1, a]"]
     assert sorted(lengths.records) == [-25536, 1]
     rows.clear()
     assert rows.records == []

@@ -40,7 +40,9 @@ def an_answer_for_an_earlier_run_counts(original: Any, self: JobCheckpoints, run
 
 
 @plant(JobCheckpoints, "opened", CHECKPOINT_BUGS)
-def a_restart_begins_anew(original: Any, self: JobCheckpoints, event: Any, at_ms: int) -> None:
+def restart_ignores_restored_state(
+    original: Any, self: JobCheckpoints, event: Any, at_ms: int
+) -> None:
     original(self, replace(event, state=None), at_ms)
 
 
@@ -68,7 +70,7 @@ def restored_results_are_not_committed(original: Any, self: JobCheckpoints, spec
 
 
 @plant(JobCheckpoints, "handle", CHECKPOINT_BUGS)
-def what_was_collected_is_lost_if_the_job_stops(
+def collected_results_are_lost_when_job_stops(
     original: Any, self: JobCheckpoints, event: Any
 ) -> Any:
     if isinstance(event, Published) and self._core is not None and self._core.pending is None:
@@ -77,7 +79,7 @@ def what_was_collected_is_lost_if_the_job_stops(
 
 
 @plant(job_checkpoints, "collected", CHECKPOINT_BUGS)
-def the_client_gets_what_it_has(original: Any, executions: Any, metadata: Any, _: int) -> Any:
+def client_receives_duplicate_results(original: Any, executions: Any, metadata: Any, _: int) -> Any:
     return original(executions, metadata, 0)
 
 
@@ -145,8 +147,8 @@ def results_are_not_committed_if_coordinators_die_at_the_end(
     original(self, event)
 
 
-@plant(job_master, "kept_at_end", CHECKPOINT_BUGS)
-def checkpoints_of_finished_jobs_are_kept(original: Any, *args: Any) -> bool:
+@plant(job_master, "is_retained_on_termination", CHECKPOINT_BUGS)
+def checkpoints_of_finished_jobs_are_retained(original: Any, *args: Any) -> bool:
     return True
 
 
@@ -154,7 +156,7 @@ def checkpoints_of_finished_jobs_are_kept(original: Any, *args: Any) -> bool:
 
 
 @plant(CheckpointCoordinator, "_end", CHECKPOINT_BUGS)
-def who_waits_for_a_savepoint_hears_nothing_if_the_job_fails(
+def savepoint_request_is_unanswered_when_job_fails(
     original: Any, self: CheckpointCoordinator, reason: str
 ) -> None:
     self._savepoints.clear()
@@ -162,7 +164,7 @@ def who_waits_for_a_savepoint_hears_nothing_if_the_job_fails(
 
 
 @plant(JobMaster, "_change_parallelism", CHECKPOINT_BUGS)
-def a_job_ends_where_it_was_to_go_on_with_another_parallelism(
+def job_ends_instead_of_rescaling(
     original: Any, self: JobMaster, wish: Savepoint, at_ms: int
 ) -> None:
     assert self.checkpoints is not None
@@ -170,7 +172,7 @@ def a_job_ends_where_it_was_to_go_on_with_another_parallelism(
 
 
 @plant(SlotPool, "_release", CHECKPOINT_BUGS)
-def slots_that_fewer_subtasks_do_not_need_are_kept(
+def surplus_slots_are_not_released_after_scale_down(
     original: Any, self: SlotPool, slots: Any
 ) -> Any:
     return original(self, slots) if not self._required else []

@@ -48,7 +48,7 @@ class Coordinators:
     def alive(self) -> bool:
         return self.state in ("running", "draining")
 
-    def tell(self, message: pb.ToSlot) -> None:
+    def handle_message(self, message: pb.ToSlot) -> None:
         """Handle a message from the JobManager."""
         world = self.world
         match message.WhichOneof("message"):

@@ -45,12 +45,12 @@ class FailoverWorld(World):
             self.see(command)
             self.closing[command.job_id] = command.action
             return
-        super().carry_out(command)
+        super().execute(command)
         if isinstance(command, jm.JobEnded):
             master = self.plane.dispatcher.job(command.job_id)
-            self.later(self.rng.randrange(KEPT_MS), self.end_is_kept, master, self.deaths)
+            self.later(self.rng.randrange(KEPT_MS), self.persist_job_end, master, self.deaths)
 
-    def end_is_kept(self, master: JobMaster, deaths: int) -> None:
+    def persist_job_end(self, master: JobMaster, deaths: int) -> None:
         """Persist a job's terminal state, so that no later JobManager resumes the job."""
         if deaths == self.deaths:
             job_id = master.job_id

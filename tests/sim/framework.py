@@ -81,7 +81,7 @@ class Framework:
         container.host = rng.choice(HOSTS)
         said = working.WorkerAllocated
         told_ms = rng.randrange(1, 1_000)  # The driver polls periodically.
-        world.later(told_ms, self.tell, container, said)
+        world.later(told_ms, self.report_allocation, container, said)
         young = world.faulty() and not self.calm
         if young and (container.host == self.broken_host or rng.random() < 0.1):
             world.later(rng.randrange(1, 2_000), self.end, container, "exit code 1")
@@ -92,7 +92,7 @@ class Framework:
         else:
             world.later(rng.randrange(1, 1_500), self.start, container)
 
-    def tell(self, container: Container, said: type[working.WorkerAllocated]) -> None:
+    def report_allocation(self, container: Container, said: type[working.WorkerAllocated]) -> None:
         """Report an allocated container to the JobManager."""
         if not (container.over or container.released):
             event = said(container.worker_id, container.host, self.world.now)
@@ -114,9 +114,9 @@ class Framework:
             container.manager.crash_connected()
         if not container.released:
             delay = self.world.rng.randrange(1, 1_500)
-            self.world.later(delay, self.tell_end, container, reason)
+            self.world.later(delay, self.report_exit, container, reason)
 
-    def tell_end(self, container: Container, reason: str) -> None:
+    def report_exit(self, container: Container, reason: str) -> None:
         """Report a container's exit to the JobManager."""
         if not container.released:
             self.world.properties.workers.ended(container.worker_id)

@@ -353,7 +353,7 @@ answer("an_attempt_sends_events_before_it_is_introduced", OperatorEvents, "intro
 
 
 @plant(ExecutionGraph, "cancel")
-def only_running_tasks_are_told_to_cancel(
+def only_running_tasks_receive_cancellation(
     original: Any, self: ExecutionGraph, subtasks: Any, at_ms: int
 ) -> Any:
     subtasks = list(subtasks)
@@ -440,7 +440,7 @@ def a_deposed_leader_is_obeyed(original: Any, self: TaskSlotTable, event: slots.
     return original(self, event)
 
 
-answer("cancelled_user_code_that_hangs_is_waited_for", TaskSlotTable, "_end_by_force", None)
+answer("cancelled_user_code_that_hangs_is_waited_for", TaskSlotTable, "_force_cancel", None)
 
 
 @plant(TaskSlotTable, "_timer_fired")

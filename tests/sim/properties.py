@@ -335,10 +335,10 @@ class Properties:
     def refused(self, job_id: str) -> None:
         self.refusals[job_id] += 1
 
-    def expect_refusal(self, job_id: str) -> None:
+    def expect_rejection(self, job_id: str) -> None:
         self.refusals[job_id] = 0
 
-    def refusal_came(self, job_id: str) -> None:
+    def check_rejected(self, job_id: str) -> None:
         require(self.refusals[job_id] == 1, f"job {job_id} was accepted twice")
 
     # -------------------------------------------------------------------------------- final checks

@@ -28,21 +28,21 @@ def replay(seed: int, only: str) -> None:
     world = World(seed)
     before, saw = world.properties.before, world.properties.saw
 
-    def tell(mark: str, what: object) -> None:
+    def trace(mark: str, what: object) -> None:
         line = f"{world.now:>7} {mark} {show(what)}"
         if only in line and "heartbeat" not in line:
             print(line)
 
-    def tell_event(event: cp.Event) -> None:
-        tell("->", event)
+    def trace_event(event: cp.Event) -> None:
+        trace("->", event)
         before(event)
 
-    def tell_command(command: cp.Command) -> None:
-        tell("   <-", command)
+    def trace_command(command: cp.Command) -> None:
+        trace("   <-", command)
         saw(command)
 
-    world.properties.before = tell_event  # type: ignore[method-assign]
-    world.properties.saw = tell_command  # type: ignore[method-assign]
+    world.properties.before = trace_event  # type: ignore[method-assign]
+    world.properties.saw = trace_command  # type: ignore[method-assign]
     world.run()
 
 

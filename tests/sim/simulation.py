@@ -192,7 +192,7 @@ class World:
             if job.cancel_ms is not None:
                 self.later(job.cancel_ms, self.ask_cancel, job)
             for at_ms, wish in job.desired_state:
-                self.later(at_ms, self.wish, job, wish)
+                self.later(at_ms, self.request_savepoint, job, wish)
         self.later(self.rng.randrange(1, 3_000), self.misfortune)
         # Simulated jobs are small, so half of the runs force the batched deployment that large jobs
         # use.
@@ -231,9 +231,9 @@ class World:
             self.later(self.rng.randrange(1, 10_000), self.post_again, job)
 
     def post_again(self, job: Job) -> None:
-        self.properties.expect_refusal(job.id)
+        self.properties.expect_rejection(job.id)
         self.post(cp.SubmitJob(job.graph, self.now))
-        self.properties.refusal_came(job.id)
+        self.properties.check_rejected(job.id)
 
     def ask_cancel(self, job: Job) -> None:
         self.cancel_asked.setdefault(job.id, self.now)
@@ -243,13 +243,13 @@ class World:
         else:
             self.post(cp.CancelJob(job.id, self.now))
 
-    def wish(self, job: Job, savepoint: Savepoint) -> None:
+    def request_savepoint(self, job: Job, savepoint: Savepoint) -> None:
         """Request a savepoint, a stop with a savepoint, or rescaling."""
         master = self.plane.dispatcher.job(job.id)
         if master is None or master.status.is_terminal_state():
             return
         if not master.executions.all_in(ExecutionState.RUNNING) and self.rng.random() < 0.9:
-            self.later(300, self.wish, job, savepoint)
+            self.later(300, self.request_savepoint, job, savepoint)
         else:
             self.checkpoint_properties.asked.add(savepoint.request_id)
             self.post(cp.WantSavepoint(job.id, savepoint, self.now))
@@ -397,14 +397,14 @@ class World:
             case cp.Disconnect():
                 self.connections[command.connection].close_from_above()
             case StartTimer() | StopTimer():
-                self._timers.carry_out(command)
+                self._timers.execute(command)
             case jm.StartCoordinators():
                 started = Coordinators(self, command.job_id, command.message)
                 self.coordinators[command.job_id] = started
             case jm.StopCoordinators():
                 self.coordinators[command.job_id].stop(command)
             case jm.ToCoordinators():
-                self.coordinators[command.job_id].tell(command.message)
+                self.coordinators[command.job_id].handle_message(command.message)
             case jm.UseStorage():
                 self.storages[command.job_id].use(command.action)
             case jm.Collected():

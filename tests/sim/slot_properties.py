@@ -51,9 +51,9 @@ class SlotProperties:
             hanging = any(task.hangs for task in slot.tasks.values())
             require(hanging or not completing, f"{slot.slot_id} is killed, and completes results")
         elif isinstance(command, core.Send):
-            self.told(manager, command.message)
+            self.check_message(manager, command.message)
 
-    def told(self, manager: TaskManager, message: pb.ToJobManager) -> None:
+    def check_message(self, manager: TaskManager, message: pb.ToJobManager) -> None:
         """Check a message that a TaskManager sends to the JobManager."""
         match message.WhichOneof("message"):
             case "register":

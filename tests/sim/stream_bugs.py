@@ -117,7 +117,7 @@ def a_savepoint_refers_to_files_of_the_job(
 
 
 @plant(CheckpointCoordinator, "_published")
-def a_job_that_is_to_stop_goes_on(
+def job_continues_after_stop_with_savepoint(
     original: Any, self: CheckpointCoordinator, pending: Any, event: Any
 ) -> None:
     original(self, pending, event)
@@ -151,9 +151,7 @@ def a_barrier_overtakes_the_last_batch(original: Any, self: Task, checkpoint_id:
 
 
 @plant(Task, "hold_still")
-def tasks_go_on_behind_the_cut_that_the_job_ends_with(
-    original: Any, self: Task, holds_still: bool
-) -> None:
+def tasks_continue_after_stop_snapshot(original: Any, self: Task, holds_still: bool) -> None:
     pass
 
 
@@ -201,15 +199,13 @@ def a_sink_commits_at_the_end_of_input(original: Any, self: Sink) -> None:
 
 
 @plant(Leader, "restart")
-def it_is_cleaned_up_before_what_is_known_is_committed(original: Any, self: Leader) -> None:
+def cleanup_precedes_commit_of_restored_results(original: Any, self: Leader) -> None:
     self.world.clean_up((self.epoch, self.run + 1), set())
     original(self)
 
 
 @plant(stream_leader, "committables")
-def what_the_coordinator_had_still_to_commit_is_forgotten(
-    original: Any, content: pb.CheckpointMetadata
-) -> Any:
+def pending_coordinator_commits_are_lost(original: Any, content: pb.CheckpointMetadata) -> Any:
     return original(
         pb.CheckpointMetadata(operators=[one for one in content.operators if one.subtasks])
     )

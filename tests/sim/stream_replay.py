@@ -16,17 +16,17 @@ def replay(seed: int, only: str) -> None:
     """Run the simulation and print the events and commands of all leaders."""
     world = World(seed)
 
-    def tell(leader: Leader, mark: str, what: object) -> None:
+    def trace(leader: Leader, mark: str, what: object) -> None:
         line = f"{world.now:>6} leader {leader.epoch} {mark} {' '.join(str(what).split())}"[:300]
         if only in line and leader.alive:
             print(line)
 
     def telling(mark: str, method: Any) -> Any:
-        def told(self: Leader, what: object) -> None:
-            tell(self, mark, what)
+        def traced(self: Leader, what: object) -> None:
+            trace(self, mark, what)
             method(self, what)
 
-        return told
+        return traced
 
     Leader.post = telling("->", Leader.post)  # type: ignore[method-assign]
     Leader.carry_out = telling("   <-", Leader.carry_out)  # type: ignore[method-assign]

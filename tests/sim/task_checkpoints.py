@@ -64,7 +64,7 @@ class TaskCheckpoints:
         self._passed = max(self._passed, notice.checkpoint_id)
         if self.held_by == notice.checkpoint_id and not notice.completed:
             self.held_by = None
-            self.task.go_on()
+            self.task.resume()
         if notice.completed:
             newer = {one: it for one, it in self._prepared.items() if one > notice.checkpoint_id}
             self._prepared = newer

@@ -108,10 +108,10 @@ class Task:
         rng = world.rng
         if world.faulty() and rng.random() < self.job.failure_rate:
             world.later(rng.randrange(1, 3_000), self.fail)
-        self.go_on()
+        self.resume()
         world.later(rng.randrange(1, 2_000), self.send_events)
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Start or resume processing until the data ends."""
         world = self.slot.manager.world
         if not self.deployment.vertex.is_source:
@@ -192,7 +192,7 @@ class Slot:
         known = self.manager.core.slots.get(self.allocation_id)
         return known is None or known.state is core.TaskSlotState.RELEASING
 
-    def tell(self, event: core.Event) -> None:
+    def post_event(self, event: core.Event) -> None:
         """Deliver an event to the TaskManager, preserving order."""
         world = self.manager.world
         self._heard_ms = max(self._heard_ms, world.now + world.rng.choice((0, 0, 1, 20)))
@@ -200,7 +200,9 @@ class Slot:
 
     def say(self, message: pb.FromSlot) -> None:
         if not self.dead:
-            self.tell(core.ProcessMessage(self.allocation_id, message, self.manager.world.now))
+            self.post_event(
+                core.ProcessMessage(self.allocation_id, message, self.manager.world.now)
+            )
 
     def receive(self, message: pb.ToSlot) -> None:
         if self.dead:
@@ -252,7 +254,7 @@ class Slot:
         """Terminate the process and its tasks, and notify the TaskManager."""
         if not self.dead:
             self.die()
-            self.tell(core.ProcessEnded(self.allocation_id, f"{self.slot_id} ended: {how}"))
+            self.post_event(core.ProcessEnded(self.allocation_id, f"{self.slot_id} ended: {how}"))
 
     def die(self) -> None:
         self.dead = True
@@ -334,7 +336,7 @@ class TaskManager:
             case core.KillProcess():
                 world.later(0, self.slots[command.allocation_id].end, "killed by SIGKILL")
             case StartTimer() | StopTimer():
-                self.timers.carry_out(command)
+                self.timers.execute(command)
             case core.AllReleased():
                 world.later(world.rng.randrange(1, 300), self.connect)
 

@@ -101,7 +101,7 @@ def _job(rng: Random, number: int, heal_ms: int) -> Job:
         desired_state=[
             (
                 submit_ms + rng.randrange(rng.choice((5_000, 20_000))),
-                random_wish(rng, f"{number}-{index}"),
+                random_savepoint_request(rng, f"{number}-{index}"),
             )
             for index in range(
                 rng.choice((0, 1, 4)) if checkpoints and not checkpoints.at_end else 0
@@ -110,7 +110,7 @@ def _job(rng: Random, number: int, heal_ms: int) -> Job:
     )
 
 
-def random_wish(rng: Random, request_id: str) -> Savepoint:
+def random_savepoint_request(rng: Random, request_id: str) -> Savepoint:
     """Return a random savepoint request: plain, stop, drain, cancel or rescale."""
     directory = f"/savepoints/{request_id}"
     return rng.choice(
@@ -151,7 +151,7 @@ def random_checkpoints(rng: Random, graph: graph_pb.JobGraph) -> JobCheckpointSe
         shared=True,
         inline_bytes_max=1,
         retained=rng.choice((1, 1, 2)),
-        shown=10,
+        history_size=10,
         retention=rng.choice(list(ExternalizedCheckpointRetention)),
         savepoint="/savepoint"
         if begins_with_one or ((interval_ms or at_end) and rng.random() < 0.2)

@@ -28,15 +28,17 @@ class ChangingTable:
     deletes. One transaction in ten is rolled back.
 
     The table is created on `server` with `rows` initial rows, and `seed` determines the changes. If
-    `texts` is true, the keys are strings in a collation that only the server knows.
+    `string_keys` is true, the keys are strings in a collation that only the server knows.
     """
 
-    def __init__(self, server: DatabaseServer, rows: int, seed: int, texts: bool = False) -> None:
+    def __init__(
+        self, server: DatabaseServer, rows: int, seed: int, string_keys: bool = False
+    ) -> None:
         self.server = server
         self.rows = rows
-        self.texts = texts
+        self.string_keys = string_keys
         collation = '"en-x-icu"' if server.kind == "postgresql" else "utf8mb4_unicode_ci"
-        key = f"varchar(40) COLLATE {collation}" if texts else "bigint"
+        key = f"varchar(40) COLLATE {collation}" if string_keys else "bigint"
         columns = f"id {key} PRIMARY KEY, g int, a bigint, b numeric(20, 4), s varchar(60)"
         self.name = server.new_table(columns)
         if server.kind == "postgresql":
@@ -50,7 +52,7 @@ class ChangingTable:
 
     def key(self, number: int) -> Any:
         """Return the key for a number. String keys mix letter case and accents."""
-        return f"{random.Random(number).choice('aBÄzé_')}{number}" if self.texts else number
+        return f"{random.Random(number).choice('aBÄzé_')}{number}" if self.string_keys else number
 
     @property
     def transactions(self) -> int:

@@ -45,7 +45,7 @@ class Copy:
         self.table = table
         self._directory = directory / "joined"
         server = table.server
-        key = "varchar(40)" if table.texts else "bigint"
+        key = "varchar(40)" if table.string_keys else "bigint"
         columns = "g int, a bigint, b numeric(20, 4), s varchar(60)"
         self._copy = server.new_table(f"id {key} PRIMARY KEY, {columns}")
         self._sums = server.new_table("g int PRIMARY KEY, n bigint, a bigint, b numeric(38, 4)")
@@ -69,7 +69,7 @@ class Copy:
         self.client = env.execute_async("changes")
 
     def _declare(self, tables: StreamTableEnvironment) -> None:
-        server, key = self.table.server, "STRING" if self.table.texts else "BIGINT"
+        server, key = self.table.server, "STRING" if self.table.string_keys else "BIGINT"
         login = f"'username' = 'flow', 'password' = '{server.password}'"
         columns = f"id {key}, g INT, a BIGINT, b DECIMAL(20, 4), s STRING"
         for name in ("changing", "followed"):  # each table has its own source

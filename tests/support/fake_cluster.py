@@ -36,7 +36,7 @@ CHECKPOINTS = JobCheckpointSettings(
     shared=True,
     inline_bytes_max=20_480,
     retained=1,
-    shown=10,
+    history_size=10,
     retention=ExternalizedCheckpointRetention.DELETE_ON_CANCELLATION,
     savepoint="",
 )
@@ -165,7 +165,7 @@ class FakeCluster:
             for connection, data in sent:
                 self.messages_sent += 1
                 self.bytes_sent += len(data)
-                self._told(connection, pb.ToTaskManager.FromString(data))
+                self._handle_job_manager_message(connection, pb.ToTaskManager.FromString(data))
 
     def _store(self, command: jobs.UseStorage) -> None:
         answer: storing.StorageAnswer
@@ -188,7 +188,7 @@ class FakeCluster:
         message.epoch = self.plane.epoch
         self._answers.append((connection, message.SerializeToString()))
 
-    def _told(self, connection: int, message: pb.ToTaskManager) -> None:
+    def _handle_job_manager_message(self, connection: int, message: pb.ToTaskManager) -> None:
         match message.WhichOneof("message"):
             case "allocate_slot":
                 self._allocate(connection, message.allocate_slot)

@@ -320,7 +320,10 @@ class Hadoop:
         """Describe the remaining containers, processes, directories and files of an application."""
         return [
             *(f"container {container['id']}" for container in self.containers(application_id)),
-            *(f"process {_told(process)}" for process in self.processes(application_id)),
+            *(
+                f"process {_describe_process(process)}"
+                for process in self.processes(application_id)
+            ),
             *(f"directory {directory}" for directory in self._unexpected_staging(application_id)),
             # The nodes' /tmp directories, if scripts/hadoop started this cluster.
             *map(str, self.conf_dir.parent.glob("data/node*/tmp/flowyarn*")),
@@ -371,7 +374,7 @@ def _in_the_end(left: Callable[[], T], timeout: float) -> T:
 _STAGING = (".skein", ".flowyarn")
 
 
-def _told(process: psutil.Process) -> str:
+def _describe_process(process: psutil.Process) -> str:
     """Describe a process, including its container and parent."""
     try:
         container = process.environ().get("CONTAINER_ID")

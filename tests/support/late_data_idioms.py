@@ -309,7 +309,7 @@ def matched(numbers: DataStream) -> DataStream:
 # -------------------------------------------------------------------------------------- state
 
 
-class Kept(KeyedProcessFunction):
+class StoreInState(KeyedProcessFunction):
     """A function that stores a record in every kind of state and emits it when a timer fires."""
 
     def __init__(self) -> None:
@@ -345,11 +345,11 @@ class Kept(KeyedProcessFunction):
         yield found[0]
 
 
-def kept_in_state(numbers: DataStream) -> DataStream:
-    return numbers.key_by(itself).process(Kept())
+def stored_in_state(numbers: DataStream) -> DataStream:
+    return numbers.key_by(itself).process(StoreInState())
 
 
-def kept_in_broadcast_state(numbers: DataStream) -> DataStream:
+def stored_in_broadcast_state(numbers: DataStream) -> DataStream:
     class Function(KeyedBroadcastProcessFunction):
         def __init__(self) -> None:
             self.give = Habit()
@@ -390,6 +390,6 @@ STEPS: list[Callable[[DataStream], DataStream]] = [
     interval_joined,
     window_joined,
     matched,
-    kept_in_state,
-    kept_in_broadcast_state,
+    stored_in_state,
+    stored_in_broadcast_state,
 ]

@@ -73,7 +73,7 @@ def test_entry_points_do_not_import_heavy_modules(code: str, forbidden: set[str]
         {
             place.partition(":")[0]
             for plugins in (connectors._CONNECTORS, formats._FORMATS)
-            for place in plugins.own.values()
+            for place in plugins.builtin.values()
         }
     ),
 )
@@ -163,8 +163,10 @@ def test_public_methods_have_own_or_inherited_docstring() -> None:
                 elif not private and not decorators & {"overload", f"{method.name}.setter"}:
                     silent.append((node.name, method.name))
 
-    def told(name: str, method: str) -> bool:
+    def is_documented(name: str, method: str) -> bool:
         above = bases.get(name, set()) - {name}
-        return method in documented.get(name, ()) or any(told(base, method) for base in above)
+        return method in documented.get(name, ()) or any(
+            is_documented(base, method) for base in above
+        )
 
-    assert [where for where in silent if not told(*where)] == []
+    assert [where for where in silent if not is_documented(*where)] == []

@@ -139,24 +139,24 @@ class CheckpointCoordinator:
                 self._complete_id = event.restored_id
                 self._input_ended = False
                 self._due_ms = event.at_ms + self._settings.interval_ms
-                self._go_on(event.at_ms)
+                self._schedule_next(event.at_ms)
             case Stopped():
                 self._stop(event.reason)
             case TimerFired():
                 self._timer_fired(event.at_ms)
             case SavepointRequested():
-                self._asked(event)
+                self._on_savepoint_requested(event)
             case CheckpointRequested():
                 self._due_ms = min(self._due_ms, event.at_ms + self._settings.min_pause_ms)
-                self._go_on(event.at_ms)
+                self._schedule_next(event.at_ms)
             case InputEnded():
                 self._input_ended = True
                 self._due_ms = event.at_ms
-                self._go_on(event.at_ms)
+                self._schedule_next(event.at_ms)
             case _:
                 pending = self.pending
                 if pending is not None and pending.checkpoint_id == event.checkpoint_id:
-                    self._answered(pending, event)
+                    self._on_response(pending, event)
         commands, self._commands = self._commands, []
         return commands
 
@@ -167,7 +167,7 @@ class CheckpointCoordinator:
 
     # ---------------------------------------------------------------------------------- triggering
 
-    def _go_on(self, at_ms: int) -> None:
+    def _schedule_next(self, at_ms: int) -> None:
         """Start the next savepoint or checkpoint if it is due, or set the timer for it."""
         if self._job is None or self.pending is not None:
             return
@@ -198,16 +198,16 @@ class CheckpointCoordinator:
     def _timer_fired(self, at_ms: int) -> None:
         pending = self.pending
         if pending is None:
-            self._go_on(at_ms)
+            self._schedule_next(at_ms)
         elif not pending.publishing:
             left_ms = pending.started_ms + self._settings.timeout_ms - at_ms
             if left_ms > 0:  # the timer was restarted after this event had been sent
                 self._commands.append(StartTimer(self._timer, left_ms))
             else:
                 late = tuple(task for task in pending.job.tasks if task not in pending.snapshots)
-                self._failed(pending, self._waited_for(pending), at_ms, late)
+                self._failed(pending, self._timeout_message(pending), at_ms, late)
 
-    def _asked(self, event: SavepointRequested) -> None:
+    def _on_savepoint_requested(self, event: SavepointRequested) -> None:
         if self._job is None:
             reason = "not all tasks are running"
             self._commands.append(SavepointEnded(event.savepoint, reason))
@@ -215,11 +215,11 @@ class CheckpointCoordinator:
         self._savepoints.append(event.savepoint)
         if event.savepoint.drain:
             self._commands.append(EndSources(self._job.sources))
-        self._go_on(event.at_ms)
+        self._schedule_next(event.at_ms)
 
     # ----------------------------------------------------------------------------------- responses
 
-    def _answered(self, pending: PendingCheckpoint, event: Event) -> None:
+    def _on_response(self, pending: PendingCheckpoint, event: Event) -> None:
         match event:
             case Published() if pending.publishing:
                 self._published(pending, event)
@@ -302,7 +302,7 @@ class CheckpointCoordinator:
         if drains and self._settings.on_demand:
             reason += "; the job's input has ended, so the job finishes without a savepoint"
             drains = False
-        self._give_up(pending, reason)
+        self._abort(pending, reason)
         if drains:
             # The sources were drained for the savepoint, and only a restart can resume them.
             self._commands.append(FailJob(f"stop-with-savepoint failed: {reason}", late))
@@ -318,7 +318,7 @@ class CheckpointCoordinator:
                 return
         self._pause(pending, at_ms)
 
-    def _give_up(self, pending: PendingCheckpoint, reason: str) -> None:
+    def _abort(self, pending: PendingCheckpoint, reason: str) -> None:
         self.pending = None
         self._commands.append(Notify(pending.checkpoint_id, completed=False, reason=reason))
         if pending.savepoint is not None:
@@ -331,11 +331,11 @@ class CheckpointCoordinator:
         else:
             next_ms = pending.started_ms + settings.interval_ms
             self._due_ms = max(next_ms, at_ms + settings.min_pause_ms)
-        self._go_on(at_ms)
+        self._schedule_next(at_ms)
 
     def _stop(self, reason: str) -> None:
         if self.pending is not None:
-            self._give_up(self.pending, reason)
+            self._abort(self.pending, reason)
         self._end(reason)
 
     def _end(self, reason: str) -> None:
@@ -348,7 +348,7 @@ class CheckpointCoordinator:
             self._commands.append(SavepointEnded(savepoint, reason))
         self._savepoints.clear()
 
-    def _waited_for(self, pending: PendingCheckpoint) -> str:
+    def _timeout_message(self, pending: PendingCheckpoint) -> str:
         """Return the timeout message, which names the participants that have not responded."""
         missing = waits_for(
             pending.job, pending.directory_made, pending.coordinators, pending.snapshots

@@ -13,7 +13,7 @@ from pathlib import Path
 logger = logging.getLogger(__name__)
 
 
-def limit_leftovers(directory: Path, bytes_max: int, newest: str) -> None:
+def limit_retained_checkpoints(directory: Path, bytes_max: int, newest: str) -> None:
     """Delete retained checkpoints, oldest job first, until the rest fit in `bytes_max`.
 
     Args:

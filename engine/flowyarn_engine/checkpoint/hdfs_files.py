@@ -29,18 +29,18 @@ class HdfsFiles:
         """
         if self.exists(path):
             raise hdfs.HdfsExistsError(f"{path} already exists on HDFS")
-        self._ask("mkdirs", path, self._parent_mode(path), False)
+        self._call("mkdirs", path, self._parent_mode(path), False)
 
     def make_directories(self, path: str, mode: int | None = None) -> None:
         """Create a directory and its missing parents. `mode` applies only if it is new."""
         if mode is None:
-            self._ask("mkdirs", path, 0o755, True)
+            self._call("mkdirs", path, 0o755, True)
         else:
-            self._ask("mkdirs", _parent(path), 0o755, True)
-            self._ask("mkdirs", path, mode, False)
+            self._call("mkdirs", _parent(path), 0o755, True)
+            self._call("mkdirs", path, mode, False)
 
     def _parent_mode(self, path: str) -> int:
-        return int(self._ask("get_file_info", _parent(path)).permission) & 0o775
+        return int(self._call("get_file_info", _parent(path)).permission) & 0o775
 
     def create(self, path: str, data: bytes) -> None:
         """Write a new file and wait for its replicas to complete. The path must not exist."""
@@ -49,8 +49,11 @@ class HdfsFiles:
 
     def rename(self, source: str, target: str) -> None:
         """Atomically rename a file or directory. The target must not exist."""
-        client, paths = hdfs.filesystem(target).client, (_plain(source), _plain(target))
-        self._answer(target, lambda: client.rename(*paths, False))
+        client, paths = (
+            hdfs.filesystem(target).client,
+            (_strip_scheme(source), _strip_scheme(target)),
+        )
+        self._run_request(target, lambda: client.rename(*paths, False))
 
     def move_away(self, path: str, target: str) -> None:
         """Rename a path before its deletion."""
@@ -58,12 +61,12 @@ class HdfsFiles:
 
     def remove(self, path: str) -> None:
         """Delete a file, or a directory recursively. Ignore a missing path."""
-        self._ask("delete", path, True)
+        self._call("delete", path, True)
 
     def exists(self, path: str) -> bool:
         """Return whether the path exists."""
         try:
-            self._ask("get_file_info", path)
+            self._call("get_file_info", path)
         except hdfs.HdfsNotFoundError:
             return False
         return True
@@ -72,9 +75,9 @@ class HdfsFiles:
         """Return the entry names of a directory, or an empty list if it does not exist."""
         client = hdfs.filesystem(path).client
         try:
-            statuses = remote.answer(
+            statuses = remote.call_with_timeout(
                 path,
-                lambda: hdfs.twice(lambda: list(client.list_status(_plain(path)))),
+                lambda: hdfs.retry_once(lambda: list(client.list_status(_strip_scheme(path)))),
                 self._timeout,
             )
         except hdfs.HdfsNotFoundError:
@@ -92,32 +95,32 @@ class HdfsFiles:
 
         mode = self._parent_mode(path) & 0o644
         options = WriteOptions(overwrite=False, create_parent=False, permission=mode)
-        return remote.writer(path, self._ask("create", path, options), self._timeout)
+        return remote.writer(path, self._call("create", path, options), self._timeout)
 
     def open(self, path: str) -> BinaryIO:
         """Open a seekable file for reading."""
-        return remote.reader(path, self._ask("read", path), self._timeout)
+        return remote.reader(path, self._call("read", path), self._timeout)
 
-    def _ask(self, method: str, path: str, *arguments: Any) -> Any:
+    def _call(self, method: str, path: str, *arguments: Any) -> Any:
         call = getattr(hdfs.filesystem(path).client, method)
 
         def ask() -> Any:
-            return call(_plain(path), *arguments)
+            return call(_strip_scheme(path), *arguments)
 
         # Calls are retried if the response is lost, except for `create`. Its retry would mistake
         # the file of the first attempt for another client's file.
-        work = ask if method == "create" else lambda: hdfs.twice(ask)
-        return self._answer(path, work)
+        work = ask if method == "create" else lambda: hdfs.retry_once(ask)
+        return self._run_request(path, work)
 
-    def _answer(self, path: str, request: Callable[[], Any]) -> Any:
-        return hdfs.after_safe_mode(lambda: remote.answer(path, request, self._timeout))
+    def _run_request(self, path: str, request: Callable[[], Any]) -> Any:
+        return hdfs.after_safe_mode(lambda: remote.call_with_timeout(path, request, self._timeout))
 
 
 def _parent(path: str) -> str:
     return path.rstrip("/").rpartition("/")[0] + "/"
 
 
-def _plain(path: str) -> str:
+def _strip_scheme(path: str) -> str:
     """Return the path without its scheme and host."""
     plain: str = hdfs.filesystem(path)._strip_protocol(path)
     return plain

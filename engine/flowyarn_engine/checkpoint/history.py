@@ -88,7 +88,7 @@ class CheckpointRecord(Struct, eq=False):
         missing = waits_for(self.job, self.directory_made, self.coordinators, self.parts)
         return missing or "its metadata to be written"
 
-    def answered(self, event: DirectoryCreated | CoordinatorSnapshot | Acknowledged) -> None:
+    def record_response(self, event: DirectoryCreated | CoordinatorSnapshot | Acknowledged) -> None:
         """Record a response. Duplicate acknowledgements and those of unknown tasks are ignored."""
         match event:
             case DirectoryCreated():
@@ -122,7 +122,7 @@ class CheckpointHistory:
     """The checkpoint history of one job.
 
     Args:
-        shown: The number of individual checkpoints to remember (`web.checkpoints.history`).
+        history_size: The number of individual checkpoints to remember (`web.checkpoints.history`).
         retained: The number of completed checkpoints that the store retains.
 
     Attributes:
@@ -135,9 +135,9 @@ class CheckpointHistory:
         spread: (stored bytes, state bytes, duration in ms) of the latest completed checkpoints.
     """
 
-    def __init__(self, shown: int = 10, retained: int = 1) -> None:
+    def __init__(self, history_size: int = 10, retained: int = 1) -> None:
         self.in_progress: CheckpointRecord | None = None
-        self.checkpoints: deque[CheckpointRecord] = deque(maxlen=shown)
+        self.checkpoints: deque[CheckpointRecord] = deque(maxlen=history_size)
         self.completed = self.failed = self.restored_count = 0
         self.last_completed: CheckpointRecord | None = None
         self.last_savepoint: CheckpointRecord | None = None
@@ -159,17 +159,17 @@ class CheckpointHistory:
             case DirectoryCreated() | CoordinatorSnapshot() | Acknowledged():
                 record = self.in_progress
                 if record is not None and record.checkpoint_id == event.checkpoint_id:
-                    record.answered(event)
+                    record.record_response(event)
             case Started():
                 self._job = event
             case Published():
-                self._complete_after_all(event.checkpoint_id)
+                self._mark_completed_late(event.checkpoint_id)
         if not isinstance(event, DirectoryCreated | CoordinatorSnapshot):
             self._now_ms = event.at_ms
         for command in commands:
             match command:
                 case MakeDirectory():
-                    self._begun(command)
+                    self._on_started(command)
                 case Notify():
                     self._ended(command)
                 case Sweep():
@@ -179,9 +179,9 @@ class CheckpointHistory:
         """Record that the job was restored from a checkpoint."""
         self.restored_count += 1
         self.restores.append(Restored(checkpoint_id, at_ms, path, is_savepoint))
-        self._complete_after_all(checkpoint_id)
+        self._mark_completed_late(checkpoint_id)
 
-    def _complete_after_all(self, checkpoint_id: int) -> None:
+    def _mark_completed_late(self, checkpoint_id: int) -> None:
         """Mark a checkpoint as completed that was recorded as failed.
 
         If the job stops while a checkpoint is being published, only the store knows the outcome.
@@ -193,7 +193,7 @@ class CheckpointHistory:
                 if self.last_failed is record:
                     self.last_failed = None
 
-    def _begun(self, command: MakeDirectory) -> None:
+    def _on_started(self, command: MakeDirectory) -> None:
         assert self._job is not None, "a checkpoint cannot start before the job has started"
         savepoint = command.savepoint if command.savepoint and command.savepoint.directory else None
         record = CheckpointRecord(command.checkpoint_id, self._job, savepoint, self._now_ms)

@@ -13,7 +13,7 @@ from flowyarn_engine.checkpoint import remote
 
 #: Object stores have no directories. This empty marker file represents an empty directory, and
 #: `names` omits it.
-_MARK: Final = ".directory"
+_DIRECTORY_MARKER: Final = ".directory"
 
 T = TypeVar("T")
 
@@ -38,16 +38,16 @@ class ObjectFiles:
 
     def make_directory(self, path: str) -> None:
         """Create a directory. The path must not exist."""
-        self.create(join(path, _MARK), b"", new=path)
+        self.create(join(path, _DIRECTORY_MARKER), b"", new=path)
 
     def make_directories(self, path: str, mode: int | None = None) -> None:
         """Create a directory, and implicitly its parents. `mode` is ignored."""
-        self._ask(join(path, _MARK), lambda files, mark: files.pipe_file(mark, b""))
+        self._call(join(path, _DIRECTORY_MARKER), lambda files, mark: files.pipe_file(mark, b""))
 
     def create(self, path: str, data: bytes, new: str = "") -> None:
         """Write a file in one request. The path `new`, by default `path`, must not exist."""
         self._check_new(new or path)
-        self._ask(path, lambda files, plain: files.pipe_file(plain, data))
+        self._call(path, lambda files, plain: files.pipe_file(plain, data))
 
     def rename(self, source: str, target: str) -> None:
         """Rename a file, or a directory file by file. The target must not exist."""
@@ -62,7 +62,7 @@ class ObjectFiles:
                 files.cp_file(file, new + file[len(old) :])
                 files.rm_file(file)
 
-        self._ask(source, move)
+        self._call(source, move)
 
     def move_away(self, path: str, target: str) -> None:
         """Delete a file or directory directly, because renaming would copy its contents."""
@@ -81,17 +81,17 @@ class ObjectFiles:
             except FileNotFoundError:
                 return
 
-        self._ask(path, remove)
+        self._call(path, remove)
 
     def exists(self, path: str) -> bool:
         """Return whether the path exists."""
-        return self._ask(path, lambda files, plain: bool(files.exists(plain)))
+        return self._call(path, lambda files, plain: bool(files.exists(plain)))
 
     def names(self, path: str) -> list[str]:
         """Return the entry names of a directory, or an empty list if it does not exist."""
-        return sorted(set(self._listed(path)) - {_MARK})
+        return sorted(set(self._list_entries(path)) - {_DIRECTORY_MARKER})
 
-    def _listed(self, path: str) -> list[str]:
+    def _list_entries(self, path: str) -> list[str]:
         def listed(files: Any, plain: str) -> list[str]:
             try:
                 entries = files.ls(plain, detail=False)
@@ -99,11 +99,11 @@ class ObjectFiles:
                 return []
             return [entry.rstrip("/").rpartition("/")[2] for entry in entries]
 
-        return self._ask(path, listed)
+        return self._call(path, listed)
 
     def _check_new(self, path: str) -> None:
         directory, _, name = path.rpartition("/")
-        entries = self._listed(directory)
+        entries = self._list_entries(directory)
         if not entries:
             raise ClusterError(f"{directory} does not exist", detail=f"cannot write {path}")
         if name in entries:
@@ -111,20 +111,20 @@ class ObjectFiles:
 
     def read(self, path: str) -> bytes:
         """Return the contents of a file."""
-        return self._ask(path, lambda files, plain: bytes(files.cat_file(plain)))
+        return self._call(path, lambda files, plain: bytes(files.cat_file(plain)))
 
     def open_new(self, path: str) -> BinaryIO:
         """Open a new file for writing. The path must not exist, and the file appears on close."""
         self._check_new(path)
-        file = self._ask(path, lambda files, plain: files.open(plain, "wb"))
+        file = self._call(path, lambda files, plain: files.open(plain, "wb"))
         return remote.writer(path, file, self._timeout)
 
     def open(self, path: str) -> BinaryIO:
         """Open a seekable file for reading."""
-        file = self._ask(path, lambda files, plain: files.open(plain, "rb"))
+        file = self._call(path, lambda files, plain: files.open(plain, "rb"))
         return remote.reader(path, file, self._timeout)
 
-    def _ask(self, path: str, call: Callable[[Any, str], T]) -> T:
+    def _call(self, path: str, call: Callable[[Any, str], T]) -> T:
         files = hdfs.filesystem(path)
 
         def asked() -> T:
@@ -132,4 +132,4 @@ class ObjectFiles:
             files.invalidate_cache()
             return call(files, files._strip_protocol(path))
 
-        return remote.answer(path, asked, self._timeout)
+        return remote.call_with_timeout(path, asked, self._timeout)

@@ -18,7 +18,7 @@ _BUFFER_BYTES: Final = 1024 * 1024
 T = TypeVar("T")
 
 
-def answer(path: str, call: Callable[[], T], timeout: float = TIMEOUT) -> T:
+def call_with_timeout(path: str, call: Callable[[], T], timeout: float = TIMEOUT) -> T:
     """Run a call to the file system of `path` with a timeout, and return its result.
 
     The call runs in its own thread, which is abandoned on a timeout. The request may still be
@@ -102,29 +102,31 @@ class _RemoteFile(io.RawIOBase):
         return self.tell()
 
     def readinto(self, buffer: Any) -> int:
-        data = self._ask("read", len(buffer))
+        data = self._call("read", len(buffer))
         buffer[: len(data)] = data
         return len(data)
 
     def write(self, data: Any) -> int:
         # Copy the data, because a call that timed out continues in its thread while the caller
         # reuses the buffer.
-        self._ask("write", bytes(data))
+        self._call("write", bytes(data))
         return len(data)
 
     def close(self) -> None:
         if not self.closed:
             try:
                 if self._failure is None:
-                    self._ask("close")
+                    self._call("close")
             finally:
                 super().close()
 
-    def _ask(self, method: str, *arguments: Any) -> Any:
+    def _call(self, method: str, *arguments: Any) -> Any:
         self._check()
         file = self._file
         try:
-            return answer(self._path, lambda: getattr(file, method)(*arguments), self._timeout)
+            return call_with_timeout(
+                self._path, lambda: getattr(file, method)(*arguments), self._timeout
+            )
         except FlowyarnError as error:
             self._failure = error
             # Libraries close a file when its last reference is dropped, which can also hang. Drop

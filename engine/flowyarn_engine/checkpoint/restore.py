@@ -33,7 +33,7 @@ class Restore:
         self._checkpoint_id = metadata.checkpoint_id
         self._directory = directory
         self._placements: dict[str, list[TaskStateAssignment]] = {}
-        matched = self.operators = _taken(metadata, graph)
+        matched = self.operators = _match_operators(metadata, graph)
         for vertex in graph.vertices:
             for descriptor in vertex.operators:
                 operator = matched.get(descriptor.id)
@@ -66,7 +66,7 @@ class Restore:
             for operator in vertex.operators
         )
 
-    def of(self, vertex: JobVertex, subtask_index: int) -> TaskRestore | None:
+    def for_subtask(self, vertex: JobVertex, subtask_index: int) -> TaskRestore | None:
         """Return the initial state of a subtask, or None if the checkpoint has none for it."""
         placements = {
             operator.id: self._placements[operator.id][subtask_index]
@@ -93,7 +93,7 @@ class Restore:
         return restore
 
 
-def _taken(metadata: CheckpointMetadata, graph: JobGraph) -> dict[str, OperatorMetadata]:
+def _match_operators(metadata: CheckpointMetadata, graph: JobGraph) -> dict[str, OperatorMetadata]:
     """Return the operators of the checkpoint that match the job's operators by ID and kind.
 
     Without a uid, the ID derives from the position in the graph, where another program may have a

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 from flowyarn.errors import FlowyarnError, StateError
 from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint.files import LocalFiles, copy_files, files_of
-from flowyarn_engine.checkpoint.shared import directory_beside, name_of
+from flowyarn_engine.checkpoint.shared import name_of, shared_directory_of
 
 
 def check_files(checkpoint: str, paths: Iterable[str]) -> None:
@@ -43,7 +43,7 @@ class RestoredFiles:
 
     def __init__(self, directory: str, files: Iterable[str]) -> None:
         self._checkpoint = directory
-        self._directory = directory_beside(directory)
+        self._directory = shared_directory_of(directory)
         self._files = {name_of(file): file for file in files}
 
     @property

@@ -103,7 +103,9 @@ def to_restore(stored: Iterable[StoredCheckpoint], unreadable: Collection[int] =
     return None
 
 
-def kept_at_end(status: JobStatus, retention: ExternalizedCheckpointRetention) -> bool:
+def is_retained_on_termination(
+    status: JobStatus, retention: ExternalizedCheckpointRetention
+) -> bool:
     """Return whether the last checkpoint is retained when a job terminates with `status`."""
     if status is JobStatus.CANCELED:
         return retention is ExternalizedCheckpointRetention.RETAIN_ON_CANCELLATION
@@ -112,6 +114,6 @@ def kept_at_end(status: JobStatus, retention: ExternalizedCheckpointRetention) -
     return status is JobStatus.SUSPENDED
 
 
-def goes_on_from(directory: str) -> str:
+def resume_hint(directory: str) -> str:
     """Return the hint for resuming a terminated job from its retained checkpoint."""
     return f"the last checkpoint is retained; resume from it with `flow run -s {directory} ...`"

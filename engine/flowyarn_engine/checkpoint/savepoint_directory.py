@@ -15,7 +15,7 @@ from flowyarn.io.filesystems import absolute, join
 from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint.files import COPIES_MAX, PRIVATE, Files, copy_files, files_of
 from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata
-from flowyarn_engine.checkpoint.shared import SHARED, directory_beside, needed_by
+from flowyarn_engine.checkpoint.shared import SHARED, needed_by, shared_directory_of
 from flowyarn_engine.checkpoint.store import (
     CHECKPOINT,
     COMMITTED,
@@ -123,7 +123,7 @@ def find_savepoint(path: str) -> tuple[str, CheckpointMetadata]:
         missing = sorted(files_in(content) - set(entries))
         shared = needed_by(content)
         if shared:
-            existing = files.names(directory_beside(absolute(directory)))
+            existing = files.names(shared_directory_of(absolute(directory)))
             missing += [f"../{SHARED}/{entry}" for entry in sorted(shared.difference(existing))]
         if missing:
             raise StateError(

@@ -19,7 +19,7 @@ from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata
 SHARED: Final = "shared"
 
 
-def directory_beside(checkpoint: str) -> str:
+def shared_directory_of(checkpoint: str) -> str:
     """Return the directory of a checkpoint's shared files.
 
     Args:
@@ -39,7 +39,7 @@ def name_of(file: str) -> str:
     return file.partition("-")[2]
 
 
-class TakenFiles(NamedTuple):
+class SharedFileNames(NamedTuple):
     """The names of a task's files in the shared directory, keyed by original name.
 
     Attributes:
@@ -69,7 +69,7 @@ class StoredFiles:
         self._subtask = subtask
         self._stored = {restored_id: {name_of(file): file for file in files}}
 
-    def take(self, checkpoint_id: int, base_id: int, names: Iterable[str]) -> TakenFiles:
+    def take(self, checkpoint_id: int, base_id: int, names: Iterable[str]) -> SharedFileNames:
         """Register a checkpoint's files, and return their shared names and the files to store.
 
         Args:
@@ -87,4 +87,4 @@ class StoredFiles:
             if stored_id >= base_id
         }
         self._stored.setdefault(checkpoint_id, {}).update(files)
-        return TakenFiles(files, new)
+        return SharedFileNames(files, new)

@@ -103,7 +103,7 @@ def _shares(
         for index, section in sections:
             yield index, SectionAssignment(section, items=range(section.entries))
     elif distribution == LIST:
-        yield from _dealt_out([section for _, section in sections], parallelism)
+        yield from _split_evenly([section for _, section in sections], parallelism)
     elif distribution not in (UNION, BROADCAST):
         raise StateError(
             f"state {sections[0][1].name!r} of {operator.name} cannot be restored",
@@ -127,7 +127,7 @@ def _by_key_group(
             yield index, SectionAssignment(section, key_groups=assigned_groups)
 
 
-def _dealt_out(
+def _split_evenly(
     sections: list[StateSection], parallelism: int
 ) -> Iterator[tuple[int, SectionAssignment]]:
     """Split list entries into contiguous ranges per subtask that differ in size by at most 1."""

@@ -167,7 +167,7 @@ class CheckpointStore:
         complete = {checkpoint.checkpoint_id for checkpoint in stored if checkpoint.complete}
         self._delete_unneeded(complete.difference(old))
 
-    def _delete_unneeded(self, kept: Iterable[int]) -> None:
+    def _delete_unneeded(self, retained_ids: Iterable[int]) -> None:
         """Delete the shared files that no retained checkpoint refers to.
 
         No checkpoint is in progress, because the next directory is created only after this call.
@@ -176,7 +176,7 @@ class CheckpointStore:
         if not files:
             return
         needed: set[str] = set()
-        for checkpoint_id in kept:
+        for checkpoint_id in retained_ids:
             path = join(self.path(checkpoint_id), METADATA)
             needed |= needed_by(metadata.read(self._files.read(path), path))
         self._delete(join(SHARED, file) for file in files if file not in needed)

@@ -132,7 +132,7 @@ class CoordinatorHosts:
         host = self._hosts.get(job_id)
         if host is not None:
             host.stop(drain=False)
-            self._forget(job_id)
+            self._remove_host(job_id)
 
     def draining(
         self, job_id: str, cancelled: bool, keeps_checkpoints: bool = False
@@ -159,10 +159,10 @@ class CoordinatorHosts:
             elif cancelled:
                 reason = SUSPEND if keeps_checkpoints else CANCEL
                 host.send(pb.ToSlot(shutdown=pb.Shutdown(reason=reason)))
-                self._draining.carry_out(StartTimer((CANCEL, job_id), CANCEL_TIMEOUT_MS))
+                self._draining.execute(StartTimer((CANCEL, job_id), CANCEL_TIMEOUT_MS))
             else:
                 host.stop(drain=True)
-                self._draining.carry_out(StartTimer((DRAIN, job_id), DRAIN_TIMEOUT_MS))
+                self._draining.execute(StartTimer((DRAIN, job_id), DRAIN_TIMEOUT_MS))
 
         return drain
 
@@ -191,14 +191,14 @@ class CoordinatorHosts:
         """Handle a host that has stopped, or that must stop because a coordinator failed."""
         if self._closed:
             return
-        host = self._forget(job_id)
+        host = self._remove_host(job_id)
         if host is not None and reason is not None:
             host.stop(drain=False)
         self._on_end(job_id, reason)
 
-    def _forget(self, job_id: str) -> CoordinatorHost | None:
+    def _remove_host(self, job_id: str) -> CoordinatorHost | None:
         for reason in (DRAIN, CANCEL):
-            self._draining.carry_out(StopTimer((reason, job_id)))
+            self._draining.execute(StopTimer((reason, job_id)))
         self._starts.pop(job_id, None)
         return self._hosts.pop(job_id, None)
 

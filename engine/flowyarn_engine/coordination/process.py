@@ -85,7 +85,7 @@ class JobCoordinatorHost:
         """Stop the host, after it has completed its pending work if `drain` is true."""
         self.send(pb.ToSlot(shutdown=pb.Shutdown(reason=DRAIN if drain else "")))
         if not drain:
-            self._process.leave(self, at_once=True)
+            self._process.leave(self, immediately=True)
 
 
 class _Process:
@@ -96,7 +96,7 @@ class _Process:
         self._launcher = launcher
         self._sinks = sinks
         self._hosts: dict[int, JobCoordinatorHost] = {}
-        self._hosts_made = 0
+        self._hosts_created = 0
         self._waiting: list[pb.ToSlot] = []
         self._slot: ProcessSlot | None = None
         self._killed = False
@@ -113,14 +113,14 @@ class _Process:
                 tmp_dir = self._launcher.tmp_dir
                 self._directory = Path(tempfile.mkdtemp("", "flowyarn-coordinators-", tmp_dir))
                 self._launcher.remove_at_end(self._directory)
-            self._hosts_made += 1
-            directory = self._directory / str(self._hosts_made)
+            self._hosts_created += 1
+            directory = self._directory / str(self._hosts_created)
             _write_files(directory, start, blobs)
         except OSError as error:
             if not self._hosts:
                 self._remove_directory()
             raise _cannot_start(error) from error
-        host = JobCoordinatorHost(self, self._hosts_made, directory, on_message, on_end)
+        host = JobCoordinatorHost(self, self._hosts_created, directory, on_message, on_end)
         self._hosts[host.number] = host
         if self._start_task is None:
             self._start_task = asyncio.ensure_future(self._start(start))
@@ -150,8 +150,10 @@ class _Process:
         else:
             self._slot.send(message)
 
-    def leave(self, host: JobCoordinatorHost, *, at_once: bool) -> None:
-        """Remove a host. After the last host, stop the process, or kill it if `at_once` is true."""
+    def leave(self, host: JobCoordinatorHost, *, immediately: bool) -> None:
+        """Remove a host. After the last host, stop the process, or kill it if `immediately` is
+        true.
+        """
         if self._hosts.pop(host.number, None) is None:
             return
         # The process itself also uses the first job's directory, so keep that until the process
@@ -161,7 +163,7 @@ class _Process:
         if self._hosts:
             return
         self.is_ending = True
-        if not at_once:
+        if not immediately:
             self.send(pb.ToSlot(shutdown=pb.Shutdown(reason=DRAIN)))
             return
         self._killed = True
@@ -178,11 +180,11 @@ class _Process:
         if message.from_host.HasField("message"):
             host.on_message(message.from_host.message)
         else:
-            self.leave(host, at_once=False)
+            self.leave(host, immediately=False)
             host.on_end(None)
 
-    def _on_end(self, how: str) -> None:
-        message = f"the job's coordinator process exited: {how}"
+    def _on_end(self, exit_description: str) -> None:
+        message = f"the job's coordinator process exited: {exit_description}"
         self._all_ended(
             self._failure or pb.Failure(error_class="CoordinatorError", message=message)
         )

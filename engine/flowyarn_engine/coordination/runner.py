@@ -85,12 +85,12 @@ class _Context:
         #: attempt.
         self._attempts: dict[int, tuple[int, int]] = {}
         #: The ID of the last checkpoint for which the coordinator took a snapshot.
-        self._cut = restored_id
+        self._last_snapshot_id = restored_id
         #: Subtask -> the events retained for replay, each with the ID of the preceding snapshot.
         self._sent: dict[int, deque[tuple[int, bytes]]] = {}
         #: Subtask -> the ID of the snapshot that preceded the last event evicted from `_sent`.
-        self._forgotten: dict[int, int] = {}
-        self.remembers = False
+        self._evicted: dict[int, int] = {}
+        self.retains_events = False
 
     @property
     def task_name(self) -> str:
@@ -99,11 +99,11 @@ class _Context:
 
     def send_event(self, subtask_index: int, payload: bytes) -> None:
         """Send an event to a subtask if it is running, and retain it if replay is enabled."""
-        if self.remembers:
+        if self.retains_events:
             sent = self._sent.setdefault(subtask_index, deque(maxlen=SENT_MAX))
             if len(sent) == SENT_MAX:
-                self._forgotten[subtask_index] = sent[0][0]
-            sent.append((self._cut, payload))
+                self._evicted[subtask_index] = sent[0][0]
+            sent.append((self._last_snapshot_id, payload))
         if subtask_index in self._attempts:
             self._send(subtask_index, payload)
 
@@ -113,12 +113,12 @@ class _Context:
         Raises:
             ClusterError: If some of those events are no longer retained.
         """
-        if self._forgotten.get(subtask_index, -1) >= restored_id:
+        if self._evicted.get(subtask_index, -1) >= restored_id:
             raise ClusterError(
                 f"subtask {subtask_index} cannot be restarted individually",
                 detail=f"it received more than {SENT_MAX:,} splits since the last checkpoint",
             )
-        self._attempts[subtask_index] = attempt, self._cut
+        self._attempts[subtask_index] = attempt, self._last_snapshot_id
         for snapshot_id, payload in self._sent.get(subtask_index, ()):
             if snapshot_id >= restored_id:
                 self._send(subtask_index, payload)
@@ -129,7 +129,7 @@ class _Context:
 
     def on_snapshot_taken(self, checkpoint_id: int) -> None:
         """Record that the coordinator has taken its snapshot for a checkpoint."""
-        self._cut = checkpoint_id
+        self._last_snapshot_id = checkpoint_id
 
     def complete(self, checkpoint_id: int) -> None:
         """Discard the events before a completed checkpoint, which no subtask will need again."""
@@ -145,7 +145,9 @@ class _Context:
             subtask_index=subtask_index,
             attempt_number=attempt,
             payload=payload,
-            after_checkpoint=self._cut if self._cut > snapshot_before_attempt else 0,
+            after_checkpoint=self._last_snapshot_id
+            if self._last_snapshot_id > snapshot_before_attempt
+            else 0,
         )
         self._runner.send(pb.FromSlot(operator_event=event))
 
@@ -282,9 +284,9 @@ class CoordinatorRunner:
     def _start_all(self, message: pb.StartCoordinators) -> None:
         for spec in message.coordinators:
             self._start(spec, message)
-        outlive = all(context.remembers for context in self._contexts.values())
+        outlive = all(context.retains_events for context in self._contexts.values())
         ready = pb.CoordinatorsReady(outlive=outlive)
-        self._say_when_settled(pb.FromSlot(coordinators_ready=ready))
+        self._send_when_settled(pb.FromSlot(coordinators_ready=ready))
 
     def _start(self, spec: pb.CoordinatorSpec, message: pb.StartCoordinators) -> None:
         context = self._contexts[spec.operator_id] = _Context(
@@ -298,7 +300,7 @@ class CoordinatorRunner:
             coordinator.start(spec.restore or None)
             if message.recover:
                 coordinator.recover(list(spec.committables), message.committed)
-            context.remembers = coordinator.outlives_subtasks
+            context.retains_events = coordinator.outlives_subtasks
 
         self.within(spec.operator_id, start)
 
@@ -324,7 +326,7 @@ class CoordinatorRunner:
             committables = list(operator.committables)
             self.within(operator.operator_id, partial(commit, committables, message.savepoint))
         committed = pb.Committed(checkpoint_id=message.checkpoint_id)
-        self._say_when_settled(pb.FromSlot(committed=committed))
+        self._send_when_settled(pb.FromSlot(committed=committed))
 
     def _end(self, reason: str) -> None:
         for operator_id, coordinator in self._coordinators.items():
@@ -332,12 +334,12 @@ class CoordinatorRunner:
             self.within(operator_id, partial(coordinator.end, reason == DRAIN))
         self._when_settled(partial(self._inbox.put, _STOP))
 
-    def _say_when_settled(self, message: pb.FromSlot) -> None:
-        def say() -> None:
+    def _send_when_settled(self, message: pb.FromSlot) -> None:
+        def send_unless_failed() -> None:
             if not self._has_failed:
                 self.send(message)
 
-        self._when_settled(say)
+        self._when_settled(send_unless_failed)
 
     def _when_settled(self, then: Callable[[], None]) -> None:
         """Call `then` once all coordinators have completed their pending work."""
@@ -389,7 +391,7 @@ def main(connection: socket.socket) -> int:
     except Exception as error:  # any error is reported to the JobManager
         control.send(failed(error))
         return 1
-    hosts: dict[int, _ThreadOfJob] = {}
+    hosts: dict[int, _JobThread] = {}
 
     def ask() -> None:
         question = pb.FromSlot(stood_still=pb.StoodStill())
@@ -401,10 +403,10 @@ def main(connection: socket.socket) -> int:
     while (message := control.receive()) is not None and message.HasField("for_host"):
         number, inner = message.for_host.host, message.for_host.message
         if inner.HasField("start"):
-            hosts[number] = _ThreadOfJob(inner.start, partial(_send_from, number, control.send))
+            hosts[number] = _JobThread(inner.start, partial(_send_from, number, control.send))
             hosts[number].start()
         elif inner.HasField("go_on"):
-            standstill.go_on()
+            standstill.resume()
         elif number in hosts:
             hosts[number].runner.deliver(inner)
         hosts = {number: host for number, host in hosts.items() if host.is_alive()}
@@ -424,7 +426,7 @@ def _send_from(host: int, send: Callable[[pb.FromSlot], None], message: pb.FromS
     send(pb.FromSlot(from_host=pb.FromHost(host=host, message=message)))
 
 
-class _ThreadOfJob(threading.Thread):
+class _JobThread(threading.Thread):
     """Runs the coordinators of one of the process's jobs."""
 
     def __init__(self, start: pb.StartSlot, send: Callable[[pb.FromSlot | None], None]) -> None:

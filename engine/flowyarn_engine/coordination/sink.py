@@ -45,43 +45,43 @@ class SinkCoordinator(OperatorCoordinator):
         #: Pending committables, in order. Accessed only by the coordinator's thread.
         self._open: list[bytes] = pickle.loads(restored) if restored else []
         #: Committables that the sink has deferred to commit them together with later results.
-        self._held_back: list[bytes] = []
+        self._deferred: list[bytes] = []
         self._complete_id = 0
         #: The writers' committables in the last completed checkpoint.
-        self._known: Sequence[bytes] = ()
+        self._checkpoint_committables: Sequence[bytes] = ()
         #: Committables that are in savepoints and may therefore be restored after the job ends.
         #: This includes those of a restored checkpoint, which may be a savepoint.
-        self._lasting: list[bytes] = []
+        self._savepoint_committables: list[bytes] = []
         #: Whether earlier attempts of the job may have left something to clean up.
-        self._has_past = False
+        self._has_earlier_attempts = False
         #: Without checkpointing: the committables received from each subtask, and the subtasks that
         #: have sent all of their committables.
         self._sent: dict[int, list[bytes]] = {}
-        self._through: set[int] = set()
+        self._finished_subtasks: set[int] = set()
         self._thread = _CommitterThread(self._sink, self.context.operator_name, self._failed)
 
     def recover(self, committables: Sequence[bytes], committed: bool) -> None:
         """Commit the pending committables and clean up unreferenced results."""
-        self._known = [*self._open, *committables]
-        self._lasting = list(self._known)
-        self._has_past = True
+        self._checkpoint_committables = [*self._open, *committables]
+        self._savepoint_committables = list(self._checkpoint_committables)
+        self._has_earlier_attempts = True
         self._open = []
         # A checkpoint may be marked as committed although the sink has deferred some results. Sinks
         # that can defer commits therefore commit again. They recognize results that are already
         # committed.
         if not committed or type(self._sink).defer_commit is not Sink.defer_commit:
-            self._commit(self._known)
+            self._commit(self._checkpoint_committables)
         self._clean_up()
 
     def commit(self, committables: Sequence[bytes], savepoint: bool = False) -> None:
-        previous, self._known = self._known, committables
+        previous, self._checkpoint_committables = self._checkpoint_committables, committables
         if savepoint:
-            self._lasting += committables
+            self._savepoint_committables += committables
         if self._sink.holds_back:
             # Until a task is notified that a checkpoint is complete, its next checkpoint repeats
             # the same committables.
             repeated = frozenset(previous)
-            committables = self._without_held_back(
+            committables = self._without_deferred(
                 [
                     committable
                     for committable in _results(committables)
@@ -90,11 +90,11 @@ class SinkCoordinator(OperatorCoordinator):
             )
         self._commit(committables)
 
-    def _without_held_back(self, committables: Sequence[bytes]) -> list[bytes]:
+    def _without_deferred(self, committables: Sequence[bytes]) -> list[bytes]:
         """Return the new and previously deferred committables that are due, and defer the rest."""
-        results = [*self._held_back, *committables]
+        results = [*self._deferred, *committables]
         deferred_flags = self._sink.defer_commit(_unpickled(results), self._complete_id)
-        self._held_back = [
+        self._deferred = [
             committable
             for committable, is_deferred in zip(results, deferred_flags, strict=True)
             if is_deferred
@@ -112,23 +112,23 @@ class SinkCoordinator(OperatorCoordinator):
 
     def snapshot(self, checkpoint_id: int) -> bytes | None:
         """Return the pickled pending and deferred committables, or None if there are none."""
-        left = self._open + self._held_back
+        left = self._open + self._deferred
         return pickle.dumps(left) if left else None
 
     def subtask_ready(self, subtask_index: int, attempt_number: int) -> None:
-        self._has_past = self._has_past or attempt_number > 0
+        self._has_earlier_attempts = self._has_earlier_attempts or attempt_number > 0
 
     def handle_event(self, subtask_index: int, payload: bytes) -> None:
         """Collect the committables that a subtask sends when checkpointing is disabled."""
         self._sent.setdefault(subtask_index, []).extend(pickle.loads(payload[1:]))
         if payload[:1] == LAST:
-            self._through.add(subtask_index)
+            self._finished_subtasks.add(subtask_index)
             if not self.blob.job_bounded:
                 # Do not wait for the end of an unbounded job, whose other tasks may never finish.
                 self._commit_sent()
 
     def _commit_sent(self) -> None:
-        if len(self._through) == self.context.parallelism:
+        if len(self._finished_subtasks) == self.context.parallelism:
             self._commit_all_sent()
 
     def _commit_all_sent(self) -> None:
@@ -139,17 +139,20 @@ class SinkCoordinator(OperatorCoordinator):
         """Commit the results that were waiting for the end of the job, then clean up."""
         if finished:  # a subtask that finished before the savepoint sends nothing
             self._commit_all_sent()
-        if self._held_back and not finished:
+        if self._deferred and not finished:
             self._thread.do(self._thread.hurry)
-        self._commit(self._held_back)
-        self._held_back = []
+        self._commit(self._deferred)
+        self._deferred = []
         # Stateful writers were interrupted. Their in-progress results must also become visible.
         if self._sink.shows_at_end and not (finished or self.context.keeps_checkpoints):
-            self._known = [*_results(self._known), *self._lasting]
+            self._checkpoint_committables = [
+                *_results(self._checkpoint_committables),
+                *self._savepoint_committables,
+            ]
         if (
-            self._has_past
+            self._has_earlier_attempts
             or not finished
-            or any(entry.startswith(OF_STATE) for entry in self._known)
+            or any(entry.startswith(OF_STATE) for entry in self._checkpoint_committables)
         ):
             self._clean_up()
         self._thread.do(self._thread.close_committer)
@@ -174,7 +177,7 @@ class SinkCoordinator(OperatorCoordinator):
     def _clean_up(self) -> None:
         name = sink_id(self.context.job_id, self.context.operator_id)
         run = self.context.run
-        self._thread.do(partial(self._thread.clean_up, name, self._known, run))
+        self._thread.do(partial(self._thread.clean_up, name, self._checkpoint_committables, run))
 
     def _failed(self, error: BaseException) -> None:
         self.context.call_later(0, partial(self.context.fail_job, error))
@@ -250,7 +253,7 @@ class _CommitterThread:
 
     def commit(self, data: Sequence[bytes]) -> None:
         """Commit, retrying with exponential backoff until done or stopped."""
-        committer = self._made()
+        committer = self._get_committer()
         committables: Sequence[Any] = _unpickled(data)
 
         def attempt() -> None:
@@ -272,7 +275,7 @@ class _CommitterThread:
             sleep=self._stopped.wait,
         )
 
-    def _made(self) -> Committer:
+    def _get_committer(self) -> Committer:
         if self._committer is None:
             self._committer = self._sink.create_committer()
             assert self._committer is not None, f"{type(self._sink).__name__} has no committer"
@@ -280,11 +283,13 @@ class _CommitterThread:
 
     def hurry(self) -> None:
         """Ask the committer to skip slow work, because the job is being canceled."""
-        self._made().hurry()
+        self._get_committer().hurry()
 
-    def clean_up(self, name: str, known: Sequence[bytes], run: str) -> None:
-        """Let the sink remove the results of this run and earlier runs that are not in `known`."""
-        items = _unpickled([entry.removeprefix(OF_STATE) for entry in known])
+    def clean_up(self, name: str, referenced: Sequence[bytes], run: str) -> None:
+        """Let the sink remove the results of this run and earlier runs that are not in
+        `referenced`.
+        """
+        items = _unpickled([entry.removeprefix(OF_STATE) for entry in referenced])
         self._sink.clean_up(name, items, partial(is_later, run=run))
 
     def close_committer(self) -> None:

@@ -38,7 +38,7 @@ class SourceCoordinator(OperatorCoordinator):
         self._enumerator: SplitEnumerator[Any] | None = None
         self._readers: set[int] = set()
         #: Subtasks that have been notified that there are no more splits.
-        self._through: set[int] = set()
+        self._no_more_splits: set[int] = set()
         self._closed = False
         self.source_id = f"{context.job_id}-{context.operator_id[:8]}"
         self.parallelism = context.parallelism
@@ -88,7 +88,7 @@ class SourceCoordinator(OperatorCoordinator):
     def subtask_ready(self, subtask_index: int, attempt_number: int) -> None:
         """Register a new or restarted reader, and resend the signals that it needs."""
         self._add_reader(subtask_index)
-        if subtask_index in self._through:
+        if subtask_index in self._no_more_splits:
             self.signal_no_more_splits(subtask_index)
         if self._limit_ms != MAX_WATERMARK:
             self._send_limit(subtask_index)
@@ -162,7 +162,7 @@ class SourceCoordinator(OperatorCoordinator):
 
     def signal_no_more_splits(self, subtask_index: int) -> None:
         """Notify a reader that it will receive no more splits."""
-        self._through.add(subtask_index)
+        self._no_more_splits.add(subtask_index)
         self.context.send_event(subtask_index, events.encode(events.NO_MORE_SPLITS))
 
     def send_event(self, subtask_index: int, event: Any) -> None:

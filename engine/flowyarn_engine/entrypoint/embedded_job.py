@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from concurrent.futures import CancelledError
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.common.completable_future import CompletableFuture, later
+from flowyarn.common.completable_future import CompletableFuture, run_async
 from flowyarn.common.job_client import JobClient, JobProgress, VertexProgress
 from flowyarn.common.job_execution_result import JobExecutionResult
 from flowyarn.common.job_id import JobID
@@ -17,7 +17,7 @@ from flowyarn.errors import (
     JobFailedError,
     JobSuspendedError,
 )
-from flowyarn.system.termination import ending_in_order, is_wished
+from flowyarn.system.termination import graceful_termination, is_user_interrupt
 
 if TYPE_CHECKING:
     from flowyarn_engine.entrypoint.minicluster import MiniCluster
@@ -59,11 +59,11 @@ class EmbeddedJobClient(JobClient):
             _EndFuture(self._cluster).result()
             return path
 
-        return later(stopped)
+        return run_async(stopped)
 
     def trigger_savepoint(self, savepoint_directory: str | None = None) -> CompletableFuture[str]:
         take = self._cluster.job_manager.savepoints.take
-        return later(lambda: self._cluster.call(take(self._job_id, savepoint_directory)))
+        return run_async(lambda: self._cluster.call(take(self._job_id, savepoint_directory)))
 
     def get_accumulators(self) -> CompletableFuture[dict[str, Any]]:
         return CompletableFuture.completed({})
@@ -166,13 +166,13 @@ class _ResultFuture(CompletableFuture[JobExecutionResult]):
     def _wait(self, timeout: float | None) -> None:
         if not super().done():
             cluster = self._cluster
-            with ending_in_order():
+            with graceful_termination():
                 try:
                     cluster.run_here()
                     if not cluster.ended.wait(timeout):
                         raise TimeoutError(f"no result within {timeout} s")
                 except KeyboardInterrupt as interrupt:
-                    cluster.close(cancels=is_wished(interrupt))
+                    cluster.close(cancels=is_user_interrupt(interrupt))
                     raise
             self._settle()
         super()._wait(timeout)

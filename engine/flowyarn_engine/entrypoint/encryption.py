@@ -12,10 +12,10 @@ from flowyarn.system.addresses import is_loopback
 from flowyarn.system.keystore import read_authorities, read_identity
 from flowyarn_engine.rpc.certificates import (
     Certificates,
-    certificates_of,
-    first_of,
+    certificate_name,
+    issue_certificates,
+    leaf_certificate,
     load_identity,
-    name_in,
 )
 
 
@@ -36,7 +36,7 @@ def internal_certificates(
         return None
     keystore, truststore = get(options.SSL_INTERNAL_KEYSTORE), get(options.SSL_INTERNAL_TRUSTSTORE)
     if keystore is None and truststore is None:
-        return certificates_of(secret)
+        return issue_certificates(secret)
     if keystore is None or truststore is None:
         raise ConfigurationError(
             "security.ssl.internal.keystore and .truststore must be set together",
@@ -53,7 +53,7 @@ def internal_certificates(
         get(options.SSL_INTERNAL_TRUSTSTORE_PASSWORD),
         options.SSL_INTERNAL_TRUSTSTORE.key,
     )
-    return Certificates(authorities, certificate, key, name_in(certificate))
+    return Certificates(authorities, certificate, key, certificate_name(certificate))
 
 
 #: The host to request certificates for if a process may run on any machine.
@@ -87,7 +87,7 @@ def rest_encryption(
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     keystore = get(options.SSL_REST_KEYSTORE)
     if keystore is None:
-        cluster_certificates = certificates_of(secret)
+        cluster_certificates = issue_certificates(secret)
         load_identity(context, cluster_certificates.certificate, cluster_certificates.key)
         authority = cluster_certificates.authority
     else:
@@ -99,7 +99,7 @@ def rest_encryption(
         )
         load_identity(context, *identity)
         # Pin the first certificate, because its issuer may also have signed other certificates.
-        authority = first_of(identity.certificate)
+        authority = leaf_certificate(identity.certificate)
     if get(options.SSL_REST_AUTHENTICATION):
         truststore = get(options.SSL_REST_TRUSTSTORE)
         if truststore is None:

@@ -24,7 +24,7 @@ from flowyarn.io.filesystems import (
     local_path,
     writing,
 )
-from flowyarn.system.run_directory import own_directory
+from flowyarn.system.run_directory import private_directory
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import DefaultStorage
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
@@ -73,7 +73,7 @@ def default_directory(configuration: Configuration) -> str | None:
 
 
 @contextmanager
-def only_one(directory: str, elected: bool) -> Iterator[None]:
+def lock_cluster_directory(directory: str, elected: bool) -> Iterator[None]:
     """Lock a cluster's job directory against other JobManagers, if it is a local directory.
 
     An elected JobManager takes no lock, because its predecessor may not have noticed yet that it
@@ -88,7 +88,7 @@ def only_one(directory: str, elected: bool) -> Iterator[None]:
     path = Path(local_path(directory))
     with writing(directory):
         path.parent.mkdir(parents=True, exist_ok=True)
-        own_directory(path)
+        private_directory(path)
         if elected:
             yield
             return
@@ -130,6 +130,6 @@ async def take_over(
     return JobPersistence(store, epoch, awaited, registry)
 
 
-def checkpoints_beside(directory: str, on_one_machine: bool) -> DefaultStorage:
+def default_checkpoint_storage(directory: str, on_one_machine: bool) -> DefaultStorage:
     """Return the default checkpoint storage, in `directory` so the next JobManager finds it."""
     return DefaultStorage(join(directory, "checkpoints"), on_one_machine or not is_local(directory))

@@ -88,19 +88,19 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
 
 
 def _read(
-    directories: Iterable[str], known: Mapping[str, Archive], retained: int
+    directories: Iterable[str], cached: Mapping[str, Archive], retained: int
 ) -> dict[str, Archive]:
-    """Return the current archives, reusing those in `known`.
+    """Return the current archives, reusing those in `cached`.
 
-    If a directory is unavailable, the result includes all archives in `known`.
+    If a directory is unavailable, the result includes all archives in `cached`.
     """
     archives: dict[str, Archive] = {}
     for directory in directories:
         try:
-            archives |= _retain(directory, archived_jobs(directory, known), retained)
+            archives |= _retain(directory, archived_jobs(directory, cached), retained)
         except FlowyarnError as error:
             logger.warning("%s", error)
-            return {**known, **archives}
+            return {**cached, **archives}
     return archives
 
 

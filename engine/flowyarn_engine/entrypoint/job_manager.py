@@ -39,23 +39,23 @@ from flowyarn_engine.checkpoint.store import NotLeaderError
 from flowyarn_engine.coordination.process import CoordinatorProcesses
 from flowyarn_engine.entrypoint.encryption import internal_certificates
 from flowyarn_engine.entrypoint.high_availability import (
-    checkpoints_beside,
     cluster_directory,
+    default_checkpoint_storage,
     default_directory,
-    only_one,
+    lock_cluster_directory,
     take_over,
 )
 from flowyarn_engine.entrypoint.leader_election import (
     RETRY_S,
     Leadership,
-    standing_for_election,
+    zookeeper_election,
 )
-from flowyarn_engine.entrypoint.listening import held_port, rest_sockets
+from flowyarn_engine.entrypoint.listening import reserve_port, rest_sockets
 from flowyarn_engine.entrypoint.memory_watch import watching_memory
 from flowyarn_engine.entrypoint.process import (
     announce_ready,
+    cancel_exit_deadline,
     end_within,
-    go_on,
     log_file,
     run_process,
     secret_file,
@@ -63,7 +63,7 @@ from flowyarn_engine.entrypoint.process import (
 from flowyarn_engine.entrypoint.rest_servers import (
     advertised_host,
     advertised_url,
-    own_file,
+    private_json_file,
     rest_servers,
 )
 from flowyarn_engine.jobmanager.drivers.driver import WorkerDriver
@@ -147,7 +147,7 @@ async def serve(
     """
     election = framework.election if framework else None
     if is_elected(configuration):
-        election = partial(standing_for_election, configuration)
+        election = partial(zookeeper_election, configuration)
     elif election is None and configuration.get(options.HA_TYPE) == "kubernetes":
         raise ConfigurationError(
             f"{options.HA_TYPE.key}: kubernetes requires a JobManager in a Kubernetes pod",
@@ -170,7 +170,8 @@ async def serve(
     stopping = asyncio.ensure_future(stop.wait())
     has_started = is_another_cluster = False
     while not stop.is_set():
-        go_on()  # a stall no longer matters, because the previous leader's resources are closed
+        # A stall no longer matters, because the previous leader's resources are closed.
+        cancel_exit_deadline()
         try:
             async with election() as leadership:
                 announce_ready()
@@ -185,7 +186,7 @@ async def serve(
                 except NotLeaderError:
                     # The leader of a different election owns the jobs. Retrying would make the two
                     # leaders depose each other indefinitely.
-                    is_another_cluster = await leadership.lasts()
+                    is_another_cluster = await leadership.is_still_leader()
                     raise
                 has_started = True
         except NotLeaderError as error:
@@ -224,9 +225,9 @@ async def _lead(
         listeners = [resources.enter_context(listener) for listener in rest_sockets(configuration)]
         if directory is not None:
             try:
-                resources.enter_context(only_one(directory, leadership is not None))
+                resources.enter_context(lock_cluster_directory(directory, leadership is not None))
                 persistence = await take_over(directory, awaited=is_configured)
-                checkpoints = checkpoints_beside(directory, on_one_machine)
+                checkpoints = default_checkpoint_storage(directory, on_one_machine)
             except FlowyarnError as error:
                 if is_configured:
                     raise
@@ -243,7 +244,7 @@ async def _lead(
             coordinators=CoordinatorProcesses(launcher, coordinator_sinks),
             blob_directory=Path(blobs),
             checkpoints=checkpoints,
-            kept=persistence,
+            persistence=persistence,
             driver=leader_context and leader_context.driver,
             workers=leader_context and leader_context.workers,
             archivist=Archivist(
@@ -284,7 +285,7 @@ async def _serve(
     secret: bytes,
     listeners: list[socket.socket],
     owners: list[socket.socket],
-    kept: JobPersistence | None,
+    persistence: JobPersistence | None,
     leadership: Leadership | None,
     work: Callable[[], Coroutine[Any, Any, None]] | None,
     stop: asyncio.Event,
@@ -311,7 +312,7 @@ async def _serve(
         if certificates is None and is_loopback(bind_host):
             # Bind the port without listening on it. This reserves the name of the Unix socket that
             # is used instead.
-            port = sockets.enter_context(held_port(bind_host, port)).getsockname()[1]
+            port = sockets.enter_context(reserve_port(bind_host, port)).getsockname()[1]
         else:
             port = control.listen(bind_host, port, certificates)
         control.listen_at(socket_path("rpc", port))
@@ -351,8 +352,8 @@ async def _serve(
                     # unavailable.
                     address = LeaderAddress(rest_url, rpc)
                     waiting.append(asyncio.ensure_future(leadership.announce(address)))
-                if kept is not None:
-                    ends.append(kept.deposed)
+                if persistence is not None:
+                    ends.append(persistence.deposed)
                 if work is not None:
                     waiting.append(asyncio.ensure_future(work()))
                     ends.append(waiting[-1])
@@ -365,14 +366,14 @@ async def _serve(
         finally:
             logger.info("JobManager is shutting down")
             end_within(END_S)
-            if kept is not None and not (stop.is_set() or shutdown_requested.is_set()):
+            if persistence is not None and not (stop.is_set() or shutdown_requested.is_set()):
                 job_manager.abandon()  # another JobManager is or will be the leader
-            await job_manager.close(returns=not shutdown_requested.is_set())
-            _leave_word(job_manager)
+            await job_manager.close(will_restart=not shutdown_requested.is_set())
+            _record_suspended_jobs(job_manager)
             await control.stop()
             await asyncio.gather(*(item.close() for item in servers.both))
-        if kept is not None and kept.deposed.done():
-            raise kept.deposed.result()
+        if persistence is not None and persistence.deposed.done():
+            raise persistence.deposed.result()
         return shutdown_requested.is_set()
 
 
@@ -384,11 +385,11 @@ def _address_file(rest_url: str, rpc: str) -> Iterator[None]:
         yield
         return
     address = {"rest": rest_url, "rpc": rpc, "pid": os.getpid()}
-    with own_file(Path(directory, ADDRESS_FILES.replace("*", str(os.getpid()))), address):
+    with private_json_file(Path(directory, ADDRESS_FILES.replace("*", str(os.getpid()))), address):
         yield
 
 
-def _leave_word(job_manager: JobManager) -> None:
+def _record_suspended_jobs(job_manager: JobManager) -> None:
     """Write a file for `flow cluster stop` that lists the jobs the next JobManager resumes."""
     directory = os.environ.get("FLOW_PID_DIR")
     waiting = [job for job in job_manager.jobs() if job_manager.ends.outlives_us(job.id)]

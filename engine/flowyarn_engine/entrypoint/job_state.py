@@ -23,7 +23,7 @@ from flowyarn_engine.checkpoint.savepoint_directory import (
     files_in,
     find_savepoint,
 )
-from flowyarn_engine.checkpoint.shared import SHARED, directory_beside, needed_by
+from flowyarn_engine.checkpoint.shared import SHARED, needed_by, shared_directory_of
 from flowyarn_engine.checkpoint.store import CHECKPOINT
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import (
@@ -33,7 +33,7 @@ from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import (
     temporary_storage,
 )
 from flowyarn_engine.jobmanager.storage.failed_call_store import (
-    BESIDE_CHECKPOINTS,
+    CHECKPOINT_ARCHIVE_PATH,
     archive_of,
     with_dead_letters,
 )
@@ -64,7 +64,7 @@ def job_directory(path: str) -> str:
     return parent if name.startswith(CHECKPOINT) else path
 
 
-def failed_calls_beside(path: str) -> bytes:
+def stored_failed_calls(path: str) -> bytes:
     """Return the failed calls and program stored with a job's checkpoints, as a zip archive.
 
     `path` may also be a job's dead-letter directory.
@@ -75,7 +75,7 @@ def failed_calls_beside(path: str) -> bytes:
     store = DeadLetterStore(absolute(path))
     if store.record_files():
         return with_dead_letters(store.program(), store)
-    file = join(job_directory(absolute(path)), *BESIDE_CHECKPOINTS)
+    file = join(job_directory(absolute(path)), *CHECKPOINT_ARCHIVE_PATH)
     if not files_of(file).exists(file):
         raise StateError(
             f"there are no failed calls in {path}",
@@ -145,7 +145,7 @@ def expire_rehearsal_savepoints(newest: str, now_ms: int) -> None:
                 SavepointDirectory(files, join(directory, name)).dispose()
 
 
-def steady(
+def stable_snapshot(
     path: str, directory: Path | None, narrow: Callable[[CheckpointMetadata], None] = lambda _: None
 ) -> tuple[str, str]:
     """Return a path to a savepoint or checkpoint that is safe to read, and its description.
@@ -180,7 +180,7 @@ def steady(
                 files_of(snapshot_path), snapshot_path, metadata.write(content), files_in(content)
             )
             (directory / SHARED).mkdir()
-            shared = directory_beside(snapshot_path)
+            shared = shared_directory_of(snapshot_path)
             paths = [
                 (join(shared, name), str(directory / SHARED / name)) for name in needed_by(content)
             ]
@@ -210,7 +210,7 @@ class SharedDirectory:
     def __exit__(self, *_: object) -> None:
         self._files.remove(self.path)
 
-    def bring(self, directory: Path) -> None:
+    def download(self, directory: Path) -> None:
         """Copy all files to a local directory."""
         paths = [
             (join(self.path, name), str(directory / name)) for name in self._files.names(self.path)

@@ -28,12 +28,12 @@ RETRY_S: Final = 1.0
 #: Request timeout in seconds. The client loses requests when its connection breaks.
 ANSWER_S: Final = 20.0
 #: Timeout for closing a session, in seconds. A session that is not closed expires.
-GOODBYE_S: Final = 2.0
+CLOSE_TIMEOUT_S: Final = 2.0
 
 T = TypeVar("T")
 
 
-async def _within(seconds: float, ask: Callable[[], T]) -> T:
+async def _call_with_timeout(seconds: float, request: Callable[[], T]) -> T:
     """Run a blocking ZooKeeper call in a thread and return its result.
 
     Raises:
@@ -42,7 +42,7 @@ async def _within(seconds: float, ask: Callable[[], T]) -> T:
     loop = asyncio.get_running_loop()
     answer: asyncio.Future[T] = loop.create_future()
 
-    def tell(result: T | None, error: Exception | None) -> None:
+    def complete(result: T | None, error: Exception | None) -> None:
         if answer.done():
             return
         if error is not None:
@@ -53,11 +53,11 @@ async def _within(seconds: float, ask: Callable[[], T]) -> T:
     def run() -> None:
         result = error = None
         try:
-            result = ask()
+            result = request()
         except Exception as raised:  # re-raised in the caller
             error = raised
         with suppress(RuntimeError):  # the event loop may already be closed
-            loop.call_soon_threadsafe(tell, result, error)
+            loop.call_soon_threadsafe(complete, result, error)
 
     threading.Thread(target=run, name="flowyarn-zookeeper", daemon=True).start()
     return await asyncio.wait_for(answer, seconds)
@@ -80,7 +80,7 @@ class Leadership(Protocol):
         """Publish this leader's address."""
         ...
 
-    async def lasts(self) -> bool:
+    async def is_still_leader(self) -> bool:
         """Return whether the election service still lists this process as the leader."""
         ...
 
@@ -113,8 +113,8 @@ class ZooKeeperLeadership:
         while True:
             self._changed.clear()
             try:
-                if await _within(ANSWER_S, self._try):
-                    self._client.add_listener(self._heard)
+                if await _call_with_timeout(ANSWER_S, self._try):
+                    self._client.add_listener(self._on_state_change)
                     return has_waited
             except (KazooException, TimeoutError) as error:
                 logger.warning("ZooKeeper is not responding: %s", type(error).__name__)
@@ -134,14 +134,14 @@ class ZooKeeperLeadership:
 
         while not self.lost.is_set():
             try:
-                if not await _within(ANSWER_S, lambda: self._say(address)):
+                if not await _call_with_timeout(ANSWER_S, lambda: self._write_address(address)):
                     self.lost.set()
                 return
             except (KazooException, TimeoutError) as error:
                 logger.warning("ZooKeeper is not responding: %s", type(error).__name__)
                 await asyncio.sleep(RETRY_S)
 
-    def _say(self, address: LeaderAddress) -> bool:
+    def _write_address(self, address: LeaderAddress) -> bool:
         """Write the address to the node. Return False if this session no longer owns the node."""
         node = self._client.exists(self._node)
         if not self._is_ours(node):
@@ -149,12 +149,12 @@ class ZooKeeperLeadership:
         self._client.set(self._node, address.to_json(), node.version)
         return True
 
-    async def lasts(self) -> bool:
+    async def is_still_leader(self) -> bool:
         """Return whether ZooKeeper confirms that this process is still the leader."""
         from kazoo.exceptions import KazooException
 
         try:
-            node = await _within(ANSWER_S, lambda: self._client.exists(self._node))
+            node = await _call_with_timeout(ANSWER_S, lambda: self._client.exists(self._node))
         except (KazooException, TimeoutError):
             return False
         return self._is_ours(node)
@@ -180,11 +180,11 @@ class ZooKeeperLeadership:
     def _watch(self, event: Any) -> None:
         self._loop.call_soon_threadsafe(self._changed.set)
 
-    def _heard(self, state: str) -> None:
+    def _on_state_change(self, state: str) -> None:
         """Forward a session state change from the client's thread to the event loop."""
-        self._loop.call_soon_threadsafe(self._judge, state)
+        self._loop.call_soon_threadsafe(self._handle_state, state)
 
-    def _judge(self, state: str) -> None:
+    def _handle_state(self, state: str) -> None:
         if self._retry_timeout is not None:
             self._retry_timeout.cancel()
             self._retry_timeout = None
@@ -195,7 +195,7 @@ class ZooKeeperLeadership:
 
 
 @asynccontextmanager
-async def standing_for_election(configuration: Configuration) -> AsyncIterator[ZooKeeperLeadership]:
+async def zookeeper_election(configuration: Configuration) -> AsyncIterator[ZooKeeperLeadership]:
     """Open a ZooKeeper session for leader election. Closing it releases the leadership.
 
     Raises:
@@ -208,4 +208,4 @@ async def standing_for_election(configuration: Configuration) -> AsyncIterator[Z
         yield ZooKeeperLeadership(client, configuration)
     finally:
         with suppress(Exception):  # closing fails while the client is reconnecting
-            await _within(GOODBYE_S, lambda: opened.__exit__(None, None, None))
+            await _call_with_timeout(CLOSE_TIMEOUT_S, lambda: opened.__exit__(None, None, None))

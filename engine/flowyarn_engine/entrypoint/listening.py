@@ -58,7 +58,7 @@ def rest_sockets(configuration: Configuration) -> list[socket.socket]:
     )
 
 
-def held_port(host: str, port: int) -> socket.socket:
+def reserve_port(host: str, port: int) -> socket.socket:
     """Return a socket that reserves a port without listening. Port 0 selects a free port.
 
     Raises:

@@ -18,8 +18,8 @@ logger = logging.getLogger(__name__)
 #: Interval between measurements, in seconds.
 WATCH_S: Final = 5.0
 #: Fractions of the memory limit above which a warning is logged and below which it is reset.
-NEAR: Final = 0.85
-FAR: Final = 0.75
+WARNING_FRACTION: Final = 0.85
+RESET_FRACTION: Final = 0.75
 
 
 class MemoryWatch:
@@ -32,7 +32,10 @@ class MemoryWatch:
     def warning(self, used_bytes: int) -> str:
         """Return the warning for this memory usage, or an empty string if none is due."""
         fraction = used_bytes / self._limit_bytes
-        warned, self._warned = self._warned, fraction > (FAR if self._warned else NEAR)
+        warned, self._warned = (
+            self._warned,
+            fraction > (RESET_FRACTION if self._warned else WARNING_FRACTION),
+        )
         if warned or not self._warned:
             return ""
         return (

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.system.clock import SystemClock
-from flowyarn.system.termination import is_wished
+from flowyarn.system.termination import is_user_interrupt
 from flowyarn.version import __version__
 from flowyarn_engine.coordination.runner import ThreadCoordinatorHost
 from flowyarn_engine.entrypoint.embedded_job import EmbeddedJobClient
@@ -32,7 +32,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.link import JobManagerLink, connect_in_process
 from flowyarn_engine.rpc.versions import PROTOCOL_VERSION, PYTHON_VERSION
 from flowyarn_engine.taskmanager.diagnostics.output import to_stderr, to_stdout
-from flowyarn_engine.taskmanager.diagnostics.task_logging import take_sent
+from flowyarn_engine.taskmanager.diagnostics.task_logging import handle_sent_record
 from flowyarn_engine.taskmanager.process import slot_environment
 from flowyarn_engine.taskmanager.process.in_process import InProcessLauncher
 from flowyarn_engine.taskmanager.process.slot_launcher import (
@@ -78,7 +78,7 @@ class MiniCluster:
         self._job_manager: JobManager | None = None
         self._executor: TaskExecutor | None = None
         self._serving: asyncio.Future[None] | None = None
-        self._here: InProcessLauncher | None = None
+        self._in_process_launcher: InProcessLauncher | None = None
         self._closed = False
         #: IDs of the collect sinks whose results are buffered until the client fetches them.
         self._uncollected: set[str] = set()
@@ -102,8 +102,8 @@ class MiniCluster:
         on_main = threading.current_thread() is threading.main_thread()
         in_process = attached and on_main and slots == 1
         if in_process and not slot_environment.needs_own_process(built.graph.environment):
-            self._here = InProcessLauncher(
-                built.blobs, lambda error: self.call(self._end_job(is_wished(error)))
+            self._in_process_launcher = InProcessLauncher(
+                built.blobs, lambda error: self.call(self._end_job(is_user_interrupt(error)))
             )
         self._uncollected = set(built.collect_ids.values())
         self._thread.start()
@@ -135,14 +135,14 @@ class MiniCluster:
         Raises:
             KeyboardInterrupt: If the job is interrupted. The cluster is closed first.
         """
-        launcher = self._here
+        launcher = self._in_process_launcher
         on_main = threading.current_thread() is threading.main_thread()
         if launcher is None or not on_main or self.ended.is_set():
             return
         try:
             launcher.run()
         except BaseException as error:
-            self.close(cancels=is_wished(error))
+            self.close(cancels=is_user_interrupt(error))
             raise
 
     def close(self, *, cancels: bool = False) -> None:
@@ -155,8 +155,8 @@ class MiniCluster:
             return
         self._closed = True
         atexit.unregister(self.close)
-        if self._here is not None:
-            self._here.end()
+        if self._in_process_launcher is not None:
+            self._in_process_launcher.end()
         try:
             future = asyncio.run_coroutine_threadsafe(self._stop(cancels), self._loop)
             future.result(CLOSE_TIMEOUT_S)
@@ -185,13 +185,13 @@ class MiniCluster:
         )
         job_manager.start()
         launcher: SlotLauncher
-        if self._here is not None:
-            launcher = self._here
-            self._here.attach(self._loop)
+        if self._in_process_launcher is not None:
+            launcher = self._in_process_launcher
+            self._in_process_launcher.attach(self._loop)
         else:
             processes = ProcessLauncher(
                 sys.executable,
-                lambda start: OutputSinks(to_stdout, to_stderr, take_sent),
+                lambda start: OutputSinks(to_stdout, to_stderr, handle_sent_record),
                 embedded=True,
             )
             processes.warm_up()
@@ -226,8 +226,8 @@ class MiniCluster:
     def _ended(self, outcome: JobView | None) -> None:
         self.outcome = outcome
         self.ended.set()
-        if self._here is not None:
-            self._here.end()
+        if self._in_process_launcher is not None:
+            self._in_process_launcher.end()
 
     async def _end_slots(self) -> None:
         if self._executor is not None:

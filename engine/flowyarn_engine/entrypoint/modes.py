@@ -44,7 +44,7 @@ class Outcome:
 _STATUSES: Final = {"SUCCEEDED": "FINISHED", "FAILED": "FAILED", "KILLED": "CANCELED"}
 
 #: Stores a job's result so that clients can read it after the application has ended.
-Keep = Callable[[JobView], Awaitable[None]]
+ResultWriter = Callable[[JobView], Awaitable[None]]
 
 
 class Mode(Protocol):
@@ -53,7 +53,7 @@ class Mode(Protocol):
     #: The ID of the job in per-job mode, otherwise "".
     job_id: str
 
-    async def run(self, job_manager: JobManager, rest_url: str, keep: Keep) -> Outcome:
+    async def run(self, job_manager: JobManager, rest_url: str, keep: ResultWriter) -> Outcome:
         """Run the workload and return the application's outcome.
 
         The coroutine is canceled when the application is asked to stop.
@@ -91,7 +91,7 @@ class Session:
 
     job_id = ""
 
-    async def run(self, job_manager: JobManager, rest_url: str, keep: Keep) -> Outcome:
+    async def run(self, job_manager: JobManager, rest_url: str, keep: ResultWriter) -> Outcome:
         """Wait until the coroutine is canceled."""
         await asyncio.Event().wait()
         raise AssertionError("unreachable: the event is never set")
@@ -119,7 +119,7 @@ class PerJob:
         """Wait until the job has been submitted."""
         await self._submitted.wait()
 
-    async def run(self, job_manager: JobManager, rest_url: str, keep: Keep) -> Outcome:
+    async def run(self, job_manager: JobManager, rest_url: str, keep: ResultWriter) -> Outcome:
         """Submit the job, wait for it to end, and store its result."""
         try:
             await job_manager.submit(self._graph, self._blobs)
@@ -163,7 +163,7 @@ class Application:
     async def wait_until_ready(self) -> None:
         """Return immediately, because clients can connect before the program starts."""
 
-    async def run(self, job_manager: JobManager, rest_url: str, keep: Keep) -> Outcome:
+    async def run(self, job_manager: JobManager, rest_url: str, keep: ResultWriter) -> Outcome:
         """Run the program in a child process, wait for its jobs, and store their results."""
         errors = ""
 
@@ -271,7 +271,7 @@ def outcome_of_result(result: JobResult) -> Outcome:
     return Outcome("FAILED", text[:DIAGNOSTICS_CHARS_MAX])
 
 
-def outcome_of_program(code: int, said: str, jobs: Sequence[JobView]) -> Outcome:
+def outcome_of_program(code: int, error_output: str, jobs: Sequence[JobView]) -> Outcome:
     """Return an application's outcome from its program's exit code, error output and jobs."""
     unsuccessful = [job for job in jobs if job.status is not JobStatus.FINISHED]
     if code == 0 and not unsuccessful:
@@ -281,7 +281,7 @@ def outcome_of_program(code: int, said: str, jobs: Sequence[JobView]) -> Outcome
     failed = [job for job in unsuccessful if job.status is JobStatus.FAILED]
     if failed:
         return outcome_of_job(failed[0])
-    text = f"the program ended with exit code {code}\n{said}"
+    text = f"the program ended with exit code {code}\n{error_output}"
     return Outcome("FAILED", text[-DIAGNOSTICS_CHARS_MAX:])
 
 

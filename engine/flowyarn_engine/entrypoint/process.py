@@ -24,7 +24,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.config.file import LOGGING_FILE, find_config_dir, load_configuration
 from flowyarn.errors import ConfigurationError, FlowyarnError
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.system.user import user_name
 from flowyarn_engine.taskmanager.diagnostics import log_handlers
 from flowyarn_engine.taskmanager.diagnostics.output import rotate_standard_streams
@@ -79,7 +79,7 @@ def run_process(
     except FlowyarnError as error:
         if logging.root.handlers:  # avoids printing the error twice on standard error
             logger.error("Fatal error in %s: %s", kind, error)
-        say(f"error: {error}")
+        print_to_stderr(f"error: {error}")
         return error.exit_code
     except KeyboardInterrupt:
         return 130
@@ -106,7 +106,7 @@ def end_within(seconds: float) -> None:
     faulthandler.dump_traceback_later(seconds, file=_STDERR, exit=True)
 
 
-def go_on() -> None:
+def cancel_exit_deadline() -> None:
     """Cancel the deadline set by `end_within`, so that the process keeps running."""
     faulthandler.cancel_dump_traceback_later()
 
@@ -158,7 +158,7 @@ def configure_logging(
     log_max = configuration.get(options.LOG_MAX)
     if settings_file is not None and settings_file.is_file():
         placeholders = {"{log_file}": str(path), "{log_max}": log_max}
-        _log_as_said(settings_file, placeholders, level)
+        _configure_logging_from_file(settings_file, placeholders, level)
     else:
         handler = log_handlers.RotatingFileHandler(
             path, maxBytes=log_handlers.LOG_BYTES_MAX, backupCount=log_max, encoding="utf-8"
@@ -166,7 +166,7 @@ def configure_logging(
         _log_to(handler, level)
 
 
-def _log_as_said(path: Path, placeholders: dict[str, Any], level: str) -> None:
+def _configure_logging_from_file(path: Path, placeholders: dict[str, Any], level: str) -> None:
     """Configure logging from a YAML file in Python's `dictConfig` format."""
     import yaml
 
@@ -212,12 +212,12 @@ def log_file(configuration: Configuration, kind: str) -> Path | None:
     return Path(directory).expanduser() / name
 
 
-def _fill_in(value: Any, texts: dict[str, Any]) -> Any:
+def _fill_in(value: Any, placeholders: dict[str, Any]) -> Any:
     if isinstance(value, dict):
-        return {key: _fill_in(item, texts) for key, item in value.items()}
+        return {key: _fill_in(item, placeholders) for key, item in value.items()}
     if isinstance(value, list):
-        return [_fill_in(item, texts) for item in value]
-    return texts.get(value, value) if isinstance(value, str) else value
+        return [_fill_in(item, placeholders) for item in value]
+    return placeholders.get(value, value) if isinstance(value, str) else value
 
 
 def _parse(kind: str, arguments: Sequence[str] | None) -> tuple[str | None, dict[str, str]]:

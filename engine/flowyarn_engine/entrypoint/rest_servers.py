@@ -18,7 +18,7 @@ from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.system.addresses import is_loopback
-from flowyarn.system.run_directory import page_file, socket_path
+from flowyarn.system.run_directory import socket_path, web_ui_access_file
 from flowyarn_engine.entrypoint.encryption import rest_encryption
 from flowyarn_engine.entrypoint.listening import unix_socket
 from flowyarn_engine.rest.listener import RestServer
@@ -69,7 +69,9 @@ def rest_servers(
     page_url = url
     if is_loopback(configuration.get(options.REST_BIND_ADDRESS)):
         page_url = f"{url.partition('://')[0]}://{page_host}:{port}"
-    sockets.enter_context(own_file(page_file(port), {"token": token, "page": page_url}))
+    sockets.enter_context(
+        private_json_file(web_ui_access_file(port), {"token": token, "page": page_url})
+    )
     return RestServers((rest, owner_server), url)
 
 
@@ -90,7 +92,7 @@ def advertised_host(configuration: Configuration, option: ConfigOption[str | Non
 
 
 @contextlib.contextmanager
-def own_file(path: Path, content: dict[str, Any]) -> Iterator[None]:
+def private_json_file(path: Path, content: dict[str, Any]) -> Iterator[None]:
     """Atomically create a JSON file that only its owner can read, and delete it on exit."""
     partial = path.with_suffix(".partial")
     partial.unlink(missing_ok=True)

@@ -26,7 +26,7 @@ from flowyarn_engine.state.snapshot import read_pieces
 logger = logging.getLogger(__name__)
 
 #: Prefixes of pickled names that belong to the standard library rather than the program.
-_PYTHONS_OWN = ("builtins.", "collections.", "datetime.", "decimal.", "copyreg.", "_codecs.")
+_STDLIB_PREFIXES = ("builtins.", "collections.", "datetime.", "decimal.", "copyreg.", "_codecs.")
 
 
 def describe(path: str) -> dict[str, Any]:
@@ -83,7 +83,7 @@ def _states(directory: str, operator: OperatorMetadata) -> Iterator[dict[str, An
             "classes": sorted(
                 class_name
                 for class_name in map(".".join, classes)
-                if not class_name.startswith(_PYTHONS_OWN)
+                if not class_name.startswith(_STDLIB_PREFIXES)
             ),
         }
 

@@ -100,7 +100,7 @@ async def serve(
     )
     serving = asyncio.ensure_future(executor.run())
     stopping = asyncio.ensure_future(stop.wait())
-    ready = asyncio.ensure_future(_say_when_ready(executor))
+    ready = asyncio.ensure_future(_announce_when_ready(executor))
     try:
         await asyncio.wait((serving, stopping), return_when=asyncio.FIRST_COMPLETED)
         if serving.done():
@@ -174,7 +174,7 @@ async def _connect(
     return await grpc_link.connect(f"{host}:{port}", secret, certificates)
 
 
-async def _say_when_ready(executor: TaskExecutor) -> None:
+async def _announce_when_ready(executor: TaskExecutor) -> None:
     try:
         await asyncio.wait_for(executor.registered.wait(), READY_TIMEOUT_S)
     except TimeoutError:

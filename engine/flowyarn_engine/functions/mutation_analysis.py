@@ -65,8 +65,8 @@ _CHANGING: Final = ("STORE", "DELETE", "IMPORT", "WITH", "SEND", "AWAIT", "AITER
 
 #: Opcodes that load an attribute, and substrings of the names of opcodes that access local
 #: variables.
-_TAKES_PART: Final = ("LOAD_ATTR", "LOAD_METHOD")
-_OF_LOCALS: Final = ("FAST", "CLOSURE", "CELL", "DEREF")
+_ATTRIBUTE_OPCODES: Final = ("LOAD_ATTR", "LOAD_METHOD")
+_LOCAL_OPCODE_MARKERS: Final = ("FAST", "CLOSURE", "CELL", "DEREF")
 
 #: Functions that can access or expose their caller's local variables.
 _ALL_LOCALS: Final = {
@@ -81,7 +81,7 @@ _LIFE_CYCLE: Final = {"open", "close"}
 _METHOD_BIT: Final = int(sys.version_info >= (3, 12))
 
 #: Since Python 3.13, the NULL that marks a call is pushed after the callable, as in `math.sqrt(2)`.
-_NULL_BEHIND: Final = sys.version_info >= (3, 13)
+_NULL_AFTER_CALLABLE: Final = sys.version_info >= (3, 13)
 
 
 def only_reads(function: Any) -> bool:
@@ -115,11 +115,11 @@ def fields_read(function: Any) -> frozenset[int | str] | None:
     read: set[int | str] = set()
     instructions = [*dis.get_instructions(code)]
     for index, instruction in enumerate(instructions):
-        if not any(marker in instruction.opname for marker in _OF_LOCALS) or not _is_among(
-            record, instruction.argval
-        ):
+        if not any(
+            marker in instruction.opname for marker in _LOCAL_OPCODE_MARKERS
+        ) or not _is_among(record, instruction.argval):
             continue
-        field = _field_taken(instructions[index + 1 :][:2])
+        field = _accessed_field(instructions[index + 1 :][:2])
         if (
             field is None
             or instruction.argval != record
@@ -130,9 +130,9 @@ def fields_read(function: Any) -> frozenset[int | str] | None:
     return frozenset(read)
 
 
-def _field_taken(steps: list[dis.Instruction]) -> int | str | None:
+def _accessed_field(instructions: list[dis.Instruction]) -> int | str | None:
     """Return the Row field that the next instructions access, or None if there is none."""
-    first, second = steps[0], steps[-1]
+    first, second = instructions[0], instructions[-1]
     field = first.argval
     if first.opname == "LOAD_ATTR" and not (first.arg or 0) & _METHOD_BIT:
         return None if hasattr(Row, field) else str(field)
@@ -153,23 +153,23 @@ def _methods(function: Any) -> Iterator[MethodType]:
                 yield MethodType(member, function)
 
 
-def _reads(function: Any, known: dict[CodeType, bool]) -> bool:
+def _reads(function: Any, cache: dict[CodeType, bool]) -> bool:
     """Return whether a Python function neither mutates nor retains its arguments.
 
     Args:
         function: The function or bound method to analyze.
-        known: The cached results per code object, including analyses that are in progress.
+        cache: The cached results per code object, including analyses that are in progress.
     """
     code = function.__code__
-    if code not in known:
-        known[code] = True  # provisional result, in case the function is recursive
-        known[code] = not (
+    if code not in cache:
+        cache[code] = True  # provisional result, in case the function is recursive
+        cache[code] = not (
             function.__defaults__ or function.__kwdefaults__ or function.__closure__
-        ) and _leaves_alone(code, function, known)
-    return known[code]
+        ) and _is_read_only_code(code, function, cache)
+    return cache[code]
 
 
-def _leaves_alone(code: CodeType, function: Any, known: dict[CodeType, bool]) -> bool:
+def _is_read_only_code(code: CodeType, function: Any, cache: dict[CodeType, bool]) -> bool:
     """Return whether a code object and its nested code neither mutate nor retain anything."""
     self_name = (
         code.co_varnames[0] if code is function.__code__ and hasattr(function, "__self__") else ""
@@ -181,22 +181,22 @@ def _leaves_alone(code: CodeType, function: Any, known: dict[CodeType, bool]) ->
     for instruction in dis.get_instructions(code):
         name, argument = instruction.opname, instruction.argval
         loaded_attribute, loads_attribute = loads_attribute, holder is not None
-        if loaded_attribute and name == "PUSH_NULL" and _NULL_BEHIND:
+        if loaded_attribute and name == "PUSH_NULL" and _NULL_AFTER_CALLABLE:
             continue
         if holder is not None:
-            part = _part_of(holder, argument) if name in _TAKES_PART else print
+            part = _static_attribute(holder, argument) if name in _ATTRIBUTE_OPCODES else print
             holder = part if isinstance(part, _STATES) else None
-            if holder is None and not _is_harmless(part, known):
+            if holder is None and not _is_harmless(part, cache):
                 return False
         elif name == "LOAD_GLOBAL":
             value = function.__globals__.get(argument, getattr(builtins, argument, print))
             if type(value) is ModuleType:
                 holder = value
-            elif not _is_harmless(value, known):
+            elif not _is_harmless(value, cache):
                 return False
         elif (
             self_name
-            and any(word in name for word in _OF_LOCALS)
+            and any(word in name for word in _LOCAL_OPCODE_MARKERS)
             and _is_among(self_name, argument)
         ):
             if name == "LOAD_CLOSURE" or argument != self_name:
@@ -205,10 +205,10 @@ def _leaves_alone(code: CodeType, function: Any, known: dict[CodeType, bool]) ->
         elif _may_change(instruction):
             return False
     inner = [constant for constant in code.co_consts if isinstance(constant, CodeType)]
-    return all(_leaves_alone(nested_code, function, known) for nested_code in inner)
+    return all(_is_read_only_code(nested_code, function, cache) for nested_code in inner)
 
 
-def _part_of(holder: Any, name: str) -> Any:
+def _static_attribute(holder: Any, name: str) -> Any:
     """Look up an attribute without running user code, since a property may not be ready yet.
 
     This avoids the instance's `__dict__`. Before Python 3.13, accessing it permanently slows the
@@ -228,20 +228,20 @@ def _is_among(name: str, names: Any) -> bool:
     return name in names if isinstance(names, tuple) else name == names
 
 
-def _may_change(step: dis.Instruction) -> bool:
+def _may_change(instruction: dis.Instruction) -> bool:
     """Return whether an instruction may mutate something other than a local variable."""
-    name = step.opname
-    if name == "LOAD_METHOD" or (name == "LOAD_ATTR" and (step.arg or 0) & _METHOD_BIT):
-        return step.argval not in _READING_METHODS
+    name = instruction.opname
+    if name == "LOAD_METHOD" or (name == "LOAD_ATTR" and (instruction.arg or 0) & _METHOD_BIT):
+        return instruction.argval not in _READING_METHODS
     if name == "BINARY_OP":
-        return step.argrepr.endswith("=")
+        return instruction.argrepr.endswith("=")
     # PUSH_NULL marks a call of something that is neither a method nor a global.
     return name == "PUSH_NULL" or (
         "FAST" not in name and any(marker in name for marker in _CHANGING)
     )
 
 
-def _is_harmless(value: Any, known: dict[CodeType, bool]) -> bool:
+def _is_harmless(value: Any, cache: dict[CodeType, bool]) -> bool:
     """Return whether a read-only function may use or call this non-local value."""
     if any(value is builtin for builtin in _READING_FUNCTIONS):
         return True
@@ -251,7 +251,7 @@ def _is_harmless(value: Any, known: dict[CodeType, bool]) -> bool:
     if isinstance(value, FunctionType | MethodType):
         if isinstance(getattr(value, "__self__", None), _STATES):
             return value.__name__ not in _VIEWS
-        return name in _READING_NAMES or _reads(value, known)
+        return name in _READING_NAMES or _reads(value, cache)
     if isinstance(value, BuiltinFunctionType):
         return name[0] == "math"
     return value is not None and all_immutable((value,))

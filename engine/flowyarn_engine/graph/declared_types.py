@@ -47,7 +47,7 @@ _NEXT_FUNCTIONS = (
 )
 
 #: Specs of operators that forward input records to their output with the same type.
-_PASSING_ON = (FilterSpec, SplitSpec, TimestampsAndWatermarksSpec, ReduceSpec)
+_FORWARDING_SPECS = (FilterSpec, SplitSpec, TimestampsAndWatermarksSpec, ReduceSpec)
 
 
 class DeclaredOutputs(Struct, frozen=True):
@@ -66,7 +66,7 @@ class DeclaredOutputs(Struct, frozen=True):
 
 def declared_outputs(nodes: Sequence[StreamNode]) -> dict[int, DeclaredOutputs]:
     """Return the output conversions by node ID. `nodes` must be in topological order."""
-    needing = _needing(nodes)
+    needing = _nodes_requiring_types(nodes)
     decided: dict[int, DeclaredOutputs] = {}
     for node in nodes:
         transformation = node.transformation
@@ -76,7 +76,7 @@ def declared_outputs(nodes: Sequence[StreamNode]) -> dict[int, DeclaredOutputs]:
         }
         tags = [tag for tag, type_info in types.items() if type_info is not None]
         declared_by = ""
-        if isinstance(transformation.spec, _PASSING_ON):
+        if isinstance(transformation.spec, _FORWARDING_SPECS):
             # An operator that forwards unconverted records is responsible for converting them.
             declared_by = _unconverted(node, decided)
             tags = list(types) if declared_by else []
@@ -85,13 +85,13 @@ def declared_outputs(nodes: Sequence[StreamNode]) -> dict[int, DeclaredOutputs]:
     return decided
 
 
-def _needing(nodes: Sequence[StreamNode]) -> set[int]:
+def _nodes_requiring_types(nodes: Sequence[StreamNode]) -> set[int]:
     """Return the IDs of operators that require typed records or forward to one that does."""
     needing: set[int] = set()
     for node in reversed(nodes):
         spec = node.transformation.spec
         typed = isinstance(spec, MapBatchesSpec | ProjectSpec | AggregateSpec)
-        passes_on = isinstance(spec, _PASSING_ON)
+        passes_on = isinstance(spec, _FORWARDING_SPECS)
         if (
             node.is_sink
             or typed

@@ -147,7 +147,7 @@ class _Builder(Struct, dict=True):
                 uid=transformation.uid or "",
                 name=node.name,
                 kind=type(transformation.spec).__name__,
-                blob=self._add_blob(self._operator_blob(node), _what(node)),
+                blob=self._add_blob(self._operator_blob(node), _describe_operator(node)),
                 parent=operator.parent,
                 parent_tag=operator.parent_tag,
                 has_coordinator=_has_coordinator(transformation.spec),
@@ -163,7 +163,8 @@ class _Builder(Struct, dict=True):
         if isinstance(transformation.spec, SinkSpec):
             transformation.spec.sink.check_job(self.stream_graph.configuration)
             bounded = is_bounded(
-                [transformation], asks_functions=not transformation.spec.sink.commits_at_once
+                [transformation],
+                check_source_functions=not transformation.spec.sink.commits_at_once,
             )
         return OperatorBlob(
             spec=transformation.spec,
@@ -231,10 +232,10 @@ class _Builder(Struct, dict=True):
             self._type_blobs[id(type_info)] = self._add_blob(type_info, description)
         return self._type_blobs[id(type_info)]
 
-    def _add_blob(self, value: Any, what: str) -> str:
+    def _add_blob(self, value: Any, description: str) -> str:
         from flowyarn.system.cloudpickle_io import dumps
 
-        data = dumps(value, what)
+        data = dumps(value, description)
         digest = hashlib.sha256(data).hexdigest()
         self.blobs[digest] = self._pickles[digest] = data
         return digest
@@ -270,7 +271,7 @@ def _type_of(transformation: Transformation) -> TypeInformation | None:
     return transformation.output_type
 
 
-def _what(node: StreamNode) -> str:
+def _describe_operator(node: StreamNode) -> str:
     return f'operator "{node.name}"'
 
 

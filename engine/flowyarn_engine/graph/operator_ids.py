@@ -31,7 +31,7 @@ def operator_ids(graph: StreamGraph) -> dict[int, str]:
             neither while automatic uid generation is disabled.
     """
     if not graph.settings.auto_generate_uids:
-        _check_given(graph)
+        _check_uids_set(graph)
     hashes: dict[int, bytes] = {}
     # Traverse breadth first from the sources, as Flink does, because the position is part of the
     # hash.
@@ -74,7 +74,7 @@ def _hash_node(node: StreamNode, hashes: dict[int, bytes]) -> bool:
     return True
 
 
-def _check_given(graph: StreamGraph) -> None:
+def _check_uids_set(graph: StreamGraph) -> None:
     """Reject operators without a uid, except the implicit sink of `execute_and_collect`."""
     missing = [
         node.name
@@ -104,10 +104,10 @@ def _check_unique(graph: StreamGraph, hashes: dict[int, bytes]) -> None:
             )
 
 
-def _checked_uid_hash(given: str, node: StreamNode) -> str:
-    if not _UID_HASH.fullmatch(given):
+def _checked_uid_hash(uid_hash: str, node: StreamNode) -> str:
+    if not _UID_HASH.fullmatch(uid_hash):
         raise ProgramError(
-            f'the uid hash of "{node.name}" is not 32 hexadecimal digits: {given}',
+            f'the uid hash of "{node.name}" is not 32 hexadecimal digits: {uid_hash}',
             hint="copy it from a log or the REST API, or use uid() instead",
         )
-    return given.lower()
+    return uid_hash.lower()

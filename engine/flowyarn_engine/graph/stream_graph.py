@@ -148,7 +148,7 @@ def build_stream_graph(pipeline: Pipeline) -> StreamGraph:
             for edge in node.in_edges:
                 edge.source.out_edges.append(edge)
         elif isinstance(transformation, SideOutputTransformation):
-            _note_side_output(transformation, nodes)
+            _register_side_output(transformation, nodes)
     return StreamGraph(
         name=pipeline.name, nodes=tuple(nodes.values()), settings=settings, pipeline=pipeline
     )
@@ -161,7 +161,7 @@ def _node(
     origins = [list(_origins(upstream, nodes)) for upstream in transformation.inputs]
     node = StreamNode(
         transformation=transformation,
-        name=_shown_name(transformation),
+        name=_display_name(transformation),
         parallelism=transformation.parallelism or settings.parallelism,
         parallelism_set=transformation.parallelism is not None,
         max_parallelism=transformation.max_parallelism or settings.max_parallelism,
@@ -231,7 +231,7 @@ def _edge(origin: _Origin, target: StreamNode, input_index: int) -> StreamEdge:
     )
 
 
-def _note_side_output(
+def _register_side_output(
     transformation: SideOutputTransformation, nodes: Mapping[int, StreamNode]
 ) -> None:
     requested_type = transformation.output_type
@@ -247,7 +247,7 @@ def _note_side_output(
             )
 
 
-def _shown_name(transformation: OperatorTransformation) -> str:
+def _display_name(transformation: OperatorTransformation) -> str:
     if not transformation.inputs:
         prefix = "Source: "
     elif transformation.is_sink:

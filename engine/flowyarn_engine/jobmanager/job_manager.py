@@ -76,8 +76,8 @@ class JobManager:
             store blobs in memory.
         checkpoints: The checkpoint storage to use if no option specifies one, or None for a
             temporary directory.
-        kept: Persists the jobs that this JobManager leads so that they outlive it, or None if jobs
-            are not persisted.
+        persistence: Persists the jobs that this JobManager leads so that they outlive it, or None
+            if jobs are not persisted.
         driver: Starts TaskManagers, or None if they are started externally.
         workers: The settings for requesting TaskManagers, or None if they are started externally.
         archivist: Archives terminated jobs, or None to disable archiving.
@@ -103,7 +103,7 @@ class JobManager:
         coordinators: CoordinatorFactory | None = None,
         blob_directory: Path | None = None,
         checkpoints: DefaultStorage | None = None,
-        kept: JobPersistence | None = None,
+        persistence: JobPersistence | None = None,
         driver: WorkerDriver | None = None,
         workers: working.WorkerSettings | None = None,
         archivist: Archivist | None = None,
@@ -116,7 +116,7 @@ class JobManager:
         self._clock = clock
         self._started_monotonic_ms = clock.monotonic_ms()
         self._driver = driver
-        self._kept = kept
+        self._persistence = persistence
         self._archivist = archivist
         self.archives: dict[str, Archive] = {}
         rng = Random()
@@ -125,7 +125,7 @@ class JobManager:
             checkpoint_settings,
             configuration,
             default=self._default_storage,
-            kept=kept is not None,
+            persistent=persistence is not None,
         )
         self._plane = ControlPlane(
             settings(configuration, workers),
@@ -134,23 +134,25 @@ class JobManager:
             self._checkpoint_settings,
         )
         master = self._plane.dispatcher.master
-        self._storages = JobStorages(self._storage_settings, self._storage_said, self.now_ms, kept)
+        self._storages = JobStorages(
+            self._storage_settings, self._on_storage_result, self.now_ms, persistence
+        )
         self.ends = JobTermination(
-            self._plane, self._storages, kept, archivist, self._changed, self.now_ms
+            self._plane, self._storages, persistence, archivist, self._changed, self.now_ms
         )
         self._coordinators = CoordinatorHosts(
             coordinators,
             self.blob,
             lambda event: self._post(cp.CoordinatorSent(event)),
             lambda job, reason: self._post(cp.CoordinatorsEnded(job, reason, self.now_ms())),
-            self._coordinators_said,
+            self._on_coordinator_message,
         )
         self._blobs = BlobStore(blob_directory)
         self.failed_calls = FailedCalls(self.blob)
         self._recovery: JobRecovery | None = None
-        if kept is not None:
+        if persistence is not None:
             self._recovery = JobRecovery(
-                kept,
+                persistence,
                 self._plane.dispatcher,
                 self._blobs,
                 self._storages,
@@ -170,21 +172,21 @@ class JobManager:
             clock.monotonic_ms,
         )
         self._changes: dict[str, asyncio.Event] = {}
-        self._refusals: dict[str, pb.Failure] = {}
+        self._rejections: dict[str, pb.Failure] = {}
         self.operations = Operations()
         slots = ExpectedSlots(self._plane, self._post, self.now_ms)
         self.savepoints = Savepoints(
-            master, self._want_savepoint, self.ends.is_over, self.wait_changed, slots.wait_for
+            master, self._request_savepoint, self.ends.is_over, self.wait_changed, slots.wait_for
         )
         self.connections = TaskManagerConnections(
             self._plane,
             self._post,
             lambda answer: self.profiles.arrived(answer),
-            self._keep_failed_call,
+            self._store_failed_call,
             self.now_ms,
             driver,
         )
-        self.profiles = Profiles(master, self.connections.tell)
+        self.profiles = Profiles(master, self.connections.send)
         self._scaling = Scaling(configuration, self._plane, self.savepoints.rescale, self.now_ms)
 
     # ----------------------------------------------------------------------------------- lifecycle
@@ -218,18 +220,18 @@ class JobManager:
         reason: str = "the JobManager is shutting down",
         grace_s: float = 2.0,
         *,
-        returns: bool = False,
+        will_restart: bool = False,
     ) -> None:
         """Suspend all jobs, disconnect or shut down the TaskManagers, and stop.
 
         Args:
             reason: The reason sent to the TaskManagers.
             grace_s: The time to wait for the jobs to terminate.
-            returns: Whether the cluster will restart with another JobManager. If so, and jobs are
-                persisted, the jobs and the TaskManagers wait for that JobManager.
+            will_restart: Whether the cluster will restart with another JobManager. If so, and jobs
+                are persisted, the jobs and the TaskManagers wait for that JobManager.
         """
-        returns = returns and self._kept is not None
-        self.ends.successor_continues = returns
+        will_restart = will_restart and self._persistence is not None
+        self.ends.successor_continues = will_restart
         running = [
             job.job_id
             for job in self._plane.dispatcher.jobs()
@@ -244,16 +246,16 @@ class JobManager:
                 waiter.cancel()
         self.connections.stop_listening()
         self._scaling.close()
-        keep_task_managers = returns or (self._abandoned and self._kept is not None)
+        keep_task_managers = will_restart or (self._abandoned and self._persistence is not None)
         self.connections.close(reason, shut_down=not keep_task_managers)
         self._timers.close()
         self._coordinators.close()
-        if self._kept is not None:
-            await self._kept.close(grace_s)
+        if self._persistence is not None:
+            await self._persistence.close(grace_s)
         if self._archivist is not None:
             await self._archivist.close()
         await self.failed_calls.close(grace_s)
-        if not (self._abandoned or returns):
+        if not (self._abandoned or will_restart):
             await self._storages.wait_idle(grace_s)
 
     async def _wait_settled(self, job_id: str) -> None:
@@ -277,7 +279,7 @@ class JobManager:
         """Return the milliseconds since the epoch, which never decrease within this JobManager."""
         return self.started_ms + int(self._clock.monotonic_ms() - self._started_monotonic_ms)
 
-    def _keep_failed_call(self, job_id: str, call: pb.FailedCall) -> None:
+    def _store_failed_call(self, job_id: str, call: pb.FailedCall) -> None:
         master = self._plane.dispatcher.job(job_id)
         if master is not None and not master.status.is_terminal_state():
             master.dead_letter = self.failed_calls.add(master.graph, call)
@@ -289,7 +291,7 @@ class JobManager:
     @property
     def successor_is_awaited(self) -> bool:
         """Whether clients should wait for the next JobManager after this JobManager exits."""
-        return self._kept is not None and self._kept.awaited
+        return self._persistence is not None and self._persistence.awaited
 
     # ---------------------------------------------------------------------------------- client API
 
@@ -321,12 +323,14 @@ class JobManager:
         if self._recovery is not None:
             await self._recovery.keep(graph)
         self._post(cp.SubmitJob(graph, self.now_ms()))
-        rejection = self._refusals.pop(graph.job_id, None)
+        rejection = self._rejections.pop(graph.job_id, None)
         if rejection is not None:
             if self._plane.dispatcher.job(graph.job_id) is None:
                 self._blobs.drop(graph.job_id)
-                if self._kept is not None:
-                    self._kept.forget(graph.job_id)  # otherwise the next JobManager would run it
+                if self._persistence is not None:
+                    self._persistence.forget(
+                        graph.job_id
+                    )  # otherwise the next JobManager would run it
             raise ClusterError(rejection.message)
         return graph.job_id
 
@@ -357,14 +361,14 @@ class JobManager:
         self._plane.dispatcher.master(job_id)
         self._post(cp.CancelJob(job_id, self.now_ms()))
 
-    def suspend(self, job_id: str, why: str) -> None:
+    def suspend(self, job_id: str, reason: str) -> None:
         """Start suspending a job because its cluster is shutting down.
 
         Raises:
             JobNotFoundError: If the job does not exist.
         """
         self._plane.dispatcher.master(job_id)
-        self._post(cp.SuspendJob(job_id, failure("JobSuspended", why), self.now_ms()))
+        self._post(cp.SuspendJob(job_id, failure("JobSuspended", reason), self.now_ms()))
 
     def client_alive(self, job_id: str) -> None:
         """Record a heartbeat from a job's client (see `client.heartbeat.interval`).
@@ -430,7 +434,7 @@ class JobManager:
 
     # ----------------------------------------------------------------------------------- internals
 
-    def _want_savepoint(self, job_id: str, savepoint: Savepoint) -> None:
+    def _request_savepoint(self, job_id: str, savepoint: Savepoint) -> None:
         self._post(cp.WantSavepoint(job_id, savepoint, self.now_ms()))
 
     def _post(self, event: cp.Event) -> None:
@@ -445,11 +449,11 @@ class JobManager:
             while self._events:
                 for command in self._plane.handle(self._events.popleft()):
                     log_command(command, self._plane.dispatcher.job)
-                    self._carry_out(command)
+                    self._execute(command)
         finally:
             self._handling = False
 
-    def _carry_out(self, command: cp.Command) -> None:
+    def _execute(self, command: cp.Command) -> None:
         match command:
             case cp.Send():
                 link = self.connections.link(command.connection)
@@ -461,7 +465,7 @@ class JobManager:
                 if link is not None:
                     link.close(command.reason)
             case StartTimer() | StopTimer():
-                self._timers.carry_out(command)
+                self._timers.execute(command)
             case working.RequestWorker():
                 assert self._driver is not None, "workers are only requested if there is a driver"
                 self._driver.request(command.worker_id)
@@ -469,22 +473,22 @@ class JobManager:
                 assert self._driver is not None, "workers are only released if there is a driver"
                 self._driver.release(command.worker_id)
             case dispatching.Refuse():
-                self._refusals[command.job_id] = command.reason
+                self._rejections[command.job_id] = command.reason
             case dispatching.Forget():
                 self.results.forget(command.job_id)
                 self.archives.pop(command.job_id, None)
                 self.ends.forget(command.job_id)
                 self._changed(command.job_id)
             case _:
-                self._carry_out_for_job(command)
+                self._execute_job_command(command)
 
-    def _carry_out_for_job(self, command: cp.Command) -> None:
+    def _execute_job_command(self, command: cp.Command) -> None:
         match command:
             case jm.StatusChanged():
-                if command.status is JobStatus.RUNNING and self._kept is not None:
+                if command.status is JobStatus.RUNNING and self._persistence is not None:
                     master = self._plane.dispatcher.master(command.job_id)
                     if master.restarts:
-                        self._kept.restarted(master)
+                        self._persistence.restarted(master)
                 elif command.status is JobStatus.CREATED:
                     self._scaling.watch(command.job_id)
                 self._changed(command.job_id)
@@ -527,12 +531,12 @@ class JobManager:
 
     def _if_leader(self, then: Callable[[], None]) -> None:
         """Call `then` unless another JobManager has taken over the jobs."""
-        if self._kept is None:
+        if self._persistence is None:
             then()
         else:
-            self._kept.if_leader(then)
+            self._persistence.if_leader(then)
 
-    def _coordinators_said(self, job_id: str, message: pb.FromSlot) -> None:
+    def _on_coordinator_message(self, job_id: str, message: pb.FromSlot) -> None:
         if message.HasField("stood_still"):
             resume = pb.ToSlot(go_on=pb.GoOn())
             self._if_leader(partial(self._coordinators.send, job_id, resume))
@@ -546,7 +550,7 @@ class JobManager:
         )
         return checkpoints.settings
 
-    def _storage_said(self, job_id: str, answer: StorageAnswer) -> None:
+    def _on_storage_result(self, job_id: str, answer: StorageAnswer) -> None:
         self._post(cp.StorageResult(job_id, answer, self.now_ms()))
 
     def _changed(self, job_id: str) -> None:

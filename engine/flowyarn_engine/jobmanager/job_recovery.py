@@ -9,7 +9,7 @@ from functools import partial
 from flowyarn.common.job_status import JobStatus
 from flowyarn.config import options
 from flowyarn.errors import FlowyarnError
-from flowyarn_engine.checkpoint.retained import goes_on_from
+from flowyarn_engine.checkpoint.retained import resume_hint
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager.control import control_plane as cp
 from flowyarn_engine.jobmanager.control.dispatcher import Dispatcher
@@ -32,7 +32,7 @@ class JobRecovery:
     Runs on the JobManager's event loop.
 
     Args:
-        kept: The store of jobs that outlive their JobManager.
+        persistence: The store of jobs that outlive their JobManager.
         dispatcher: Validates graphs and owns the JobMasters of submitted jobs.
         blobs: The files of running jobs.
         storages: The checkpoint storage of each job.
@@ -43,7 +43,7 @@ class JobRecovery:
 
     def __init__(
         self,
-        kept: JobPersistence,
+        persistence: JobPersistence,
         dispatcher: Dispatcher,
         blobs: BlobStore,
         storages: JobStorages,
@@ -51,7 +51,7 @@ class JobRecovery:
         post: Callable[[cp.Event], None],
         now_ms: Callable[[], int],
     ) -> None:
-        self._kept = kept
+        self._persistence = persistence
         self._dispatcher = dispatcher
         self._blobs = blobs
         self._storages = storages
@@ -78,7 +78,7 @@ class JobRecovery:
             digest: self._blobs.get(digest) or b"" for digest in graph.blobs
         }
         try:
-            await self._kept.add(graph, blobs, checkpoints, self._now_ms())
+            await self._persistence.add(graph, blobs, checkpoints, self._now_ms())
         except FlowyarnError:
             self._blobs.drop(graph.job_id)
             raise
@@ -97,16 +97,16 @@ class JobRecovery:
             FlowyarnError: If a stored job cannot be read. In that case, no job is started and all
                 jobs remain stored.
         """
-        jobs = await self._kept.read_all()
+        jobs = await self._persistence.read_all()
         for job in jobs:
             self._dispatcher.check(job.graph)
             if job.end is None and not begins_empty:
-                blobs = await self._kept.read_blobs(job.graph.job_id)
+                blobs = await self._persistence.read_blobs(job.graph.job_id)
                 self._blobs.add(job.graph.job_id, job.graph.blobs, blobs)
         archives, now_ms = {}, self._now_ms()
         for job in sorted(jobs, key=lambda job: job.end.ended_ms if job.end else now_ms):
             if job.end is not None:
-                self._show(job, job.end, now_ms)
+                self._register_terminated(job, job.end, now_ms)
                 if job.archive:
                     archives[job.graph.job_id] = read_archive(job.archive)
             elif begins_empty:
@@ -117,7 +117,7 @@ class JobRecovery:
                 self._post(cp.SubmitJob(job.graph, now_ms, recovered))
         return archives
 
-    def _show(self, job: StoredJob, end: JobEnd, now_ms: int) -> None:
+    def _register_terminated(self, job: StoredJob, end: JobEnd, now_ms: int) -> None:
         """Add a terminated job to the job list, and finish any pending cleanup of its
         checkpoints.
         """
@@ -127,7 +127,7 @@ class JobRecovery:
     def _suspend(self, job: StoredJob, now_ms: int) -> None:
         """Record a job as suspended instead of resuming it."""
         checkpoints = self._checkpoint_settings(job.graph)
-        hint = goes_on_from(checkpoints.directory) if checkpoints and checkpoints.enabled else ""
+        hint = resume_hint(checkpoints.directory) if checkpoints and checkpoints.enabled else ""
         cause = failure(
             "JobSuspended", "the cluster was started without resuming its previous jobs", hint=hint
         )
@@ -135,4 +135,4 @@ class JobRecovery:
         end = JobEnd(JobStatus.SUSPENDED, now_ms, now_ms, cause, True)
         self._post(cp.SubmitJob(job.graph, now_ms, Recovered(job.restarts, end, job.past)))
         clean_up = partial(self._storages.clean_up, job.graph, checkpoints, end)
-        self._kept.ended(self._dispatcher.master(job.graph.job_id), end.retained, clean_up)
+        self._persistence.ended(self._dispatcher.master(job.graph.job_id), end.retained, clean_up)

@@ -24,7 +24,8 @@ class JobTermination:
     Args:
         plane: The control plane, which owns the JobMasters.
         storages: The checkpoint storage of each job.
-        kept: The store of jobs that outlive this JobManager, or None if jobs are not persisted.
+        persistence: The store of jobs that outlive this JobManager, or None if jobs are not
+            persisted.
         archivist: Archives terminated jobs, or None to disable archiving.
         changed: Wakes the callers that wait for a change to a job.
         now_ms: Returns the current time.
@@ -37,7 +38,7 @@ class JobTermination:
         self,
         plane: ControlPlane,
         storages: JobStorages,
-        kept: JobPersistence | None,
+        persistence: JobPersistence | None,
         archivist: Archivist | None,
         changed: Callable[[str], None],
         now_ms: Callable[[], int],
@@ -45,11 +46,11 @@ class JobTermination:
         self.successor_continues = False
         self._plane = plane
         self._storages = storages
-        self._kept = kept
+        self._persistence = persistence
         self._archivist = archivist
         self._changed = changed
         self._now_ms = now_ms
-        self._shown = CompletedJobs()
+        self._completed_jobs = CompletedJobs()
 
     # ------------------------------------------------------------------------------------- queries
 
@@ -57,7 +58,7 @@ class JobTermination:
         """Return whether a job has terminated here and its termination is not still being
         persisted.
         """
-        ending = self._kept is not None and self._kept.is_ending(job_id)
+        ending = self._persistence is not None and self._persistence.is_ending(job_id)
         return self._status(job_id).is_terminal_state() and not ending
 
     def outlives_us(self, job_id: str) -> bool:
@@ -65,7 +66,7 @@ class JobTermination:
         termination.
         """
         waits = self.successor_continues and self._status(job_id) is JobStatus.SUSPENDED
-        return self._kept is not None and (waits or not self.is_settled(job_id))
+        return self._persistence is not None and (waits or not self.is_settled(job_id))
 
     def is_over(self, job_id: str) -> bool:
         """Return whether a job has terminated and no later JobManager would resume it."""
@@ -77,13 +78,15 @@ class JobTermination:
     def details(self, master: JobMaster) -> views.JobView:
         """Return the current details of a job, or its final details if it has terminated."""
         now_ms = self._now_ms()
-        ended = self._shown.view(master.job_id, now_ms)
+        ended = self._completed_jobs.view(master.job_id, now_ms)
         return ended or views.job_view(self._plane, master, now_ms)
 
     def summary(self, master: JobMaster) -> views.JobSummary:
         """Return the current summary of a job, or its final summary if it has terminated."""
         now_ms = self._now_ms()
-        return self._shown.summary(master.job_id, now_ms) or views.job_summary(master, now_ms)
+        return self._completed_jobs.summary(master.job_id, now_ms) or views.job_summary(
+            master, now_ms
+        )
 
     # -------------------------------------------------------------------------------------- events
 
@@ -92,37 +95,42 @@ class JobTermination:
         master = self._plane.dispatcher.job(job_id)
         if master is None:
             return
-        if self._kept is None:
-            self._lay_down(master)
+        if self._persistence is None:
+            self._finalize(master)
             return
         if self.successor_continues and master.status is JobStatus.SUSPENDED:
             return
-        retained, on_persisted = self._storages.retains(job_id), partial(self._end_kept, job_id)
+        retained, on_persisted = (
+            self._storages.retains(job_id),
+            partial(self._on_termination_persisted, job_id),
+        )
         if self._archivist is None:
-            self._kept.ended(master, retained, on_persisted)
+            self._persistence.ended(master, retained, on_persisted)
         else:
             view = views.job_view(self._plane, master, self._now_ms())
-            self._kept.ended(master, retained, on_persisted, partial(self._archivist.archive, view))
+            self._persistence.ended(
+                master, retained, on_persisted, partial(self._archivist.archive, view)
+            )
 
-    def _end_kept(self, job_id: str) -> None:
+    def _on_termination_persisted(self, job_id: str) -> None:
         """Release a job's checkpoints and finalize it, now that no JobManager can resume it."""
         self._storages.job_settled(job_id)
         if master := self._plane.dispatcher.job(job_id):
-            self._lay_down(master)
+            self._finalize(master)
         self._changed(job_id)
 
-    def _lay_down(self, master: JobMaster) -> None:
+    def _finalize(self, master: JobMaster) -> None:
         """Store a terminated job's final views for display, and free its execution state."""
         now_ms = self._now_ms()
         view = views.job_view(self._plane, master, now_ms)
-        self._shown.add(views.job_summary(master, now_ms), view)
+        self._completed_jobs.add(views.job_summary(master, now_ms), view)
         if self._archivist is not None:
             self._archivist.publish(view)
-        master.rest()
+        master.release_executions()
 
     def forget(self, job_id: str) -> None:
         """Evict a terminated job that clients can no longer query."""
-        self._shown.forget(job_id)
+        self._completed_jobs.forget(job_id)
         self._storages.forget(job_id)
-        if self._kept is not None:
-            self._kept.forget(job_id)
+        if self._persistence is not None:
+            self._persistence.forget(job_id)

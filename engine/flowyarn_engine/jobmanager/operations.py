@@ -39,7 +39,7 @@ class Operations:
 
         self._running[key] = asyncio.get_running_loop().create_task(run())
 
-    def known(self, key: Key) -> bool:
+    def exists(self, key: Key) -> bool:
         """Return whether an operation is running or has a retained outcome."""
         return key in self._running or key in self._outcomes
 

@@ -29,11 +29,11 @@ class Profiles:
     ) -> None:
         self._master = master
         self._send = send
-        self._asked: OpenRequests[pb.Profiled] = OpenRequests()
+        self._requests: OpenRequests[pb.Profiled] = OpenRequests()
 
     def arrived(self, answer: pb.Profiled) -> None:
         """Handle the profile that a slot sends when it has finished sampling."""
-        self._asked.arrived(answer.request_id, answer)
+        self._requests.arrived(answer.request_id, answer)
 
     async def take(
         self, job_id: str, duration_ms: int, vertex_id: str | None = None
@@ -76,4 +76,4 @@ class Profiles:
             for_slot = pb.ForSlot(allocation_id=allocation_id, message=pb.ToSlot(profile=profile))
             self._send(resource_id, pb.ToTaskManager(for_slot=for_slot))
 
-        return await self._asked.ask(send, duration_ms / 1000 + LATE_S)
+        return await self._requests.ask(send, duration_ms / 1000 + LATE_S)

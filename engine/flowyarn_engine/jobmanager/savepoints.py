@@ -29,7 +29,7 @@ class Savepoints:
 
     Args:
         master: Returns a job's JobMaster, and raises if the job does not exist.
-        want: Forwards a savepoint request to a job.
+        trigger: Forwards a savepoint request to a job.
         is_over: Returns whether a job has terminated and no later JobManager would resume it.
         wait_changed: Waits until a job's status changes.
         slots_for: Returns a context manager within which the slots that a job needs for a
@@ -39,21 +39,21 @@ class Savepoints:
     def __init__(
         self,
         master: Callable[[str], JobMaster],
-        want: Callable[[str, Savepoint], None],
+        trigger: Callable[[str, Savepoint], None],
         is_over: Callable[[str], bool],
         wait_changed: Callable[[str], Awaitable[None]],
         slots_for: Callable[[str, int], AbstractAsyncContextManager[None]],
     ) -> None:
         self._master = master
-        self._want = want
+        self._trigger = trigger
         self._is_over = is_over
         self._wait_changed = wait_changed
         self._slots_for = slots_for
-        self._asked: dict[str, asyncio.Future[SavepointEnded]] = {}
+        self._pending: dict[str, asyncio.Future[SavepointEnded]] = {}
 
     def answered(self, answer: SavepointEnded) -> None:
         """Complete a pending savepoint request with its result."""
-        future = self._asked.pop(answer.savepoint.request_id, None)
+        future = self._pending.pop(answer.savepoint.request_id, None)
         if future is not None and not future.done():
             future.set_result(answer)
 
@@ -185,8 +185,8 @@ class Savepoints:
 
     async def _ask(self, job_id: str, savepoint: Savepoint) -> SavepointEnded:
         future = asyncio.get_running_loop().create_future()
-        self._asked[savepoint.request_id] = future
-        self._want(job_id, savepoint)
+        self._pending[savepoint.request_id] = future
+        self._trigger(job_id, savepoint)
         answer: SavepointEnded = await future
         if answer.failure:
             problem = (
@@ -199,10 +199,10 @@ class Savepoints:
             raise ClusterError(f"job {job_id} {problem}", detail=answer.failure)
         return answer
 
-    def _not_stopped(self, master: JobMaster, directory: str, what: str) -> ClusterError:
+    def _not_stopped(self, master: JobMaster, directory: str, reason: str) -> ClusterError:
         assert master.failures.root is not None, "a failed or restarted job must have a root cause"
         return ClusterError(
-            f"the savepoint of job {master.job_id} is complete, but the job did not stop: {what}",
+            f"the savepoint of job {master.job_id} is complete, but the job did not stop: {reason}",
             detail=f"{master.failures.root.failure.message}\nsavepoint: {directory}",
             hint="if the job is still running, stop it again; a job restored from this savepoint "
             "repeats the work done since the savepoint",

@@ -109,7 +109,7 @@ class TaskManagerConnections:
         """Return the link of a connection, or None if the connection is closed."""
         return self._links.get(connection)
 
-    def tell(self, resource_id: str, message: pb.ToTaskManager) -> None:
+    def send(self, resource_id: str, message: pb.ToTaskManager) -> None:
         """Send a message to a TaskManager if it is still connected."""
         connection = self._plane.connected(resource_id)
         link = self._links.get(connection) if connection is not None else None
@@ -141,7 +141,7 @@ class TaskManagerConnections:
 
         def send(request_id: str) -> None:
             request.request_id = request_id
-            self.tell(resource_id, pb.ToTaskManager(log_request=request))
+            self.send(resource_id, pb.ToTaskManager(log_request=request))
 
         try:
             return await self._logs.ask(send, ANSWER_S)

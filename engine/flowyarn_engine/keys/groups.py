@@ -28,7 +28,7 @@ from flowyarn.common.types import Row
 from flowyarn.errors import TypeMismatchError
 from flowyarn.records.batch import KeyIds
 from flowyarn.system.text import short
-from flowyarn_engine.keys.validation import usable
+from flowyarn_engine.keys.validation import normalize_key
 
 if TYPE_CHECKING:
     import numpy as np
@@ -264,16 +264,16 @@ class KeyGrouper:
     """Maps keys to subtasks in bulk, for a fixed max parallelism and parallelism.
 
     Attributes:
-        known: A cache of the subtask index of each key recently passed to `subtasks`. Must be a
-            plain dict, because per-record loops read it and lookups in a plain dict are about 25%
-            faster than in other mappings.
+        subtask_cache: A cache of the subtask index of each key recently passed to `subtasks`. Must
+            be a plain dict, because per-record loops read it and lookups in a plain dict are about
+            25% faster than in other mappings.
     """
 
     def __init__(self, max_parallelism: int, parallelism: int) -> None:
         assert 1 <= parallelism <= max_parallelism <= MAX_PARALLELISM_MAX
         self.max_parallelism = max_parallelism
         self.parallelism = parallelism
-        self.known: dict[Any, int] = {}
+        self.subtask_cache: dict[Any, int] = {}
         #: For columnar keys: an index that assigns IDs to values, and the subtask of each ID.
         self._index: ColumnIndex | None = None
         self._subtask_of: np.ndarray[Any, Any]
@@ -285,7 +285,7 @@ class KeyGrouper:
             TypeMismatchError: If a key is not hashable or its type has no encoding.
         """
         keys = keys if isinstance(keys, list) else list(keys)
-        cache = self.known
+        cache = self.subtask_cache
         try:
             return list(map(cache.__getitem__, keys))
         except (KeyError, TypeError):
@@ -293,7 +293,7 @@ class KeyGrouper:
         try:
             new = set(keys)
         except TypeError:
-            keys = [usable(key) for key in keys]
+            keys = [normalize_key(key) for key in keys]
             new = set(keys)
         if len(cache) + len(new) > MEMO_KEYS_MAX:
             cache.clear()

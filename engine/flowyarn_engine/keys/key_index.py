@@ -36,12 +36,14 @@ class KeyIndex:
         #: index (-1 if not yet translated).
         self._translations: WeakKeyDictionary[object, Numbers] = WeakKeyDictionary()
 
-    def number(self, columns: Sequence[pa.Array], given: KeyIds | None = None) -> Numbers | None:
+    def number(
+        self, columns: Sequence[pa.Array], upstream_ids: KeyIds | None = None
+    ) -> Numbers | None:
         """Look up the ID of each record's key, assigning IDs to new keys.
 
         Args:
             columns: The key columns.
-            given: The key IDs assigned by an upstream exchange, if any.
+            upstream_ids: The key IDs assigned by an upstream exchange, if any.
 
         Returns:
             The IDs, or None if a column cannot be indexed or its type has changed.
@@ -59,9 +61,9 @@ class KeyIndex:
                 self.values = self._columns[0].values
         if [column.type for column in columns] != [column.kind for column in self._columns]:
             return None
-        if given is None or not len(given.numbers):
+        if upstream_ids is None or not len(upstream_ids.numbers):
             return self._number(columns)
-        return self._translated(columns, given)
+        return self._translate_ids(columns, upstream_ids)
 
     def _number(self, columns: Sequence[pa.Array]) -> Numbers:
         numbers, *others = [
@@ -75,18 +77,18 @@ class KeyIndex:
             self.values.extend(zip(*parts, strict=True))
         return numbers
 
-    def _translated(self, columns: Sequence[pa.Array], given: KeyIds) -> Numbers:
+    def _translate_ids(self, columns: Sequence[pa.Array], upstream_ids: KeyIds) -> Numbers:
         """Translate an exchange's key IDs, reading the columns only for new keys."""
-        table = self._translations.get(given.given_by)
-        total = int(given.numbers.max()) + 1
+        table = self._translations.get(upstream_ids.key_index)
+        total = int(upstream_ids.numbers.max()) + 1
         if table is None or total > len(table):
             old_table, table = table, np.full(2 * total, -1, np.int32)
             if old_table is not None:
                 table[: len(old_table)] = old_table
-            self._translations[given.given_by] = table
-        numbers: Numbers = table.take(given.numbers)
+            self._translations[upstream_ids.key_index] = table
+        numbers: Numbers = table.take(upstream_ids.numbers)
         new = np.flatnonzero(numbers < 0)
         if len(new):
             numbers[new] = self._number([column.take(pa.array(new)) for column in columns])
-            table[given.numbers[new]] = numbers[new]
+            table[upstream_ids.numbers[new]] = numbers[new]
         return numbers

@@ -42,12 +42,12 @@ class NumberTable:
 
         self._count = 0
         self._pairs: Words = np.zeros((1, 2), np.uint64)
-        self._make_room(_BITS_MIN)
+        self._allocate(_BITS_MIN)
 
     def __len__(self) -> int:
         return self._count
 
-    def _make_room(self, bits: int) -> None:
+    def _allocate(self, bits: int) -> None:
         """Allocate 2**bits empty buckets and storage for half as many pairs."""
         import numpy as np
 
@@ -61,12 +61,12 @@ class NumberTable:
         """Return the ID of each pair, and the first position of each new pair in ID order."""
         import numpy as np
 
-        numbers = self._numbers.take(self._first_places(low, high))
-        matches = self._are_right(numbers, low, high)
+        numbers = self._numbers.take(self._initial_buckets(low, high))
+        matches = self._match_mask(numbers, low, high)
         if matches.all():
             return numbers, np.zeros(0, np.int64)
         before = self._count
-        self._look_further(low, high, numbers, np.flatnonzero(~matches))
+        self._probe(low, high, numbers, np.flatnonzero(~matches))
         new = np.zeros(self._count - before, np.int64)
         if len(new):
             # Assign in reverse order, so that the first position of each new ID is written last and
@@ -75,14 +75,14 @@ class NumberTable:
             new[numbers[fresh] - before] = fresh
         return numbers, new
 
-    def _are_right(self, numbers: Numbers, low: Words, high: Words) -> npt.NDArray[np.bool_]:
+    def _match_mask(self, numbers: Numbers, low: Words, high: Words) -> npt.NDArray[np.bool_]:
         """Return a mask of the IDs that match their pairs."""
         pairs = self._pairs.take(numbers, axis=0)
         matches: npt.NDArray[np.bool_] = pairs[:, 0] == low
         matches &= pairs[:, 1] == high
         return matches
 
-    def _first_places(self, low: Words, high: Words) -> Places:
+    def _initial_buckets(self, low: Words, high: Words) -> Places:
         import numpy as np
 
         mixed = high * np.uint64(_MIX_HIGH)
@@ -92,12 +92,12 @@ class NumberTable:
         mixed >>= np.uint64(64 - self._bits)
         return mixed.view(np.int64)
 
-    def _look_further(self, low: Words, high: Words, numbers: Numbers, left: Places) -> None:
+    def _probe(self, low: Words, high: Words, numbers: Numbers, left: Places) -> None:
         """Find the IDs of the pairs at `left` by linear probing, inserting new pairs."""
         import numpy as np
 
         low, high = low[left], high[left]
-        places = self._first_places(low, high)
+        places = self._initial_buckets(low, high)
         while len(left):
             candidates = self._numbers[places]
             free = np.flatnonzero(candidates == _FREE)
@@ -105,11 +105,11 @@ class NumberTable:
                 claimed, first = np.unique(places[free], return_index=True)
                 if 2 * (self._count + len(claimed)) > 1 << self._bits:
                     self._grow(self._count + len(claimed))
-                    places = self._first_places(low, high)
+                    places = self._initial_buckets(low, high)
                     continue
                 self._put(claimed, low, high, free[first])
                 candidates = self._numbers[places]
-            matches = self._are_right(candidates, low, high)
+            matches = self._match_mask(candidates, low, high)
             numbers[left[matches]] = candidates[matches]
             mismatches = ~matches
             left, low, high = left[mismatches], low[mismatches], high[mismatches]
@@ -131,10 +131,10 @@ class NumberTable:
         """Resize the table so that `count` pairs fill under a quarter of it, and rehash."""
         import numpy as np
 
-        self._make_room((4 * count).bit_length())
+        self._allocate((4 * count).bit_length())
         low, high = self._pairs[: self._count].T
         left = np.arange(self._count)
-        places = self._first_places(low, high)
+        places = self._initial_buckets(low, high)
         while len(left):
             free = np.flatnonzero(self._numbers[places] == _FREE)
             claimed, first = np.unique(places[free], return_index=True)

@@ -16,7 +16,7 @@ PLAIN_KEYS: Final = frozenset((str, int, bool, bytes, type(None)))
 NAN_KEY: Final = float("nan")
 
 
-def usable(key: Any) -> Any:
+def normalize_key(key: Any) -> Any:
     """Normalize a key for use in a dict.
 
     NaN becomes `NAN_KEY`. Lists become tuples, because PyFlink also accepts lists as keys.
@@ -28,7 +28,7 @@ def usable(key: Any) -> Any:
     if key_class in PLAIN_KEYS:
         return key
     if key_class is tuple or isinstance(key, list):
-        return tuple(map(usable, key))
+        return tuple(map(normalize_key, key))
     if isinstance(key, float | Decimal) and key != key:
         return NAN_KEY
     from flowyarn_engine.keys.groups import check_type
@@ -45,10 +45,10 @@ def usable(key: Any) -> Any:
     return key
 
 
-def usable_of(key: Any, record: Any) -> Any:
-    """Normalize a record's key like `usable`, and include the record in any error."""
+def normalize_record_key(key: Any, record: Any) -> Any:
+    """Normalize a record's key like `normalize_key`, and include the record in any error."""
     try:
-        return usable(key)
+        return normalize_key(key)
     except TypeMismatchError as error:
         error.detail = f"{error.detail}\nthe record: {short(record)}"
         raise

@@ -43,14 +43,14 @@ class Rates:
     def __init__(self, span_s: float = 60, clock_s: Callable[[], float] = time.monotonic) -> None:
         self._span_s = span_s
         self._clock_s = clock_s
-        self._marks: deque[tuple[float, Mapping[str, float]]] = deque(
+        self._samples: deque[tuple[float, Mapping[str, float]]] = deque(
             [(clock_s(), {})], maxlen=self.PARTS + 1
         )
 
-    def of(self, counts: Mapping[str, float]) -> dict[str, float]:
+    def compute(self, counts: Mapping[str, float]) -> dict[str, float]:
         """Return the rates for the current counter values, and advance the time window."""
         now = self._clock_s()
-        samples = self._marks
+        samples = self._samples
         while len(samples) > 1 and now - samples[1][0] >= self._span_s:
             samples.popleft()
         since, before = samples[0]
@@ -79,7 +79,7 @@ class OperatorMeter(Meter):
 
     def get_rate(self) -> float:
         """Return the number of events per second, and advance the time window."""
-        return self._rates.of({"": self._count})[""]
+        return self._rates.compute({"": self._count})[""]
 
 
 class OperatorDistribution(Distribution):
@@ -88,16 +88,16 @@ class OperatorDistribution(Distribution):
     def __init__(self) -> None:
         self.count = 0
         self.total = 0
-        self.least: int | None = None
-        self.greatest: int | None = None
+        self.minimum: int | None = None
+        self.maximum: int | None = None
 
     def update(self, value: int) -> None:
         self.count += 1
         self.total += value
-        if self.least is None or value < self.least:
-            self.least = value
-        if self.greatest is None or value > self.greatest:
-            self.greatest = value
+        if self.minimum is None or value < self.minimum:
+            self.minimum = value
+        if self.maximum is None or value > self.maximum:
+            self.maximum = value
 
 
 class OperatorMetricGroup(MetricGroup):
@@ -109,7 +109,11 @@ class OperatorMetricGroup(MetricGroup):
 
     def add_group(self, name: str, extra: str | None = None) -> OperatorMetricGroup:
         """Return the subgroup `name`, or a key-value subgroup if `extra` is set."""
-        scope = plain(name) if extra is None else f"{plain(name)}:{plain(extra)}"
+        scope = (
+            sanitize_metric_name(name)
+            if extra is None
+            else f"{sanitize_metric_name(name)}:{sanitize_metric_name(extra)}"
+        )
         return self._groups.setdefault(scope, OperatorMetricGroup())
 
     def counter(self, name: str) -> OperatorCounter:
@@ -136,18 +140,18 @@ class OperatorMetricGroup(MetricGroup):
         """Yield the name and current value of each metric. A distribution yields several.
 
         Args:
-            scope: The name of this group as returned by `plain`, or an empty string.
+            scope: The name of this group as returned by `sanitize_metric_name`, or an empty string.
         """
         prefix = f"{scope}." if scope else ""
         for name, metric in self._metrics.items():
             for suffix, value in _read(metric):
-                yield f"{prefix}{plain(name)}{suffix}", value
+                yield f"{prefix}{sanitize_metric_name(name)}{suffix}", value
         for name, group in self._groups.items():
             for inner, value in group.values(name):
                 yield f"{prefix}{inner}", value
 
 
-def plain(name: str) -> str:
+def sanitize_metric_name(name: str) -> str:
     """Replace spaces and separators (`.:,`) in a metric name part with `_`, as in Flink."""
     return name.translate(_REPLACED)
 
@@ -164,8 +168,8 @@ def _read(metric: Any) -> Iterator[tuple[str, float]]:
         yield "_count", metric.count
         yield "_sum", metric.total
         if metric.count:
-            yield "_min", metric.least or 0
-            yield "_max", metric.greatest or 0
+            yield "_min", metric.minimum or 0
+            yield "_max", metric.maximum or 0
             yield "_mean", metric.total / metric.count
     else:
         try:

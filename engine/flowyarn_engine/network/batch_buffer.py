@@ -92,7 +92,7 @@ class BatchBuffer:
             return True
         return rows + count > ROWS_FULL and batch.has_rows
 
-    def mark(self, timestamp_ms: int) -> None:
+    def set_watermark(self, timestamp_ms: int) -> None:
         """Set the watermark that follows the buffered records and is sent with them."""
         self._trailing_watermark = timestamp_ms
 
@@ -118,7 +118,7 @@ def merge(batches: list[RecordBatch], sizes: list[int]) -> list[RecordBatch]:
     after_large = False
     for batch, size in zip(batches, sizes, strict=True):
         large = not batch.has_rows and 2 * size >= BYTES_FULL
-        if run and (large or after_large or not _alike(run[0], batch)):
+        if run and (large or after_large or not _can_merge(run[0], batch)):
             merged.append(join(run))
             run = []
         run.append(batch)
@@ -127,9 +127,9 @@ def merge(batches: list[RecordBatch], sizes: list[int]) -> list[RecordBatch]:
     return merged
 
 
-def _alike(one: RecordBatch, other: RecordBatch) -> bool:
-    if one.has_rows != other.has_rows or (one.keys is None) != (other.keys is None):
+def _can_merge(first: RecordBatch, second: RecordBatch) -> bool:
+    if first.has_rows != second.has_rows or (first.keys is None) != (second.keys is None):
         return False
-    if one.type_info is not other.type_info and one.type_info != other.type_info:
+    if first.type_info is not second.type_info and first.type_info != second.type_info:
         return False
-    return one.has_rows or one.columns().schema.equals(other.columns().schema)
+    return first.has_rows or first.columns().schema.equals(second.columns().schema)

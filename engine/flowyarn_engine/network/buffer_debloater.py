@@ -2,8 +2,8 @@
 
 A checkpoint barrier queues behind the in-flight records, however slow the task is. These records
 are therefore bounded by time. All channels of a gate together hold as many records as the task
-consumed in the last `HELD_S` seconds, and producers size their batches to match. Credit in bytes
-separately bounds memory use.
+consumed in the last `DEBLOAT_TARGET_S` seconds, and producers size their batches to match. Credit
+in bytes separately bounds memory use.
 
 This module only computes record limits from record counts and durations, and performs no I/O.
 """
@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Final
 
 #: The target time, in seconds, for a task to consume all its in-flight records.
-HELD_S: Final = 0.2
+DEBLOAT_TARGET_S: Final = 0.2
 
 #: The minimum share of that time per channel, in seconds, regardless of the number of channels. It
 #: is long enough for a producer to learn of free space and send more before the task runs out of
@@ -42,7 +42,7 @@ class BufferDebloater:
     def __init__(self, channels: int, bounded: bool = True) -> None:
         self.bounded = bounded
         self.rows = 1 if bounded else ROWS_MAX
-        self._share_s = max(HELD_S / max(channels, 1), SHARE_S_MIN)
+        self._share_s = max(DEBLOAT_TARGET_S / max(channels, 1), SHARE_S_MIN)
         self._rows = 0.0
         self._seconds = 0.0
 
@@ -51,15 +51,15 @@ class BufferDebloater:
         """The maximum records per batch, so that one can arrive while another is consumed."""
         return self.rows // 2 or 1
 
-    def took(self, rows: int, seconds: float) -> None:
+    def record_processed(self, rows: int, seconds: float) -> None:
         """Record that the task spent `seconds` processing `rows` records, which may be 0."""
         if not self.bounded:
             return
         self._rows += rows
         self._seconds += seconds
-        if self._seconds > HELD_S:  # measurements older than the window no longer count
-            self._rows *= HELD_S / self._seconds
-            self._seconds = HELD_S
+        if self._seconds > DEBLOAT_TARGET_S:  # measurements older than the window no longer count
+            self._rows *= DEBLOAT_TARGET_S / self._seconds
+            self._seconds = DEBLOAT_TARGET_S
         if self._seconds > 0:
             rows_held = self._share_s * self._rows / self._seconds
             self.rows = round(min(max(rows_held, 1), ROWS_MAX))

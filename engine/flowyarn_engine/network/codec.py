@@ -120,9 +120,9 @@ def frame(kind: int, *parts: Any, flags: int = 0, count: int = 0) -> Frame:
     return Frame(kind, flags, count, parts, sum(map(len, parts)))
 
 
-def header(one: Frame, channel: int) -> bytes:
+def header(frame: Frame, channel: int) -> bytes:
     """Return the packed header for a frame on a channel."""
-    return HEADER.pack(VERSION, one.kind, one.flags, channel, one.length, one.records)
+    return HEADER.pack(VERSION, frame.kind, frame.flags, channel, frame.length, frame.records)
 
 
 # -------------------------------------------------------------------------------------- encoding
@@ -151,8 +151,8 @@ class Encoder:
         if not isinstance(element, RecordBatch):
             return [encode_control(element)]
         frames = self._encode_type(element)
-        if element.key_numbers is not None and element.key_numbers.given_by is not self._index:
-            self._index = element.key_numbers.given_by
+        if element.key_numbers is not None and element.key_numbers.key_index is not self._index:
+            self._index = element.key_numbers.key_index
             frames.append(frame(INDEX))
         if element.has_columns and element.keys is None:
             schema = element.columns().schema
@@ -160,11 +160,11 @@ class Encoder:
                 self._schema = schema
                 self._new_schema(schema, frames)
             if self._stream is not None:
-                return frames + [self._encode_stream(piece) for piece in pieces(element)]
+                return frames + [self._encode_stream(piece) for piece in split_batch(element)]
         if cache:
             return frames + cache
         encode = encode_columns if element.has_columns and element.keys is None else encode_rows
-        batch_frames = [encode(piece) for piece in pieces(element)]
+        batch_frames = [encode(piece) for piece in split_batch(element)]
         if cache is not None:
             cache.extend(batch_frames)
         return frames + batch_frames
@@ -178,7 +178,7 @@ class Encoder:
 
     def _encode_stream(self, batch: RecordBatch) -> Frame:
         assert self._stream is not None
-        flags, parts = _beside_columns(batch)
+        flags, parts = _encode_column_metadata(batch)
         chunks, begins = self._stream.encode(batch.columns())
         flags |= DICTIONARIES | STREAM_BEGINS * begins
         return _checked(frame(COLUMNS, *parts, *chunks, flags=flags, count=len(batch)))
@@ -190,7 +190,7 @@ class Encoder:
         return [frame(TYPE, dumps(batch.type_info, "a record type"))]
 
 
-def pieces(batch: RecordBatch) -> list[RecordBatch]:
+def split_batch(batch: RecordBatch) -> list[RecordBatch]:
     """Split a batch into slices that are close to the target frame size."""
     if not batch.has_rows and 2 * batch.columns().get_total_buffer_size() <= 3 * FRAME_BYTES:
         # The total buffer size is a cheap upper bound. If it is small, no split is needed.
@@ -209,7 +209,7 @@ def pieces(batch: RecordBatch) -> list[RecordBatch]:
 
 def encode_rows(batch: RecordBatch) -> Frame:
     """Encode a row batch as one frame."""
-    flags, parts = _beside(batch)
+    flags, parts = _encode_metadata(batch)
     rows = batch.rows()
     data: Any = packed(rows)
     if batch.keys is not None:
@@ -259,23 +259,23 @@ _HINT: Final = (
 )
 
 
-def _pickle(what: Any, buffers: list[pickle.PickleBuffer]) -> bytes:
+def _pickle(data: Any, buffers: list[pickle.PickleBuffer]) -> bytes:
     """Pickle records. Classes that cannot be imported by name are pickled by value."""
     try:
-        pickled = pickle.dumps(what, 5, buffer_callback=buffers.append)
+        pickled = pickle.dumps(data, 5, buffer_callback=buffers.append)
         if len(buffers) > _BUFFERS_MAX:
             buffers.clear()
-            pickled = pickle.dumps(what, 5)
+            pickled = pickle.dumps(data, 5)
         return pickled
     # Pickling runs `__reduce__` and `__getstate__` of user classes, which may raise anything.
     except Exception:
         buffers.clear()
-        return dumps(what, "a batch of records", purpose="sent to the next task", hint=_HINT)
+        return dumps(data, "a batch of records", purpose="sent to the next task", hint=_HINT)
 
 
 def encode_columns(batch: RecordBatch) -> Frame:
     """Encode a columnar batch without dictionaries as one frame, excluding its schema."""
-    flags, parts = _beside_columns(batch)
+    flags, parts = _encode_column_metadata(batch)
     message = memoryview(batch.columns().serialize())
     return _checked(frame(COLUMNS, *parts, message, flags=flags, count=len(batch)))
 
@@ -297,7 +297,7 @@ def encode_control(element: ControlElement) -> Frame:
             return frame(END, flags=SET * drain)
 
 
-def _beside(batch: RecordBatch) -> tuple[int, list[Any]]:
+def _encode_metadata(batch: RecordBatch) -> tuple[int, list[Any]]:
     """Return the flags and payload parts for a batch's timestamps and watermarks."""
     flags = 0
     parts: list[Any] = []
@@ -313,9 +313,9 @@ def _beside(batch: RecordBatch) -> tuple[int, list[Any]]:
     return flags, parts
 
 
-def _beside_columns(batch: RecordBatch) -> tuple[int, list[Any]]:
-    """Return the result of `_beside` plus the key IDs of a columnar batch, if any."""
-    flags, parts = _beside(batch)
+def _encode_column_metadata(batch: RecordBatch) -> tuple[int, list[Any]]:
+    """Return the result of `_encode_metadata` plus the key IDs of a columnar batch, if any."""
+    flags, parts = _encode_metadata(batch)
     if batch.key_numbers is not None:
         numbers = batch.key_numbers.numbers
         flags |= NUMBERS
@@ -369,7 +369,7 @@ class Decoder:
         return decode_control(kind, flags, memoryview(payload))
 
     def _rows(self, flags: int, count: int, view: memoryview) -> RecordBatch:
-        timestamps, watermarks, view = _read_beside(flags, count, view)
+        timestamps, watermarks, view = _decode_metadata(flags, count, view)
         buffers: list[memoryview] = []
         if flags & BUFFERS:
             sizes = _longs(view, 1, view[:8].cast("q")[0])
@@ -387,7 +387,7 @@ class Decoder:
     def _columns(self, flags: int, count: int, view: memoryview) -> RecordBatch:
         import pyarrow as pa
 
-        timestamps, watermarks, view = _read_beside(flags, count, view)
+        timestamps, watermarks, view = _decode_metadata(flags, count, view)
         numbers = None
         if flags & NUMBERS:
             import numpy as np
@@ -422,7 +422,7 @@ def decode_control(kind: int, flags: int, view: memoryview) -> ControlElement:
     raise ClusterError(f"received a frame of unknown kind {kind}")
 
 
-def _read_beside(
+def _decode_metadata(
     flags: int, count: int, view: memoryview
 ) -> tuple[array[int] | None, Watermarks, memoryview]:
     """Split a batch's payload into timestamps, watermarks and the remaining bytes."""

@@ -98,7 +98,7 @@ class DataPlane:
         self._start = start
         configuration = Configuration(dict(start.job.configuration))
         self._credit_bytes = min(configuration.get(options.CHANNEL_CREDIT), CREDIT_BYTES_MAX)
-        self._by_pace = configuration.get(options.BUFFER_DEBLOAT)
+        self._debloat_enabled = configuration.get(options.BUFFER_DEBLOAT)
         self._linger_ms = configuration.get(options.IDLE_LINGER).to_nanos() / 1e6
         self._on_error = on_error
         self._clock = clock or SystemClock()
@@ -134,7 +134,7 @@ class DataPlane:
     def join(self, inputs: Sequence[InputChannel]) -> ChannelInputGate:
         """Create an input gate for `inputs` and request its channels."""
         result = ChannelInputGate(
-            [input_channel.input_index for input_channel in inputs], self._by_pace
+            [input_channel.input_index for input_channel in inputs], self._debloat_enabled
         )
         credit_bytes = channel_bytes(len(inputs), self._credit_bytes)
         channels: list[LocalChannel | RemoteChannel] = []
@@ -187,7 +187,7 @@ class DataPlane:
                 ),
                 descriptor.num_channels,
                 buffer_timeout_ms=edge.buffer_timeout_ms,
-                by_pace=self._by_pace,
+                by_pace=self._debloat_enabled,
                 idle_linger_ms=self._linger_ms,
                 clock=self._clock,
             )

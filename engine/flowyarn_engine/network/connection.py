@@ -162,7 +162,7 @@ class RemoteSink:
     def close(self, *, discard: bool) -> None:
         """End the output. Frames that were already written cannot be discarded."""
         if discard:
-            self._connection.forget(self)
+            self._connection.discard_sink(self)
 
 
 class Connection:
@@ -271,7 +271,7 @@ class Connection:
         text = json.dumps([error.message, error.detail, error.hint])
         self._write_frame(codec.frame(codec.FAIL, text.encode()), sink.number)
 
-    def forget(self, sink: RemoteSink) -> None:
+    def discard_sink(self, sink: RemoteSink) -> None:
         """Unregister a sink and drop its frames that are waiting for credit. Thread-safe."""
         with self._lock:
             sink.credit.discard()
@@ -279,30 +279,30 @@ class Connection:
 
     # ----------------------------------------------------------------------------------- writing
 
-    def _write_frame(self, one: Frame, number: int) -> None:
+    def _write_frame(self, frame: Frame, number: int) -> None:
         with self._lock:
             if self._open:
-                self._enqueue(one, number)
+                self._enqueue(frame, number)
                 self._flush()
 
-    def _enqueue(self, one: Frame, number: int) -> None:
-        if one.kind == codec.COLUMNS and one.length >= PAYLOAD_BYTES_MIN:
-            one = self._through_memory(one)
-        self._outbox.append(codec.header(one, number))
-        self._outbox.extend([part for part in one.parts if len(part)])
-        if one.kind == codec.END:
+    def _enqueue(self, frame: Frame, number: int) -> None:
+        if frame.kind == codec.COLUMNS and frame.length >= PAYLOAD_BYTES_MIN:
+            frame = self._via_shared_memory(frame)
+        self._outbox.append(codec.header(frame, number))
+        self._outbox.extend([part for part in frame.parts if len(part)])
+        if frame.kind == codec.END:
             self._sinks.pop(number, None)
 
-    def _through_memory(self, one: Frame) -> Frame:
+    def _via_shared_memory(self, frame: Frame) -> Frame:
         """Move the payload to shared memory and return a BLOCK frame, if possible.
 
         Otherwise, return the frame unchanged.
         """
         if self._lent is not None:
-            block = self._lent.write(one.parts, one.length)
+            block = self._lent.write(frame.parts, frame.length)
             if block is not None:
                 return codec.frame(
-                    codec.BLOCK, _BLOCK.pack(one.flags, block, one.length), count=one.records
+                    codec.BLOCK, _BLOCK.pack(frame.flags, block, frame.length), count=frame.records
                 )
         elif self._blocks is not None and not self._offered:
             # Offer our shared memory to the peer once. Until the peer confirms, columns are sent
@@ -314,7 +314,7 @@ class Connection:
                 _log.info(
                     "Cannot create shared memory for %s; using the socket: %s", self.peer, error
                 )
-        return one
+        return frame
 
     def _flush(self) -> None:
         """Write what the socket accepts and leave the rest to the I/O loop (lock held)."""
@@ -359,9 +359,9 @@ class Connection:
         self._rest = bytes(self._staging[: self._staged])
         if self._open:
             self._io.add_reader(self._fd, self._readable)
-            self._read_on()
+            self._schedule_tls_read()
 
-    def lost(self, why: str) -> None:
+    def lost(self, reason: str) -> None:
         """Close the connection and notify its sinks, owner and channels (I/O loop)."""
         with self._lock:
             if not self._open:
@@ -371,7 +371,7 @@ class Connection:
             self._io.remove_reader(self._fd)
             self._io.remove_writer(self._fd)
             self._sock.close()
-        error = ClusterError(f"connection to {self.peer} lost", detail=why)
+        error = ClusterError(f"connection to {self.peer} lost", detail=reason)
         for sink in list(self._sinks.values()):
             sink.on_released()
         self._on_closed(self, error)
@@ -403,7 +403,7 @@ class Connection:
                 self._parse(self._fill(count))
                 if count < space or not self._open:
                     return
-            self._read_on()
+            self._schedule_tls_read()
         except BlockingIOError:
             return
         except OSError as error:
@@ -411,7 +411,7 @@ class Connection:
         except (FlowyarnError, ValueError, struct.error) as error:
             self.lost(str(error))
 
-    def _read_on(self) -> None:
+    def _schedule_tls_read(self) -> None:
         """Schedule a read if TLS has buffered data, which triggers no I/O loop event."""
         if isinstance(self._sock, TlsSocket) and self._sock.pending():
             self._io.call_soon(self._readable)
@@ -442,7 +442,7 @@ class Connection:
                 self._dispatch(kind, flags, channel, records, payload)
             else:
                 self._head = (kind, flags, channel, records)
-                self._payload = _room(kind, length)
+                self._payload = _allocate_payload(kind, length)
                 self._filled = end - at
                 self._payload[: self._filled] = staging[at:end]
                 at = end
@@ -468,7 +468,7 @@ class Connection:
         elif kind == codec.RELEASE:
             released = self._sinks.get(number)
             if released is not None:
-                self.forget(released)
+                self.discard_sink(released)
                 released.on_released()
         elif kind == codec.FAIL:
             failed = self._channels.get(number)
@@ -506,7 +506,7 @@ class Connection:
             sink.on_unblocked()
 
 
-def _room(kind: int, length: int) -> memoryview:
+def _allocate_payload(kind: int, length: int) -> memoryview:
     """Allocate a receive buffer for a payload.
 
     Columns use Arrow's memory, which is aligned and not zeroed. Decoding them requires importing

@@ -38,15 +38,15 @@ GATE_BYTES: Final = 2 << 20
 CHANNEL_BYTES_MIN: Final = 64 << 10
 
 
-def channel_bytes(channels: int, most: int) -> int:
+def channel_bytes(channels: int, max_bytes: int) -> int:
     """Return the limit on in-flight bytes for each channel of a gate.
 
     Args:
         channels: The number of channels in the gate.
-        most: The per-channel maximum (network.channel.credit), which applies if there are few
+        max_bytes: The per-channel maximum (network.channel.credit), which applies if there are few
             channels.
     """
-    return min(most, max(GATE_BYTES // max(channels, 1), CHANNEL_BYTES_MIN))
+    return min(max_bytes, max(GATE_BYTES // max(channels, 1), CHANNEL_BYTES_MIN))
 
 
 class SendCredit(Generic[F]):

@@ -65,7 +65,7 @@ class Handshake:
     """The handshake state machine for one side of a connection.
 
     Args:
-        own: The identity of the local slot.
+        identity: The identity of the local slot.
         secret: The secret shared by all slots of the cluster.
         is_client: Whether this side initiated the connection.
         versions: The data protocol version and the Python major and minor version. Tests override
@@ -74,13 +74,13 @@ class Handshake:
 
     def __init__(
         self,
-        own: Identity,
+        identity: Identity,
         secret: bytes,
         *,
         is_client: bool,
         versions: tuple[int, int, int] = (DATA_PROTOCOL, *_PYTHON),
     ) -> None:
-        self._own = own
+        self._identity = identity
         self._secret = secret
         self._versions = versions
         self._nonce = new_nonce()
@@ -89,7 +89,7 @@ class Handshake:
         #: The identity of the peer, or None until it is authenticated.
         self.peer: Identity | None = None
         self._steps = self._client() if is_client else self._server()
-        self._wanted = next(self._steps)
+        self._bytes_needed = next(self._steps)
 
     def receive(self, data: bytes | memoryview) -> bytes:
         """Consume received bytes and return the bytes to send.
@@ -102,11 +102,11 @@ class Handshake:
             ClusterError: If the peer rejected this side or is not a slot. Close the connection.
         """
         self._pending += data
-        while self.peer is None and len(self._pending) >= self._wanted:
-            chunk = bytes(self._pending[: self._wanted])
-            del self._pending[: self._wanted]
+        while self.peer is None and len(self._pending) >= self._bytes_needed:
+            chunk = bytes(self._pending[: self._bytes_needed])
+            del self._pending[: self._bytes_needed]
             try:
-                self._wanted = self._steps.send(chunk)
+                self._bytes_needed = self._steps.send(chunk)
             except StopIteration:
                 break
         out, self._out = bytes(self._out), bytearray()
@@ -127,7 +127,7 @@ class Handshake:
         if not verify(self._secret, "data server", peer_nonce, self._nonce, proof):
             raise AuthenticationError("the other slot did not prove that it belongs to the cluster")
         self._out += prove(self._secret, "data client", peer_nonce, self._nonce)
-        self._out += _text(_IDENTITY, json.dumps(asdict(self._own)))
+        self._out += _text(_IDENTITY, json.dumps(asdict(self._identity)))
         self.peer = yield from self._read_identity()
 
     def _server(self) -> Generator[int, bytes, None]:
@@ -136,22 +136,22 @@ class Handshake:
         self._out += prove(self._secret, "data server", peer_nonce, self._nonce)
         proof = yield _PROOF_BYTES
         if not verify(self._secret, "data client", peer_nonce, self._nonce, proof):
-            raise _refusal(
+            raise _rejection_error(
                 AuthenticationError("a peer did not prove that it belongs to the cluster")
             )
         peer = yield from self._read_identity()
         for label, expected, actual in (
-            ("job", self._own.job_id, peer.job_id),
-            ("leader epoch", self._own.epoch, peer.epoch),
+            ("job", self._identity.job_id, peer.job_id),
+            ("leader epoch", self._identity.epoch, peer.epoch),
         ):
             if expected != actual:
-                raise _refusal(
+                raise _rejection_error(
                     ClusterError(
                         f"{peer} belongs to another {label}",
                         detail=f"expected {expected or '(none)'}, got {actual or '(none)'}",
                     )
                 )
-        self._out += _text(_IDENTITY, json.dumps(asdict(self._own)))
+        self._out += _text(_IDENTITY, json.dumps(asdict(self._identity)))
         self.peer = peer
 
     def _hello(self) -> bytes:
@@ -170,7 +170,7 @@ class Handshake:
                 f"has {_versions(tuple(versions))}",
                 hint="use the same versions of flowyarn and Python on all nodes",
             )
-            raise _refusal(error)
+            raise _rejection_error(error)
         nonce = yield NONCE_BYTES
         return nonce
 
@@ -199,7 +199,7 @@ def _text(kind: bytes, text: str) -> bytes:
     return _TEXT.pack(kind, len(data)) + data
 
 
-def _refusal(error: FlowyarnError) -> Refused:
+def _rejection_error(error: FlowyarnError) -> Refused:
     return Refused(error, _text(_REFUSED, error.message))
 
 

@@ -75,7 +75,7 @@ class ChannelInputGate:
 
     def took(self, records: int, seconds: float) -> None:
         """Report the time that the task spent processing `records` records."""
-        self.pace.took(records, seconds)
+        self.pace.record_processed(records, seconds)
 
     def queued_records(self) -> int:
         """Return the number of records queued in all channels."""

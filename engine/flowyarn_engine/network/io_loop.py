@@ -13,8 +13,8 @@ correctness depends on the order of reads and writes.
 
 - `_turn` (lock): Held by the thread that runs the loop. Only the holder waits for I/O and runs
   callbacks.
-- `_selecting`: Written by the thread that runs the loop. While it is set, `_ring` interrupts the
-  wait for I/O.
+- `_selecting`: Written by the thread that runs the loop. While it is set, `_interrupt_select`
+  interrupts the wait for I/O.
 - `_woken`: Set by any thread through `wake`. The main thread does not block until it has checked
   for work.
 - `_visiting`: Set by the main thread while it runs the loop or waits to run it. The background
@@ -73,14 +73,15 @@ class IoLoop:
         self._sequence = itertools.count()
         self._selector: selectors.DefaultSelector | None = None
         self._interest: dict[int, dict[int, Callback]] = {}
-        self._bell: tuple[int, int] = (-1, -1)
+        self._wakeup_pipe: tuple[int, int] = (-1, -1)
         self._opening = threading.Lock()
         self._thread: threading.Thread | None = None
         self._closed = False
         #: The lock that a thread holds while it runs the loop, and the identifier of that thread.
         self._turn = threading.Lock()
         self._runner: int | None = None
-        #: Whether a thread is waiting for I/O or about to. If so, new work must call `_ring`.
+        #: Whether a thread is waiting for I/O or about to. If so, new work must call
+        #: `_interrupt_select`.
         self._selecting = False
         #: Whether `wake` was called, in which case the main thread must check for work.
         self._woken = False
@@ -105,7 +106,7 @@ class IoLoop:
         self._visiting = True
         try:
             if not self._turn.acquire(blocking=False):
-                self._ring()
+                self._interrupt_select()
                 self._turn.acquire()
             try:
                 self._runner = threading.get_ident()
@@ -117,7 +118,7 @@ class IoLoop:
             self._visits += 1
             self._visiting = False
             if self._parked:
-                self._stir()
+                self._wake_background()
         # The main thread checks for work right after this, which covers all earlier calls of
         # `wake`.
         self._woken = False
@@ -128,7 +129,7 @@ class IoLoop:
         """Make the current or next `run` return at once, so the main thread checks for work."""
         self._woken = True
         if self._selecting and self._visiting:
-            self._ring()
+            self._interrupt_select()
 
     def call_soon(self, callback: Callback) -> None:
         """Schedule `callback` in the loop, in FIFO order. It is dropped after `close`."""
@@ -136,7 +137,7 @@ class IoLoop:
             self._start()
         self._soon.append(callback)
         if self._selecting:
-            self._ring()
+            self._interrupt_select()
 
     def call_later(self, delay_ms: float, callback: Callback) -> None:
         """Run `callback` in the loop in `delay_ms` milliseconds."""
@@ -175,8 +176,8 @@ class IoLoop:
                 return
             self._closed = True
         if self._thread is not None:
-            self._ring()
-            self._stir()
+            self._interrupt_select()
+            self._wake_background()
             self._thread.join(_JOIN_S)
         # The lock stays held if a callback hangs or if Ctrl-C interrupted the main thread inside
         # `run`. In that case the file descriptors stay open until the process exits.
@@ -188,7 +189,7 @@ class IoLoop:
             if self._selector is not None:
                 self._selector.close()
                 self._selector = None
-                wakeup_pipe, self._bell = self._bell, (-1, -1)
+                wakeup_pipe, self._wakeup_pipe = self._wakeup_pipe, (-1, -1)
                 for fd in wakeup_pipe:
                     os.close(fd)
             self._turn.release()
@@ -199,11 +200,11 @@ class IoLoop:
         with self._opening:
             if self._selector is not None or self._closed:
                 return
-            self._bell = os.pipe()
-            for fd in self._bell:
+            self._wakeup_pipe = os.pipe()
+            for fd in self._wakeup_pipe:
                 os.set_blocking(fd, False)
             self._selector = selectors.DefaultSelector()
-            self._watch(self._bell[0], _READ, self._quiet)
+            self._watch(self._wakeup_pipe[0], _READ, self._drain_wakeup_pipe)
 
     def _step(self, timeout_s: float | None) -> None:
         """Run one iteration: wait for events, then run the due callbacks."""
@@ -270,17 +271,17 @@ class IoLoop:
             if is_registered:
                 selector.unregister(fd)
 
-    def _ring(self) -> None:
+    def _interrupt_select(self) -> None:
         """Interrupt the wait for I/O by writing to the wakeup pipe."""
         self._selecting = False
         try:
-            os.write(self._bell[1], b"\0")
+            os.write(self._wakeup_pipe[1], b"\0")
         except OSError:
             pass  # a full pipe already signals a wakeup, and a closed pipe has no reader
 
-    def _quiet(self) -> None:
+    def _drain_wakeup_pipe(self) -> None:
         try:
-            os.read(self._bell[0], 4096)
+            os.read(self._wakeup_pipe[0], 4096)
         except BlockingIOError:
             pass
 
@@ -290,10 +291,12 @@ class IoLoop:
         self._open()
         with self._opening:
             if self._thread is None and not self._closed:
-                self._thread = threading.Thread(target=self._stand_in, name=self._name, daemon=True)
+                self._thread = threading.Thread(
+                    target=self._run_in_background, name=self._name, daemon=True
+                )
                 self._thread.start()
 
-    def _stand_in(self) -> None:
+    def _run_in_background(self) -> None:
         """Run the loop whenever the main thread has not run it for `away_s` seconds."""
         last_visits = 0
         while not self._closed:
@@ -313,7 +316,7 @@ class IoLoop:
                         self._step(None)
                     self._runner = None
 
-    def _stir(self) -> None:
+    def _wake_background(self) -> None:
         """Wake the background thread."""
         try:
             self._rest.release()

@@ -31,7 +31,7 @@ from flowyarn.datastream.transformations import (
 )
 from flowyarn.errors import ProgramError, TypeMismatchError
 from flowyarn.records.batch import KeyIds, RecordBatch
-from flowyarn_engine.keys.validation import usable_of
+from flowyarn_engine.keys.validation import normalize_record_key
 
 if TYPE_CHECKING:
     import numpy as np
@@ -241,13 +241,13 @@ class HashPartitioner:
         Raises:
             TypeMismatchError: If a key is not hashable or its type has no encoding.
         """
-        fields = self._fields or self._taken_from(batch)
+        fields = self._fields or self._selected_fields(batch)
         if fields is not None and batch.has_columns and not batch.has_rows:
-            targets, key_ids = self._of_columns(batch, fields)
+            targets, key_ids = self._route_columns(batch, fields)
             if targets is not None:
                 return split_columns(batch, targets, self._num_channels, key_ids)
         if batch.timestamps is None and not batch.watermarks:
-            shares = self._spread(batch)
+            shares = self._split_plain_rows(batch)
             if shares is not None:
                 return shares
         subtasks: Sequence[int] | None
@@ -256,24 +256,24 @@ class HashPartitioner:
             # fast.
             subtasks = self._grouper.subtasks(reader(self._fields)(batch.rows()))
         else:
-            subtasks = self._of_quick_keys(batch.rows())
+            subtasks = self._cached_subtasks(batch.rows())
         if subtasks is None:
-            subtasks, batch = self._of_rows(batch)
+            subtasks, batch = self._route_rows(batch)
         else:
             batch = batch.with_keys(None)
         return split_rows(batch, subtasks, self._num_channels)
 
-    def _taken_from(self, batch: RecordBatch) -> tuple[int | str, ...] | None:
+    def _selected_fields(self, batch: RecordBatch) -> tuple[int | str, ...] | None:
         """Return the field that the key function selects, if the batch's type has it."""
         field = self._field
         return None if field is None or not has_field(batch.type_info, field) else (field,)
 
-    def _spread(self, batch: RecordBatch) -> Sequence[Share] | None:
-        """Split rows without timestamps or watermarks, like `_of_quick_keys` but in one pass."""
+    def _split_plain_rows(self, batch: RecordBatch) -> Sequence[Share] | None:
+        """Split rows without timestamps or watermarks, like `_cached_subtasks` but in one pass."""
         rows = batch.rows()
         if not self._takes_fields or (self._fields is not None and type(rows[0]) is not tuple):
             return None
-        key_of, field, subtask_by_key = self._quick_key, self._field, self._grouper.known
+        key_of, field, subtask_by_key = self._quick_key, self._field, self._grouper.subtask_cache
         shares: list[list[Any]] = [[] for _ in range(self._num_channels)]
         appends = [share.append for share in shares]
         try:
@@ -292,17 +292,17 @@ class HashPartitioner:
             if share
         ]
 
-    def _of_quick_keys(self, rows: list[Any]) -> list[int] | None:
+    def _cached_subtasks(self, rows: list[Any]) -> list[int] | None:
         """Look up each row's subtask by its field key, or return None to use the slow path."""
         if not self._takes_fields:
             return None
-        key_of, subtask_by_key = self._quick_key, self._grouper.known
+        key_of, subtask_by_key = self._quick_key, self._grouper.subtask_cache
         try:
             return [subtask_by_key[key_of(row)] for row in rows]
         except (TypeError, LookupError):
             return None  # a new or invalid key, which the slow path handles
 
-    def _of_rows(self, batch: RecordBatch) -> tuple[list[int], RecordBatch]:
+    def _route_rows(self, batch: RecordBatch) -> tuple[list[int], RecordBatch]:
         """Return each row's subtask, and the batch with its keys if they are to be sent."""
         rows, key_of = batch.rows(), self._key
         keys = [key_of(row) for row in rows]
@@ -311,28 +311,28 @@ class HashPartitioner:
             return self._grouper.subtasks(keys), batch.with_keys(shipped)
         except TypeMismatchError:
             for key, row in zip(keys, rows, strict=True):
-                usable_of(key, row)  # raises an error that names the record
+                normalize_record_key(key, row)  # raises an error that names the record
             raise
 
-    def _of_columns(
+    def _route_columns(
         self, batch: RecordBatch, fields: tuple[int | str, ...]
     ) -> tuple[np.ndarray | None, KeyIds | None]:
         """Return each record's channel and, if available, its key ID.
 
         Both results are None if the columns do not store the key values directly.
         """
-        from flowyarn.records.arrow import hold_values
+        from flowyarn.records.arrow import stores_plain_values
 
         assert batch.type_info is not None, "a columnar batch must have a type"
         columns = batch.columns()
         indices = column_indices(columns.schema, fields)
-        if not hold_values(batch.type_info, indices):
+        if not stores_plain_values(batch.type_info, indices):
             return None, None
         if len(indices) == 1:
             return self._grouper.subtasks_of_column(columns.column(indices[0]))
-        return self._of_several(columns, indices), None
+        return self._route_composite_keys(columns, indices), None
 
-    def _of_several(self, columns: Any, indices: Sequence[int]) -> np.ndarray:
+    def _route_composite_keys(self, columns: Any, indices: Sequence[int]) -> np.ndarray:
         """Return each record's subtask for a multi-column key, hashing only distinct tuples."""
         import numpy as np
         import pyarrow.compute as pc

@@ -39,7 +39,7 @@ FIRST_ROWS: Final = 2
 
 #: After this many milliseconds without backpressure, a producer assumes that its consumers have
 #: caught up.
-TOLD_MS: Final = 1000
+BACKPRESSURE_EXPIRY_MS: Final = 1000
 
 #: The value of `execution.buffer-timeout.interval` with which only full buffers (and control
 #: elements) are sent.
@@ -77,12 +77,12 @@ class ChannelResultPartition:
         self._blocked: set[int] = set()
         #: A one-element list with the channel sink that was most recently full. Each report creates
         #: a new list, so an identity check detects new reports.
-        self._told: list[Sink | None] = [None]
+        self._latest_report: list[Sink | None] = [None]
         #: The last handled report, the slow consumer that it names, and the time at which it
         #: expires (None if nothing has been emitted since the report).
-        self._heard = self._told
+        self._handled_report = self._latest_report
         self._slow: Sink | None = None
-        self._heard_until_ms: float | None = None
+        self._report_expiry_ms: float | None = None
         #: Whether the batch size adapts to slow consumers, and the current batch size in records.
         self.by_pace = by_pace
         self._rows_max = FIRST_ROWS if by_pace else ROWS_MAX
@@ -124,10 +124,10 @@ class ChannelResultPartition:
                 self._send_full(group, share.has_rows)
             else:
                 self._waiting.add(group)
-        if self._rows_max < ROWS_MAX and self._heard_until_ms is None:
-            self._heard_until_ms = self._now_ms() + TOLD_MS
+        if self._rows_max < ROWS_MAX and self._report_expiry_ms is None:
+            self._report_expiry_ms = self._now_ms() + BACKPRESSURE_EXPIRY_MS
         if batch.watermarks and len(shares) < len(self._groups):
-            self._mark_others({group for group, _ in shares}, batch.watermarks[-1][1])
+            self._watermark_other_channels({group for group, _ in shares}, batch.watermarks[-1][1])
         if self._waiting and self._due_ms is None:
             if self._timeout_ms == 0:
                 self._send_waiting()
@@ -153,9 +153,9 @@ class ChannelResultPartition:
         shares this task's thread may occupy the thread for a long time, and the other consumers
         need work meanwhile.
         """
-        report, until_ms = self._told, self._heard_until_ms
-        if report is not self._heard:
-            self._heard, self._slow, self._heard_until_ms = report, report[0], None
+        report, until_ms = self._latest_report, self._report_expiry_ms
+        if report is not self._handled_report:
+            self._handled_report, self._slow, self._report_expiry_ms = report, report[0], None
         elif until_ms is not None and self._now_ms() >= until_ms:
             self._slow, self._rows_max = None, ROWS_MAX
         if self._slow is not None:
@@ -197,11 +197,11 @@ class ChannelResultPartition:
         for channel in self.channels:
             channel.close(discard=discard)
 
-    def _mark_others(self, served: set[int], timestamp_ms: int) -> None:
+    def _watermark_other_channels(self, served: set[int], timestamp_ms: int) -> None:
         """Buffer a batch's last watermark for the channels that received none of its records."""
         for group, buffer in enumerate(self._buffers):
             if group not in served:
-                buffer.mark(timestamp_ms)
+                buffer.set_watermark(timestamp_ms)
                 self._waiting.add(group)
 
     def _send_waiting(self) -> None:
@@ -243,5 +243,5 @@ class ChannelResultPartition:
 
     def _wake(self, full: Sink | None) -> None:
         if full is not None:
-            self._told = [full]
+            self._latest_report = [full]
         self._woken()

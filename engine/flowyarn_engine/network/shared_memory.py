@@ -32,7 +32,7 @@ PAYLOAD_BYTES_MIN: Final = 64 << 10
 #: The size of the header that precedes the blocks. The header has one byte per block (1 while the
 #: block is lent), followed by the verification token.
 _HEAD_BYTES: Final = mmap.PAGESIZE
-_MARK_BYTES: Final = 16
+_TOKEN_BYTES: Final = 16
 
 _NAME: Final = "flowyarn-frames"
 
@@ -45,8 +45,8 @@ class LentBlocks:
         os.ftruncate(self._file, _HEAD_BYTES + BLOCKS * BLOCK_BYTES)
         self._memory = memoryview(mmap.mmap(self._file, 0))
         self._lock = threading.Lock()
-        token = secrets.token_bytes(_MARK_BYTES)
-        self._memory[BLOCKS : BLOCKS + _MARK_BYTES] = token
+        token = secrets.token_bytes(_TOKEN_BYTES)
+        self._memory[BLOCKS : BLOCKS + _TOKEN_BYTES] = token
         #: The path at which peers on this machine open the memory, followed by the verification
         #: token.
         self.place = f"/proc/{os.getpid()}/fd/{self._file} {token.hex()}"
@@ -104,7 +104,7 @@ class BorrowedBlocks:
             self._memory = mmap.mmap(file, 0)
         finally:
             os.close(file)
-        if self._memory[BLOCKS : BLOCKS + _MARK_BYTES] != bytes.fromhex(token):
+        if self._memory[BLOCKS : BLOCKS + _TOKEN_BYTES] != bytes.fromhex(token):
             raise ValueError(f"{path} is the memory of another slot")
         self._address = pa.py_buffer(self._memory).address
         self._process = os.getpid()

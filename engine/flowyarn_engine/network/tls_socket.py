@@ -38,7 +38,7 @@ class TlsSocket:
         )
         self.family = sock.family
 
-    def shake_hands(self) -> None:
+    def do_handshake(self) -> None:
         """Continue the TLS handshake, which is complete when this method returns.
 
         Raises:

@@ -62,7 +62,7 @@ _UNIX_BUFFER_BYTES: Final = 2 << 20
 _UNIX_PATH_BYTES_MAX: Final = 100
 
 #: The time for which a listener pauses after `accept` fails, such as for lack of file descriptors.
-_REST_MS: Final = 100
+_ACCEPT_RETRY_MS: Final = 100
 
 #: The delay in milliseconds before retrying a connection to a Unix socket with a full backlog.
 _REDIAL_MS: Final = 5
@@ -77,7 +77,7 @@ class Transport:
     """Manages the data connections of one slot.
 
     Args:
-        own: The identity of this slot.
+        identity: The identity of this slot.
         secret: The secret that authenticates connections.
         io: The slot's I/O loop.
         on_request: Called when a remote consumer requests a channel of this slot.
@@ -87,13 +87,13 @@ class Transport:
 
     def __init__(
         self,
-        own: Identity,
+        identity: Identity,
         secret: bytes,
         io: IoLoop,
         on_request: Callable[[ChannelKey, RemoteSink], None],
         certificates: Certificates | None = None,
     ) -> None:
-        self._own = own
+        self._identity = identity
         self._certificates = certificates
         self._secret = secret
         self._io = io
@@ -105,7 +105,7 @@ class Transport:
         self._own_directory: str | None = None
         #: Maps pending handshakes, oldest first, to whether the peer initiated the connection.
         self._opening: dict[_Opening, bool] = {}
-        self._refused = _Refusals()
+        self._refused = _RejectionLog()
         self._connections: set[Connection] = set()
         self._by_slot: dict[str, Connection] = {}
         self._waiting: dict[str, list[tuple[ChannelKey, RemoteChannel]]] = {}
@@ -121,7 +121,9 @@ class Transport:
         Raises:
             ClusterError: If the slot cannot listen on the host or in the directory.
         """
-        address = pb.DataAddress(slot_id=self._own.slot_id, task_manager=self._own.task_manager)
+        address = pb.DataAddress(
+            slot_id=self._identity.slot_id, task_manager=self._identity.task_manager
+        )
         try:
             if self._certificates is not None or not is_loopback(bind_host):
                 listener = _first_free(bind_host, ports)
@@ -138,7 +140,8 @@ class Transport:
                 server_socket.close()
             port = f"{ports[0]}-{ports[-1]}" if len(ports) > 1 else ports[0]
             raise ClusterError(
-                f"slot {self._own.slot_id} cannot listen on {bind_host}:{port} or in {work_dir}",
+                f"slot {self._identity.slot_id} cannot listen on {bind_host}:{port} or in "
+                f"{work_dir}",
                 detail=str(error),
                 hint="see taskmanager.bind-host, taskmanager.data.port and io.tmp.dirs",
             ) from error
@@ -180,7 +183,7 @@ class Transport:
             connection.request(key, channel)
             return
         self._waiting.setdefault(address.slot_id, []).append((key, channel))
-        peer_connects = source.mutual and address.slot_id < self._own.slot_id
+        peer_connects = source.mutual and address.slot_id < self._identity.slot_id
         if not peer_connects and address.slot_id not in self._dialled:
             self._dialled.add(address.slot_id)
             self._dial(address)
@@ -192,7 +195,7 @@ class Transport:
             waiting[:] = [entry for entry in waiting if entry[1] is not channel]
 
     def _dial(self, address: pb.DataAddress) -> None:
-        use_unix_socket = address.task_manager == self._own.task_manager or not address.port
+        use_unix_socket = address.task_manager == self._identity.task_manager or not address.port
         family = socket.AF_UNIX if use_unix_socket else _family(address.host)
         failed = partial(self._failed, address)
         try:
@@ -205,7 +208,7 @@ class Transport:
                 code = sock.connect_ex((address.host, address.port))
         except OSError as error:
             reason = error.strerror or str(error)
-            if use_unix_socket and address.task_manager != self._own.task_manager:
+            if use_unix_socket and address.task_manager != self._identity.task_manager:
                 reason += "; it accepts only local connections (see taskmanager.bind-host)"
             failed(reason)
             return
@@ -218,10 +221,10 @@ class Transport:
             sock.close()
             failed(os.strerror(code))
 
-    def _failed(self, address: pb.DataAddress, why: str) -> None:
+    def _failed(self, address: pb.DataAddress, reason: str) -> None:
         """Fail the channels that wait for a slot whose connection or handshake failed."""
         slot = f"slot {address.slot_id} (task manager {address.task_manager})"
-        error = ClusterError(f"cannot connect to {slot}", detail=why)
+        error = ClusterError(f"cannot connect to {slot}", detail=reason)
         self._dialled.discard(address.slot_id)
         for _, channel in self._waiting.pop(address.slot_id, ()):
             channel.on_lost(error)
@@ -236,7 +239,7 @@ class Transport:
         except OSError as error:
             self._refused(error.strerror or str(error))
             self._io.remove_reader(listener.fileno())
-            self._io.call_later(_REST_MS, partial(self._accept_again, listener))
+            self._io.call_later(_ACCEPT_RETRY_MS, partial(self._accept_again, listener))
             return
         sock.setblocking(False)
         incoming = [opening for opening, is_incoming in self._opening.items() if is_incoming]
@@ -254,7 +257,7 @@ class Transport:
         _tune(sock)
         opening = _Opening(
             sock,
-            Handshake(self._own, self._secret, is_client=dialled is not None),
+            Handshake(self._identity, self._secret, is_client=dialled is not None),
             self._io,
             encrypt=self._encryption(sock, is_client=dialled is not None),
             on_opened=partial(self._opened, dialled),
@@ -321,7 +324,7 @@ class Transport:
     def _choose_path(self, work_dir: str) -> Path:
         if not work_dir:
             work_dir = self._own_directory = tempfile.mkdtemp(prefix="flowyarn-")
-        path = Path(work_dir, f"data-{zlib.crc32(self._own.slot_id.encode()):08x}.sock")
+        path = Path(work_dir, f"data-{zlib.crc32(self._identity.slot_id.encode()):08x}.sock")
         path.unlink(missing_ok=True)
         return path
 
@@ -403,17 +406,17 @@ class _Opening:
         except OSError as error:
             self._fail(str(error))
             return
-        self._go_on_encrypting()
+        self._continue_tls_handshake()
 
-    def _go_on_encrypting(self) -> None:
+    def _continue_tls_handshake(self) -> None:
         assert self._encrypting is not None
         self._io.remove_writer(self._fd)
         try:
-            self._encrypting.shake_hands()
+            self._encrypting.do_handshake()
         except ssl.SSLWantReadError:
             return
         except ssl.SSLWantWriteError:
-            self._io.add_writer(self._fd, self._go_on_encrypting)
+            self._io.add_writer(self._fd, self._continue_tls_handshake)
             return
         except OSError as error:
             self._fail(f"TLS: {error}")
@@ -427,7 +430,7 @@ class _Opening:
 
     def _readable(self) -> None:
         if self._encrypting is not None:
-            self._go_on_encrypting()
+            self._continue_tls_handshake()
             return
         try:
             data = self._sock.recv(_HANDSHAKE_READ_BYTES)
@@ -466,9 +469,9 @@ class _Opening:
         if not self._over:
             self._fail(f"the handshake took longer than {HANDSHAKE_TIMEOUT_MS} ms")
 
-    def _fail(self, why: str) -> None:
+    def _fail(self, reason: str) -> None:
         self.close()
-        self._on_failed(why)
+        self._on_failed(reason)
 
     def _detach(self) -> None:
         self._over = True
@@ -504,18 +507,18 @@ def _tune(sock: socket.socket) -> None:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
 
-class _Refusals:
+class _RejectionLog:
     """A rate-limited log of refused connections, which any client can trigger at will."""
 
     def __init__(self) -> None:
         self._silent_until = 0.0
-        self._untold = 0
+        self._suppressed = 0
 
-    def __call__(self, why: str) -> None:
+    def __call__(self, reason: str) -> None:
         now = time.monotonic()
         if now < self._silent_until:
-            self._untold += 1
+            self._suppressed += 1
             return
-        others = f" ({self._untold} more since the last report)" if self._untold else ""
-        _log.warning("Refused a data connection: %s%s", why, others)
-        self._silent_until, self._untold = now + REFUSALS_PAUSE_S, 0
+        others = f" ({self._suppressed} more since the last report)" if self._suppressed else ""
+        _log.warning("Refused a data connection: %s%s", reason, others)
+        self._silent_until, self._suppressed = now + REFUSALS_PAUSE_S, 0

@@ -116,7 +116,7 @@ class Chain:
         return self._blamed.name if self._blamed is not None else None
 
     @property
-    def failed_step(self) -> tuple[str, Operator[Any]] | None:
+    def failed_id_and_operator(self) -> tuple[str, Operator[Any]] | None:
         """The ID and instance of the operator that raised the first exception, if any."""
         return None if self._blamed is None else (self._blamed.id, self._blamed.operator)
 
@@ -139,7 +139,7 @@ class Chain:
         return all([partition.available() for partition in self._partitions])
 
     @property
-    def settles(self) -> bool:
+    def is_flushing(self) -> bool:
         """Whether the chain is flushing pending work before a barrier or at the end of input.
 
         The amount of pending work is small, so even full operators accept it.
@@ -152,10 +152,10 @@ class Chain:
         return self._head.operator.single_record_mode
 
     @single_record_mode.setter
-    def single_record_mode(self, singly: bool) -> None:
-        if singly != self._head.operator.single_record_mode:
+    def single_record_mode(self, enabled: bool) -> None:
+        if enabled != self._head.operator.single_record_mode:
             for node in self._nodes:
-                node.operator.single_record_mode = singly
+                node.operator.single_record_mode = enabled
 
     @property
     def records_of_source(self) -> int:
@@ -213,7 +213,7 @@ class Chain:
             if node.operator is owner:
                 self.blame(node)
 
-    def pardon(self) -> str | None:
+    def clear_failure(self) -> str | None:
         """Clear the failed operator so that the task can continue, and return its name."""
         name, self._blamed = self.failed_operator, None
         return name
@@ -251,7 +251,7 @@ class Chain:
         """Process a batch from one input of the head operator."""
         self._head.take(batch, input_index)
 
-    def give(self, operator_id: str, batch: RecordBatch, input_index: int = 0) -> None:
+    def inject_batch(self, operator_id: str, batch: RecordBatch, input_index: int = 0) -> None:
         """Pass a batch directly to an operator, as if its upstream operator had emitted it."""
         self._by_id[operator_id].take(batch, input_index)
 

@@ -95,7 +95,7 @@ class ChainOutput:
             if not isinstance(target, ChainNode):
                 return None
             fields = [target.operator.fields_read()]
-            if target.operator.passes_on:
+            if target.operator.forwards_input:
                 fields.append(target.output.fields_read())
             for consumer_fields in fields:
                 if consumer_fields is None:
@@ -285,7 +285,7 @@ class ChainNode(Target):
     def full(self) -> bool:
         """Whether the operator should receive no more input for now."""
         operator, chain = self.operator, self.chain
-        if not operator.full or chain.settles:
+        if not operator.full or chain.is_flushing:
             return False
         return not (operator.awaits_checkpoint and chain.expects_barrier)
 

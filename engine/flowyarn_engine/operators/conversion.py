@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
 
 #: The maximum number of records of a batch that are converted to rows for a type check.
-_LOOKED_AT: Final = 1024
+_CHECKED_ROWS_MAX: Final = 1024
 
 Convert = Callable[[RecordBatch], RecordBatch]
 Warn = Callable[[str], None]
@@ -52,10 +52,10 @@ class OutputConverter:
 
     def _make(self, tag: str, type_info: TypeInformation | None) -> Convert:
         if type_info is None:
-            return _as_it_is
+            return _identity
         conversion = self._blob.conversions.get(tag)
         if conversion is None or (conversion is Conversion.NONE and self._blob.declared_by):
-            return _Note(type_info)
+            return _AttachType(type_info)
         from flowyarn.records.conversion import converter
 
         if conversion is Conversion.ALWAYS:
@@ -63,9 +63,9 @@ class OutputConverter:
         else:
             convert_rows = converter(type_info, self._report)
         if convert_rows is None:
-            return _Note(type_info)
+            return _AttachType(type_info)
         if conversion is Conversion.NONE:
-            return _Look(type_info, convert_rows)
+            return _CheckSample(type_info, convert_rows)
         return _Enforce(self._name, type_info, convert_rows)
 
     def _report(self, error: TypeMismatchError) -> None:
@@ -76,11 +76,11 @@ class OutputConverter:
         )
 
 
-def _as_it_is(batch: RecordBatch) -> RecordBatch:
+def _identity(batch: RecordBatch) -> RecordBatch:
     return batch
 
 
-class _Note:
+class _AttachType:
     """A conversion that only sets the type on a batch that has none."""
 
     def __init__(self, type_info: TypeInformation) -> None:
@@ -92,17 +92,17 @@ class _Note:
         return batch
 
 
-class _Look(_Note):
+class _CheckSample(_AttachType):
     """A conversion that checks the first records against the type, only to warn of a mismatch."""
 
-    def __init__(self, type_info: TypeInformation, look: Callable[[list[Any]], Any]) -> None:
+    def __init__(self, type_info: TypeInformation, check: Callable[[list[Any]], Any]) -> None:
         super().__init__(type_info)
-        self._look: Callable[[list[Any]], Any] | None = look
+        self._check: Callable[[list[Any]], Any] | None = check
 
     def __call__(self, batch: RecordBatch) -> RecordBatch:
-        if self._look is not None:
-            self._look(batch.slice(0, _LOOKED_AT).rows())
-            self._look = None
+        if self._check is not None:
+            self._check(batch.slice(0, _CHECKED_ROWS_MAX).rows())
+            self._check = None
         return super().__call__(batch)
 
 

@@ -56,7 +56,7 @@ class EventTime:
         self._extract = None if assigner is None else assigner.extract_timestamp
         self._field = assigner.field if isinstance(assigner, FieldTimestampAssigner) else None
         self._read = None if self._field is None else reader((self._field,))
-        self._taken = strategy.taken_field
+        self._accessed_field = strategy.taken_field
         self._bound_ms = strategy.max_out_of_orderness_ms
         self._batch_times = strategy.batch_times if watermarks else None
         self._each_record = strategy.each_record and watermarks
@@ -120,7 +120,7 @@ class EventTime:
     def _timestamps(self, batch: RecordBatch) -> array[int]:
         assert self._extract is not None, "no timestamp assigner"
         if batch.has_columns and not batch.has_rows:
-            field, accessed_field = self._field, self._taken
+            field, accessed_field = self._field, self._accessed_field
             # A negative field counts from the end, as in `record[-1]`.
             if type(accessed_field) is int and accessed_field < 0:
                 accessed_field += batch.columns().num_columns
@@ -148,9 +148,9 @@ class EventTime:
         """Return the timestamp assigner's result for each record."""
         if self._read is not None:
             return self._read(batch.rows())
-        if self._taken is not None:
+        if self._accessed_field is not None:
             try:
-                return list(map(itemgetter(self._taken), batch.rows()))
+                return list(map(itemgetter(self._accessed_field), batch.rows()))
             except (TypeError, ValueError, LookupError):
                 pass  # call the assigner below so that it raises its own error
         before = repeat(NO_TIMESTAMP) if batch.timestamps is None else batch.timestamps

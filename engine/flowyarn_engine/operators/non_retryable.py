@@ -8,20 +8,20 @@ from contextlib import contextmanager, suppress
 from flowyarn.errors import StateError
 
 
-def is_mistake(error: Exception) -> bool:
+def is_programming_error(error: Exception) -> bool:
     """Return whether `error` is a built-in exception unrelated to I/O or memory, like TypeError."""
     from_outside = isinstance(error, OSError | EOFError | MemoryError)
     return type(error).__module__ == "builtins" and not from_outside
 
 
 @contextmanager
-def persistent_mistakes() -> Iterator[None]:
+def flag_programming_errors() -> Iterator[None]:
     """Flag programming errors raised in the block as permanent if they keep recurring."""
     try:
         yield
     except Exception as error:
         with suppress(AttributeError):
-            error.persists = is_mistake(error)  # type: ignore[attr-defined]
+            error.persists = is_programming_error(error)  # type: ignore[attr-defined]
         raise
 
 
@@ -36,7 +36,7 @@ def restoring(source: str) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        if not is_mistake(error):
+        if not is_programming_error(error):
             raise
         raise StateError(
             f"{source} cannot restore its state from the checkpoint",

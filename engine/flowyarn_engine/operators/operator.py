@@ -254,7 +254,7 @@ class Operator(ABC, Generic[S]):
     #: because the next call may be slow. Set by the task.
     single_record_mode: bool = False
     #: Whether the operator emits only unchanged input records.
-    passes_on: bool = False
+    forwards_input: bool = False
     #: Whether `close` finalizes results that would otherwise be lost. If so, `close` is allowed to
     #: finish even on cancellation.
     completes: bool = False

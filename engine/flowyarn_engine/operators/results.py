@@ -2,8 +2,8 @@
 
 A function is called for many records before its results are forwarded. A function that returns a
 list and refills it for the next record would change its earlier result. Each result is therefore
-detached with `own` before the function runs again, unless analysis shows that the function cannot
-mutate its results (see `flowyarn_engine.functions`).
+detached with `defensive_copy` before the function runs again, unless analysis shows that the
+function cannot mutate its results (see `flowyarn_engine.functions`).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ProgramError
-from flowyarn.records.values import own, own_all
+from flowyarn.records.values import defensive_copies, defensive_copy
 from flowyarn.system.text import short
 
 if TYPE_CHECKING:
@@ -28,25 +28,25 @@ def reuses_objects(context: OperatorContext) -> bool:
     return Configuration(context.configuration).get(options.OBJECT_REUSE)
 
 
-def lasting(made: Any, made_of: Any) -> Iterable[Any]:
+def detached_records(result: Any, input_value: Any) -> Iterable[Any]:
     """Return a function's output records, detaching each before a generator can resume."""
-    if type(made) is list:
-        return own_all(made)
-    return map(own, records_of(made, made_of))
+    if type(result) is list:
+        return defensive_copies(result)
+    return map(defensive_copy, records_of(result, input_value))
 
 
-def records_of(made: Any, made_of: Any) -> Iterator[Any]:
+def records_of(result: Any, input_value: Any) -> Iterator[Any]:
     """Return an iterator over a function's output records.
 
     Raises:
         ProgramError: If the result is not iterable, most likely because it is a single record.
     """
     try:
-        records: Iterator[Any] = iter(made)
+        records: Iterator[Any] = iter(result)
         return records
     except TypeError:
         raise ProgramError(
-            f"a function returned {short(made)}, which is not a list or generator of records",
-            detail=f"input: {short(made_of)}",
+            f"a function returned {short(result)}, which is not a list or generator of records",
+            detail=f"input: {short(input_value)}",
             hint="yield each record, or return a list of them",
         ) from None

@@ -219,12 +219,12 @@ class SortedInput:
                 yield None
                 continue
             if previous is not None:
-                yield from self._cut(previous, block.codes[0])
+                yield from self._split_block(previous, block.codes[0])
             previous = block
         if previous is not None:
-            yield from self._cut(previous, None)
+            yield from self._split_block(previous, None)
 
-    def _cut(self, block: Block, following: bytes | None) -> Iterator[Piece]:
+    def _split_block(self, block: Block, following: bytes | None) -> Iterator[Piece]:
         """Split a block into batches. `following` is the next block's first encoded key, if any."""
         codes, keys, times, records = block
         count = len(codes)

@@ -19,7 +19,7 @@ from typing import IO, Any, Final, NamedTuple
 from flowyarn.errors import OutputError
 from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.keys.groups import encode_key
-from flowyarn_engine.keys.validation import PLAIN_KEYS, usable
+from flowyarn_engine.keys.validation import PLAIN_KEYS, normalize_key
 from flowyarn_engine.network.codec import ROWS, Decoder, encode_rows
 
 _INPUT: Final = itemgetter(0)
@@ -124,7 +124,7 @@ class SortedRuns:
             assert keys is not None and times is not None, "a block must have keys and timestamps"
             if not set(map(type, keys)) <= PLAIN_KEYS:
                 # An unpickled NaN is a new object, which is not equal to the NaN key in the state.
-                keys = list(map(usable, keys))
+                keys = list(map(normalize_key, keys))
             yield Block(list(map(_Codes().__getitem__, keys)), keys, times, batch.rows())
 
     def _tags(self, block: Block) -> list[Any]:

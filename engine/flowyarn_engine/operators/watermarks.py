@@ -37,12 +37,12 @@ class TimestampsAndWatermarksOperator(Operator[TimestampsAndWatermarksSpec]):
         times = self.spec.strategy.batch_times
         self._functions.open([] if times is None else times.functions, self.context)
         if self._interval_ms > 0 and not self._time.silent:
-            self._ask()
+            self._schedule_timer()
 
     def close(self) -> None:
         self._functions.close(self.context)
 
-    def _ask(self) -> None:
+    def _schedule_timer(self) -> None:
         self._due_ms = self.context.clock.now_ms() + self._interval_ms
         self.context.register_timer(self._due_ms)
 
@@ -62,7 +62,7 @@ class TimestampsAndWatermarksOperator(Operator[TimestampsAndWatermarksSpec]):
             self.output.emit_status(False)
             self.output.emit_watermark(self._time.watermark)
         self.output.emit_status(self._time.idle)
-        self._ask()
+        self._schedule_timer()
 
     def process_watermark(self, timestamp_ms: int) -> None:
         """Forward only MAX_WATERMARK, which marks the end of input."""
@@ -79,7 +79,7 @@ class DelayWatermarksOperator(Operator[DelayWatermarksSpec]):
     """An operator that forwards records and delays all watermarks except MAX_WATERMARK."""
 
     only_reads = True
-    passes_on = True
+    forwards_input = True
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         self.output.emit(batch)

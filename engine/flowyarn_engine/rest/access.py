@@ -43,13 +43,13 @@ from flowyarn_engine.rpc.auth import page_token, view_token
 
 __all__ = [
     "CONNECTION",
-    "REFUSAL",
+    "UNAUTHORIZED_MESSAGE",
     "Access",
     "Authorizer",
     "Endpoint",
     "may_act",
     "peer_user",
-    "taker_of",
+    "describe_client",
 ]
 
 Endpoint = Callable[[Request], Awaitable[Response]]
@@ -57,9 +57,9 @@ Endpoint = Callable[[Request], Awaitable[Response]]
 #: The key in the ASGI `state` under which the server stores a request's socket.
 CONNECTION: Final = "connection"
 #: The key in the ASGI `state` under which the `Authorizer` stores itself.
-_DOOR: Final = "door"
+_AUTHORIZER: Final = "door"
 #: The default message for an unauthenticated client.
-REFUSAL: Final = (
+UNAUTHORIZED_MESSAGE: Final = (
     "This is for the cluster's owner. Run `flow web` to print a browser URL. Other clients can "
     "send the token from that URL as `Authorization: Bearer ...`."
 )
@@ -93,7 +93,7 @@ class Authorizer:
         for_all: bool,
         view_logs: bool = False,
         page_host: str = "",
-        refusal: str = REFUSAL,
+        refusal: str = UNAUTHORIZED_MESSAGE,
     ) -> None:
         self._tokens = (
             {}
@@ -115,7 +115,7 @@ class Authorizer:
         async def checked(request: Request) -> Response:
             if not await self.admits(request, access):
                 raise RestError(401, self._refusal)
-            request.scope.setdefault("state", {})[_DOOR] = self
+            request.scope.setdefault("state", {})[_AUTHORIZER] = self
             return await endpoint(request)
 
         return checked
@@ -139,11 +139,11 @@ class Authorizer:
 
 async def may_act(request: Request) -> bool:
     """Return whether the client may change jobs, so the web UI can hide forbidden actions."""
-    authorizer: Authorizer = request.scope["state"][_DOOR]
+    authorizer: Authorizer = request.scope["state"][_AUTHORIZER]
     return await authorizer.admits(request, Access.OWNER)
 
 
-async def taker_of(request: Request) -> str:
+async def describe_client(request: Request) -> str:
     """Describe the client for the log: its user ID if available, otherwise its host."""
     connection = request.scope.get("state", {}).get(CONNECTION)
     if connection is not None and connection.family == socket.AF_UNIX:

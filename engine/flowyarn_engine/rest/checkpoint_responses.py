@@ -42,7 +42,7 @@ def statistics(checkpoints: CheckpointsView | None) -> Json:
     """Return the response for GET /jobs/:jobid/checkpoints."""
     history = checkpoints.history if checkpoints else CheckpointHistory()
 
-    def shown(record: CheckpointRecord | None) -> Json | None:
+    def to_json(record: CheckpointRecord | None) -> Json | None:
         return checkpoint(checkpoints, record) if checkpoints and record else None
 
     in_progress = int(history.in_progress is not None)
@@ -64,12 +64,12 @@ def statistics(checkpoints: CheckpointsView | None) -> Json:
             "persisted_data": _spread([0] * len(history.spread)),
         },
         "latest": {
-            "completed": shown(history.last_completed),
-            "savepoint": shown(history.last_savepoint),
-            "failed": shown(history.last_failed),
+            "completed": to_json(history.last_completed),
+            "savepoint": to_json(history.last_savepoint),
+            "failed": to_json(history.last_failed),
             "restored": _restored(history.restores[-1]) if history.restores else None,
         },
-        "history": [shown(record) for record in reversed(history.checkpoints)],
+        "history": [to_json(record) for record in reversed(history.checkpoints)],
     }
 
 
@@ -151,12 +151,14 @@ def details(checkpoints: CheckpointsView, record: CheckpointRecord, job: JobView
     return checkpoint(checkpoints, record, tasks)
 
 
-def parts_of(record: CheckpointRecord, job: JobView, wanted: VertexView) -> list[TaskPart | None]:
+def parts_of(
+    record: CheckpointRecord, job: JobView, target_vertex: VertexView
+) -> list[TaskPart | None]:
     """Return a vertex's checkpoint parts by subtask index, with None if not acknowledged."""
     attempts = iter(record.job.tasks)  # attempts are stored in the order of the graph
     for vertex, parallelism in zip(job.vertices, record.job.parallelism, strict=True):
         parts = [record.parts.get(next(attempts)) for _ in range(parallelism)]
-        if vertex is wanted:
+        if vertex is target_vertex:
             return parts
     raise AssertionError("the vertex must belong to the job")
 

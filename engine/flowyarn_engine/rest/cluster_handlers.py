@@ -19,7 +19,7 @@ from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.monitoring.views import TaskManagerView
 from flowyarn_engine.rest import cluster_responses, logs, metrics, prometheus
 from flowyarn_engine.rest.access import may_act
-from flowyarn_engine.rest.requests import RestError, combined_metrics, listed, wanted_metrics
+from flowyarn_engine.rest.requests import RestError, combined_metrics, query_list, requested_metrics
 from flowyarn_engine.rest.responses import JSONResponse
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.diagnostics.log_files import answer_log_request
@@ -99,7 +99,7 @@ class ClusterHandlers:
         """Return the uploaded JARs, always an empty list."""
         return JSONResponse({"address": str(request.base_url).rstrip("/"), "files": []})
 
-    async def refuse_jars(self, _: Request) -> Response:
+    async def reject_jars(self, _: Request) -> Response:
         """Reject a JAR submission."""
         raise RestError(
             400,
@@ -123,7 +123,7 @@ class ClusterHandlers:
 
     async def job_manager_metrics(self, request: Request) -> Response:
         """Return the JobManager's metrics."""
-        return JSONResponse(metrics.metric_values(self._own_metrics(), wanted_metrics(request)))
+        return JSONResponse(metrics.metric_values(self._own_metrics(), requested_metrics(request)))
 
     def _own_metrics(self) -> dict[str, float]:
         memory = self._configuration.get(options.JOBMANAGER_MEMORY)
@@ -168,7 +168,7 @@ class ClusterHandlers:
 
     async def task_managers_metrics(self, request: Request) -> Response:
         """Return metrics aggregated over all TaskManagers, or those listed in `taskmanagers`."""
-        requested_ids = listed(request, "taskmanagers")
+        requested_ids = query_list(request, "taskmanagers")
         parts = [
             metrics.task_manager_metrics(task_manager)
             for task_manager in self._jobs.task_managers()
@@ -183,7 +183,7 @@ class ClusterHandlers:
     async def task_manager_metrics(self, request: Request) -> Response:
         """Return a TaskManager's metrics."""
         values = metrics.task_manager_metrics(self._task_manager(request))
-        return JSONResponse(metrics.metric_values(values, wanted_metrics(request)))
+        return JSONResponse(metrics.metric_values(values, requested_metrics(request)))
 
     async def task_manager_threads(self, request: Request) -> Response:
         """Return a thread dump of a TaskManager, excluding its separate slot processes."""

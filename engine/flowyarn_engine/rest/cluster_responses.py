@@ -50,44 +50,44 @@ def log_list(chunk: pb.LogChunk) -> Json:
     return {"logs": [{"name": name, "size": size, "mtime": mtime} for name, size, mtime in files]}
 
 
-def task_manager(one: TaskManagerView) -> Json:
+def task_manager(view: TaskManagerView) -> Json:
     """Build an entry of GET /taskmanagers, which is also the base of GET /taskmanagers/:id."""
     return {
-        "id": one.id,
-        "path": f"grpc://{one.host}/{one.id}",
-        "dataPort": one.data_port,
+        "id": view.id,
+        "path": f"grpc://{view.host}/{view.id}",
+        "dataPort": view.data_port,
         "jmxPort": -1,
-        "timeSinceLastHeartbeat": one.last_heartbeat_ms,
-        "slotsNumber": one.slots,
-        "freeSlots": one.free_slots,
-        "totalResource": _resource(one, one.slots),
-        "freeResource": _resource(one, one.free_slots),
+        "timeSinceLastHeartbeat": view.last_heartbeat_ms,
+        "slotsNumber": view.slots,
+        "freeSlots": view.free_slots,
+        "totalResource": _resource(view, view.slots),
+        "freeResource": _resource(view, view.free_slots),
         "hardware": {
-            "cpuCores": one.cpu_cores,
-            "physicalMemory": one.memory_bytes,
-            "freeMemory": max(one.memory_bytes - one.resident_bytes, 0),
+            "cpuCores": view.cpu_cores,
+            "physicalMemory": view.memory_bytes,
+            "freeMemory": max(view.memory_bytes - view.resident_bytes, 0),
             "managedMemory": 0,
         },
         "memoryConfiguration": {
             "frameworkHeap": 0,
-            "taskHeap": one.memory_bytes,
+            "taskHeap": view.memory_bytes,
             "frameworkOffHeap": 0,
             "taskOffHeap": 0,
             "networkMemory": 0,
             "managedMemory": 0,
             "jvmMetaspace": 0,
             "jvmOverhead": 0,
-            "totalFlinkMemory": one.memory_bytes,
-            "totalProcessMemory": one.memory_bytes,
+            "totalFlinkMemory": view.memory_bytes,
+            "totalProcessMemory": view.memory_bytes,
         },
     }
 
 
-def _resource(one: TaskManagerView, slots: int) -> Json:
+def _resource(view: TaskManagerView, slots: int) -> Json:
     """Return the resources of `slots` slots. Memory (in MiB) is divided evenly among slots."""
     return {
         "cpuCores": float(slots),
-        "taskHeapMemory": one.memory_bytes // max(one.slots, 1) * slots >> 20,
+        "taskHeapMemory": view.memory_bytes // max(view.slots, 1) * slots >> 20,
         "taskOffHeapMemory": 0,
         "managedMemory": 0,
         "networkMemory": 0,
@@ -95,16 +95,16 @@ def _resource(one: TaskManagerView, slots: int) -> Json:
     }
 
 
-def task_manager_details(one: TaskManagerView) -> Json:
+def task_manager_details(view: TaskManagerView) -> Json:
     """Build the response for GET /taskmanagers/:taskmanagerid."""
     allocated = [
-        {"jobId": job, "resource": _resource(one, 1), "pid": pid}
-        for job, pid in zip(one.jobs, one.slot_pids, strict=True)
+        {"jobId": job, "resource": _resource(view, 1), "pid": pid}
+        for job, pid in zip(view.jobs, view.slot_pids, strict=True)
     ]
     metrics = {
-        "heapUsed": one.resident_bytes,
-        "heapCommitted": one.resident_bytes,
-        "heapMax": one.memory_bytes,
+        "heapUsed": view.resident_bytes,
+        "heapCommitted": view.resident_bytes,
+        "heapMax": view.memory_bytes,
         "nonHeapUsed": 0,
         "nonHeapCommitted": 0,
         "nonHeapMax": 0,
@@ -124,4 +124,4 @@ def task_manager_details(one: TaskManagerView) -> Json:
         "nettyShuffleMemoryTotal": 0,
         "garbageCollectors": [],
     }
-    return {**task_manager(one), "allocatedSlots": allocated, "metrics": metrics}
+    return {**task_manager(view), "allocatedSlots": allocated, "metrics": metrics}

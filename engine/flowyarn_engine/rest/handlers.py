@@ -35,15 +35,15 @@ from flowyarn_engine.jobmanager.monitoring.views import (
 )
 from flowyarn_engine.jobmanager.storage.failed_call_store import archive_of
 from flowyarn_engine.rest import checkpoint_responses, job_responses, metrics
-from flowyarn_engine.rest.access import Endpoint, taker_of
+from flowyarn_engine.rest.access import Endpoint, describe_client
 from flowyarn_engine.rest.requests import (
     RestError,
     combined_metrics,
-    listed,
     number,
     position_of,
-    wanted_metrics,
-    wanted_subtasks,
+    query_list,
+    requested_metrics,
+    subtask_filter,
 )
 from flowyarn_engine.rest.responses import JSONResponse
 
@@ -109,7 +109,7 @@ class JobHandlers:
             if body is None:
                 return await endpoint(request)
             if path.endswith("/metrics"):
-                metric_names = wanted_metrics(request)
+                metric_names = requested_metrics(request)
                 body = (
                     [{"id": metric["id"]} for metric in body]
                     if metric_names is None
@@ -133,7 +133,7 @@ class JobHandlers:
                 detail="either no function failed, or capturing is off "
                 "(task.failed-calls.capture.enabled)",
             )
-        logger.info("Failed calls downloaded job=%s by=%s", job_id, await taker_of(request))
+        logger.info("Failed calls downloaded job=%s by=%s", job_id, await describe_client(request))
         return Response(archive, media_type="application/zip")
 
     async def job_file(self, request: Request) -> Response:
@@ -145,7 +145,7 @@ class JobHandlers:
 
     async def submit(self, request: Request) -> Response:
         """Submit a job from a multipart body with a `jobgraph` part and `blob-<sha256>` parts."""
-        self._refuse_too_large(request)
+        self._check_content_length(request)
         try:
             graph, blobs = await self._parts(request)
         except OSError as error:
@@ -173,7 +173,7 @@ class JobHandlers:
             raise RestError(400, "The part 'jobgraph' is missing.")
         return graph, blobs
 
-    def _refuse_too_large(self, request: Request) -> None:
+    def _check_content_length(self, request: Request) -> None:
         length = request.headers.get("content-length", "")
         if not length.isdigit():
             raise RestError(411, "The request has no valid Content-Length header.")
@@ -269,11 +269,11 @@ class JobHandlers:
     async def job_metrics(self, request: Request) -> Response:
         """Return the job-level metrics of a job."""
         values = metrics.job_metrics(self._job(request))
-        return JSONResponse(metrics.metric_values(values, wanted_metrics(request)))
+        return JSONResponse(metrics.metric_values(values, requested_metrics(request)))
 
     async def jobs_metrics(self, request: Request) -> Response:
         """Return metrics aggregated over the jobs listed in `jobs`, or over all jobs."""
-        job_ids = listed(request, "jobs")
+        job_ids = query_list(request, "jobs")
         parts = [
             metrics.job_metrics(job)
             for job in self._jobs.jobs()
@@ -355,12 +355,12 @@ class JobHandlers:
         """Return the metrics of a vertex, named `<subtask>.<name>`."""
         _, vertex = self._vertex(request)
         values = metrics.vertex_metrics(vertex)
-        return JSONResponse(metrics.metric_values(values, wanted_metrics(request)))
+        return JSONResponse(metrics.metric_values(values, requested_metrics(request)))
 
     async def subtasks_metrics(self, request: Request) -> Response:
         """Return metrics aggregated over the subtasks listed in `subtasks`, or over all."""
         _, vertex = self._vertex(request)
-        is_selected = wanted_subtasks(request)
+        is_selected = subtask_filter(request)
         parts = [
             metrics.attempt_metrics(subtask.current)
             for subtask in vertex.subtasks
@@ -394,17 +394,17 @@ class JobHandlers:
     async def subtask_metrics(self, request: Request) -> Response:
         """Return the metrics of a subtask."""
         values = metrics.attempt_metrics(self._attempt(request))
-        return JSONResponse(metrics.metric_values(values, wanted_metrics(request)))
+        return JSONResponse(metrics.metric_values(values, requested_metrics(request)))
 
     # ----------------------------------------------------------------------- path parameter lookup
 
     def _status(self, request: Request) -> JobStatus:
-        return self._known(request, self._jobs.job_status)
+        return self._look_up_job(request, self._jobs.job_status)
 
     def _job(self, request: Request) -> JobView:
-        return self._known(request, self._jobs.job_details)
+        return self._look_up_job(request, self._jobs.job_details)
 
-    def _known(self, request: Request, ask: Callable[[str], T]) -> T:
+    def _look_up_job(self, request: Request, lookup: Callable[[str], T]) -> T:
         job_id = request.path_params["jobid"]
         if len(job_id) != 32 or any(c not in "0123456789abcdefABCDEF" for c in job_id):
             raise RestError(
@@ -413,7 +413,7 @@ class JobHandlers:
                 f'Cannot resolve path parameter (jobid) from value "{job_id}".',
             )
         try:
-            return ask(job_id.lower())
+            return lookup(job_id.lower())
         except JobNotFoundError as error:
             raise RestError(404, f"Job {job_id} not found") from error
 

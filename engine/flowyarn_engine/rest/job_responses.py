@@ -32,7 +32,7 @@ Json = dict[str, Any]
 UNASSIGNED = "(unassigned)"
 
 #: The states whose durations Flink's REST API reports.
-_ON_THE_WAY = (
+_TIMED_STATES = (
     ExecutionState.CREATED,
     ExecutionState.SCHEDULED,
     ExecutionState.DEPLOYING,
@@ -227,32 +227,32 @@ def exceptions(job: JobView, entries_max: int) -> Json:
     }
 
 
-def _history_entry(one: FailureView) -> Json:
+def _history_entry(view: FailureView) -> Json:
     entry: Json = {
-        "exceptionName": one.failure.error_class,
-        "stacktrace": _stack_trace(one),
-        "timestamp": one.at_ms,
+        "exceptionName": view.failure.error_class,
+        "stacktrace": _stack_trace(view),
+        "timestamp": view.at_ms,
         "failureLabels": {},
         "concurrentExceptions": [],
     }
-    if one.task:
+    if view.task:
         entry.update(
             {
-                "taskName": one.task,
-                "location": one.host,
-                "endpoint": one.host,
-                "taskManagerId": one.task_manager_id,
+                "taskName": view.task,
+                "location": view.host,
+                "endpoint": view.host,
+                "taskManagerId": view.task_manager_id,
             }
         )
     return entry
 
 
-def _stack_trace(one: FailureView) -> str:
+def _stack_trace(view: FailureView) -> str:
     """Format a failure as in Java, with the error class and message before the traceback.
 
     Dashboards and scripts show only the first line.
     """
-    cause = one.failure
+    cause = view.failure
     summary = f"{cause.error_class}: {cause.message}" if cause.error_class else cause.message
     traceback = cause.traceback.rstrip()
     lines = [summary.partition("\n")[0], traceback] if traceback else [summary]
@@ -309,8 +309,8 @@ def _vertex_summary(vertex: VertexView) -> Json:
     }
 
 
-def _share(metrics: dict[str, float], what: str) -> float:
-    return min(metrics[f"{what}TimeMsPerSecond"] / 1000, 1.0)
+def _share(metrics: dict[str, float], prefix: str) -> float:
+    return min(metrics[f"{prefix}TimeMsPerSecond"] / 1000, 1.0)
 
 
 def vertex_details(vertex: VertexView, now_ms: int) -> Json:
@@ -327,14 +327,14 @@ def vertex_details(vertex: VertexView, now_ms: int) -> Json:
     }
 
 
-def _place(one: AttemptView) -> Json:
+def _attempt_location(view: AttemptView) -> Json:
     """Return an attempt's location. The endpoint has no port, since each slot has its own."""
-    host = one.host or UNASSIGNED
+    host = view.host or UNASSIGNED
     return {"host": host, "endpoint": host}
 
 
-def _durations(one: AttemptView) -> dict[str, int]:
-    return {state.value: one.status_durations.get(state, -1) for state in _ON_THE_WAY}
+def _durations(view: AttemptView) -> dict[str, int]:
+    return {state.value: view.status_durations.get(state, -1) for state in _TIMED_STATES}
 
 
 def _aggregated(attempts: list[AttemptView]) -> Json:
@@ -381,7 +381,7 @@ def subtask_accumulators(vertex: VertexView) -> Json:
             {
                 "subtask": subtask.index,
                 "attempt": subtask.current.attempt,
-                **_place(subtask.current),
+                **_attempt_location(subtask.current),
                 "user-accumulators": [],
             }
             for subtask in vertex.subtasks
@@ -389,30 +389,30 @@ def subtask_accumulators(vertex: VertexView) -> Json:
     }
 
 
-def attempt_accumulators(one: AttemptView) -> Json:
+def attempt_accumulators(view: AttemptView) -> Json:
     """Build the response for GET .../attempts/:attempt/accumulators, with an empty list."""
     return {
-        "subtask": one.subtask,
-        "attempt": one.attempt,
-        "id": one.attempt_id,
+        "subtask": view.subtask,
+        "attempt": view.attempt,
+        "id": view.attempt_id,
         "user-accumulators": [],
     }
 
 
-def attempt(one: AttemptView) -> Json:
+def attempt(view: AttemptView) -> Json:
     """Build the response for GET .../subtasks/:index and .../attempts/:attempt."""
     return {
-        "subtask": one.subtask,
-        "status": one.status.value,
-        "attempt": one.attempt,
-        **_place(one),
-        "start-time": one.start_ms,
-        "end-time": one.end_ms,
-        "duration": one.duration_ms,
-        "metrics": _io(one.io, [one]),
-        "taskmanager-id": one.task_manager_id or UNASSIGNED,
-        "status-duration": _durations(one),
-        "start_time": one.start_ms,
+        "subtask": view.subtask,
+        "status": view.status.value,
+        "attempt": view.attempt,
+        **_attempt_location(view),
+        "start-time": view.start_ms,
+        "end-time": view.end_ms,
+        "duration": view.duration_ms,
+        "metrics": _io(view.io, [view]),
+        "taskmanager-id": view.task_manager_id or UNASSIGNED,
+        "status-duration": _durations(view),
+        "start_time": view.start_ms,
     }
 
 
@@ -425,7 +425,7 @@ def subtask_times(vertex: VertexView, now_ms: int) -> Json:
         "subtasks": [
             {
                 "subtask": subtask.index,
-                **_place(subtask.current),
+                **_attempt_location(subtask.current),
                 "duration": subtask.current.duration_ms,
                 "timestamps": {s.value: ms for s, ms in subtask.current.timestamps.items()},
             }
@@ -463,7 +463,7 @@ def _on_task_manager(
     names = IoView.__struct_fields__
     total = IoView(**{name: sum(getattr(view.io, name) for view in attempts) for name in names})
     return {
-        **_place(attempts[0]),
+        **_attempt_location(attempts[0]),
         "status": status.value,
         "start-time": start,
         "end-time": end,

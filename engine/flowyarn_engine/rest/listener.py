@@ -36,7 +36,7 @@ CONNECTIONS_MAX: Final = 256
 #: Maximum number of pending TLS handshakes per listening socket, since each uses memory.
 HANDSHAKES_MAX: Final = 128
 #: Delay before accepting again after the process runs out of file descriptors, in seconds.
-REST_S: Final = 0.1
+ACCEPT_RETRY_DELAY_S: Final = 0.1
 #: Approximate size of the kernel's send buffer for each connection, in bytes.
 UNREAD_BYTES_MAX: Final = 256 << 10
 #: Maximum size of the request line and headers, in bytes.
@@ -156,7 +156,7 @@ class _Acceptor:
             return
         except OSError:
             self._loop.remove_reader(self._listener)
-            self._loop.call_later(REST_S, self._listen)
+            self._loop.call_later(ACCEPT_RETRY_DELAY_S, self._listen)
             return
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UNREAD_BYTES_MAX)
         if len(self._opening) >= HANDSHAKES_MAX:

@@ -67,9 +67,9 @@ async def answer(request: Request, read: ReadLog, missing: str) -> Response:
 
 
 async def _partial(
-    wanted: re.Match[str], size: int, read: ReadLog, missing: str
+    range_match: re.Match[str], size: int, read: ReadLog, missing: str
 ) -> PlainTextResponse:
-    first, last = wanted.groups()
+    first, last = range_match.groups()
     if first:
         start, end = int(first), int(last or size) + 1
     else:

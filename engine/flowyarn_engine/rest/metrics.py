@@ -23,11 +23,11 @@ from flowyarn_engine.jobmanager.monitoring.views import (
 Json = dict[str, Any]
 
 
-def metric_values(values: dict[str, float], wanted: Iterable[str] | None) -> list[Json]:
-    """Return the values of the requested metrics that exist, or all names if `wanted` is None."""
-    if wanted is None:
+def metric_values(values: dict[str, float], names: Iterable[str] | None) -> list[Json]:
+    """Return the values of the requested metrics that exist, or all names if `names` is None."""
+    if names is None:
         return [{"id": name} for name in values]
-    return [{"id": name, "value": _number(values[name])} for name in wanted if name in values]
+    return [{"id": name, "value": _number(values[name])} for name in names if name in values]
 
 
 def _number(value: float) -> str:
@@ -35,10 +35,10 @@ def _number(value: float) -> str:
     return str(min(int(value), MAX_WATERMARK)) if float(value).is_integer() else str(value)
 
 
-def attempt_metrics(one: AttemptView) -> dict[str, float]:
+def attempt_metrics(attempt: AttemptView) -> dict[str, float]:
     """Return an attempt's metrics by name. An ended attempt has totals, and its rates are 0."""
-    io = one.io
-    seconds = max(one.duration_ms, 1) / 1000
+    io = attempt.io
+    seconds = max(attempt.duration_ms, 1) / 1000
     values: dict[str, float] = {
         "numRecordsIn": io.records_in,
         "numRecordsOut": io.records_out,
@@ -53,15 +53,15 @@ def attempt_metrics(one: AttemptView) -> dict[str, float]:
         "idleTimeMsPerSecond": io.idle_ms / seconds,
         "backPressuredTimeMsPerSecond": io.back_pressured_ms / seconds,
     }
-    if one.input_watermark is not None:
-        values["currentInputWatermark"] = one.input_watermark
-    for number, watermark in enumerate(one.input_watermarks, 1):
+    if attempt.input_watermark is not None:
+        values["currentInputWatermark"] = attempt.input_watermark
+    for number, watermark in enumerate(attempt.input_watermarks, 1):
         if watermark is not None:
             values[f"currentInput{number}Watermark"] = watermark
-    if one.output_watermark is not None:
-        values["currentOutputWatermark"] = one.output_watermark
-    values.update({name.replace(":", "."): value for name, value in one.metrics.items()})
-    if one.complete:
+    if attempt.output_watermark is not None:
+        values["currentOutputWatermark"] = attempt.output_watermark
+    values.update({name.replace(":", "."): value for name, value in attempt.metrics.items()})
+    if attempt.complete:
         values.update({name: 0.0 for name in values if name.endswith("PerSecond")})
     return values
 
@@ -76,16 +76,16 @@ def vertex_metrics(vertex: VertexView) -> dict[str, float]:
 
 
 def aggregated_metrics(
-    parts: list[dict[str, float]], wanted: Iterable[str] | None, aggregations: list[str]
+    parts: list[dict[str, float]], names: Iterable[str] | None, aggregations: list[str]
 ) -> list[Json]:
     """Aggregate each requested metric over subtasks, jobs or other parts.
 
-    If `wanted` is None, only the metric names are returned.
+    If `names` is None, only the metric names are returned.
     """
-    if wanted is None:
+    if names is None:
         return [{"id": name} for name in dict.fromkeys(name for part in parts for name in part)]
     answers = []
-    for name in wanted:
+    for name in names:
         values = [part[name] for part in parts if name in part]
         if values:
             chosen = aggregations or list(AGGREGATIONS)
@@ -149,15 +149,15 @@ def checkpoint_metrics(history: CheckpointHistory) -> dict[str, float]:
     }
 
 
-def task_manager_metrics(one: TaskManagerView) -> dict[str, float]:
+def task_manager_metrics(task_manager: TaskManagerView) -> dict[str, float]:
     """Return a TaskManager's metrics, with its process tree's memory under the JVM names."""
     return {
-        "Status.JVM.Memory.Heap.Used": one.resident_bytes,
-        "Status.JVM.Memory.Heap.Committed": one.resident_bytes,
-        "Status.JVM.Memory.Heap.Max": one.memory_bytes,
-        "Status.Process.ResidentBytes": one.resident_bytes,
-        "Status.Slots.Total": one.slots,
-        "Status.Slots.Free": one.free_slots,
+        "Status.JVM.Memory.Heap.Used": task_manager.resident_bytes,
+        "Status.JVM.Memory.Heap.Committed": task_manager.resident_bytes,
+        "Status.JVM.Memory.Heap.Max": task_manager.memory_bytes,
+        "Status.Process.ResidentBytes": task_manager.resident_bytes,
+        "Status.Slots.Total": task_manager.slots,
+        "Status.Slots.Free": task_manager.free_slots,
     }
 
 

@@ -73,7 +73,7 @@ class OperationHandlers:
             raise RestError(400, f"'parallelism' must be between 1 and {MAX_PARALLELISM_MAX}.")
 
         def work(job_id: str, _: Json) -> Awaitable[Json]:
-            return _nothing(self._savepoints.rescale(job_id, parallelism))
+            return _empty_result(self._savepoints.rescale(job_id, parallelism))
 
         return await self._begin(request, work)
 
@@ -101,14 +101,14 @@ class OperationHandlers:
             path = _text(fields, "savepoint-path")
             if not path:
                 raise RestError(400, "The request body must specify 'savepoint-path'.")
-            return _nothing(self._savepoints.dispose(path))
+            return _empty_result(self._savepoints.dispose(path))
 
         return await self._begin(request, work)
 
     async def status(self, request: Request) -> Response:
         """Return the status of an operation, and its result if it has completed."""
         key = (_job_id(request), request.path_params["triggerid"])
-        if not self._operations.known(key):
+        if not self._operations.exists(key):
             of_job = f" for job {key[0]}" if key[0] else ""
             raise RestError(404, f"There is no operation with triggerId={key[1]}{of_job}.")
         outcome = self._operations.outcome(key)
@@ -123,8 +123,8 @@ class OperationHandlers:
         if job_id:
             self._jobs.job_status(job_id)  # raises an error if there is no such job
         trigger_id = _text(fields, "triggerId") or token_hex(16)
-        if not self._operations.known((job_id, trigger_id)):
-            self._operations.begin((job_id, trigger_id), _settled(work(job_id, fields)))
+        if not self._operations.exists((job_id, trigger_id)):
+            self._operations.begin((job_id, trigger_id), _result_or_failure(work(job_id, fields)))
         return JSONResponse({"request-id": trigger_id}, status_code=202)
 
 
@@ -132,12 +132,12 @@ async def _location(directory: Awaitable[str]) -> Json:
     return {"location": await directory}
 
 
-async def _nothing(work: Awaitable[None]) -> Json:
+async def _empty_result(work: Awaitable[None]) -> Json:
     await work
     return {}
 
 
-async def _settled(work: Awaitable[Json]) -> Json:
+async def _result_or_failure(work: Awaitable[Json]) -> Json:
     """Return an operation's result, or its failure cause.
 
     The cause's `message`, `detail` and `hint` fields are flowyarn extensions.
@@ -169,8 +169,8 @@ def _flag(fields: Json, name: str) -> bool:
     return bool(_field(fields, name, lambda value: value is None or isinstance(value, bool)))
 
 
-def _field(fields: Json, name: str, fits: Callable[[Any], bool]) -> Any:
+def _field(fields: Json, name: str, is_valid: Callable[[Any], bool]) -> Any:
     value = fields.get(name)
-    if not fits(value):
+    if not is_valid(value):
         raise RestError(400, f"Invalid value for {name!r} in the request body: {value!r}.")
     return value

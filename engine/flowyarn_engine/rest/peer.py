@@ -77,13 +77,13 @@ def _accepted_unix_sockets() -> Iterator[str]:
                 yield fields[6]
 
 
-def _has_reset_connection(pid: int, known: set[str]) -> bool:
+def _has_reset_connection(pid: int, known_inodes: set[str]) -> bool:
     """Return whether a process has a TCP socket that a reset has removed from the tables."""
     with suppress(OSError):
         for descriptor in os.scandir(f"/proc/{pid}/fd"):
             with suppress(OSError):
                 target = os.readlink(descriptor.path)
-                is_unknown = target.startswith("socket:[") and target[8:-1] not in known
+                is_unknown = target.startswith("socket:[") and target[8:-1] not in known_inodes
                 if is_unknown and os.getxattr(descriptor, "system.sockprotoname").startswith(
                     b"TCP"
                 ):

@@ -25,13 +25,13 @@ class _Node(Struct):
     cpu_ms: float = 0.0
     children: dict[Hashable, _Node] = field(default_factory=dict)
 
-    def told(self, least_ms: float) -> Json:
+    def to_json(self, min_ms: float) -> Json:
         parts = sorted(self.children.values(), key=lambda child: child.wall_ms, reverse=True)
         return {
             **self.label,
             "time": round(self.wall_ms, 1),
             "cpu": round(self.cpu_ms, 1),
-            "children": [part.told(least_ms) for part in parts if part.wall_ms >= least_ms],
+            "children": [part.to_json(min_ms) for part in parts if part.wall_ms >= min_ms],
         }
 
 
@@ -57,14 +57,14 @@ def flame_graph(job: JobView, answers: Iterable[pb.Profiled], vertex_id: str | N
                 *_calls(answer, stack),
             ]
             node = root
-            _spend(node, stack)
+            _add_time(node, stack)
             for key, label in path:
                 node = node.children.setdefault(key, _Node(label))
-                _spend(node, stack)
-    return root.told(root.wall_ms * SHARE_MIN)
+                _add_time(node, stack)
+    return root.to_json(root.wall_ms * SHARE_MIN)
 
 
-def _spend(node: _Node, stack: pb.Stack) -> None:
+def _add_time(node: _Node, stack: pb.Stack) -> None:
     node.wall_ms += stack.wall_ms
     node.cpu_ms += stack.cpu_ms
 

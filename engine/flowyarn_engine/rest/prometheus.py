@@ -20,7 +20,7 @@ from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import JobNotFoundError
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.monitoring.views import AttemptView, JobSummary, JobView, VertexView
-from flowyarn_engine.metrics.registry import plain
+from flowyarn_engine.metrics.registry import sanitize_metric_name
 from flowyarn_engine.rest.metrics import attempt_metrics, job_metrics, task_manager_metrics
 
 if TYPE_CHECKING:
@@ -144,7 +144,7 @@ def _add_task(page: MetricsPage, job: JobView, vertex: VertexView, task: Attempt
         operator, dot, name = full.partition(".")
         if dot:
             by_operator.setdefault(operator, {})[name] = value
-    names = {plain(name): name for _, name in vertex.operators}
+    names = {sanitize_metric_name(name): name for _, name in vertex.operators}
     for operator, metrics in by_operator.items():
         labels["operator_name"] = names.get(operator, operator)
         keyed = {name: metrics.pop(name) for name in list(metrics) if ":" in name}
@@ -154,7 +154,7 @@ def _add_task(page: MetricsPage, job: JobView, vertex: VertexView, task: Attempt
             page.add(_OPERATOR, labels | keys, {name: value})
 
 
-def _without_keys(full: str, taken: Mapping[str, str]) -> tuple[str, dict[str, str]]:
+def _without_keys(full: str, existing_labels: Mapping[str, str]) -> tuple[str, dict[str, str]]:
     """Split a metric name with `key:value` groups into a name with only the keys, and labels.
 
     A label that is already in use or is reserved by Prometheus gets the prefix `exported_`,
@@ -166,6 +166,6 @@ def _without_keys(full: str, taken: Mapping[str, str]) -> tuple[str, dict[str, s
         parts.append(key)
         if colon:
             label = re.sub("^(?=[0-9])|[^a-zA-Z0-9_]", "_", key)
-            conflicts = label in taken or label.startswith("__")
+            conflicts = label in existing_labels or label.startswith("__")
             labels[f"exported_{label}" if conflicts else label] = value
     return ".".join(parts), labels

@@ -26,23 +26,23 @@ class RestError(Exception):
         self.message = message
 
 
-def listed(request: Request, name: str) -> list[str] | None:
+def query_list(request: Request, name: str) -> list[str] | None:
     """Return the values of a comma-separated or repeated query parameter, or None if absent."""
     params = request.query_params.getlist(name)
     return [value for part in params for value in part.split(",") if value] if params else None
 
 
-def wanted_metrics(request: Request) -> list[str] | None:
+def requested_metrics(request: Request) -> list[str] | None:
     """Return the metric names in `get`, or None if the request asks for the list of names."""
-    return listed(request, "get")
+    return query_list(request, "get")
 
 
-def wanted_subtasks(request: Request) -> Callable[[int], bool]:
+def subtask_filter(request: Request) -> Callable[[int], bool]:
     """Return a predicate for the subtask indexes in the `subtasks` parameter, such as `0,3-5`.
 
     Without the parameter, all subtasks match. Non-numeric entries are ignored, as in Flink.
     """
-    entries = listed(request, "subtasks")
+    entries = query_list(request, "subtasks")
     if entries is None:
         return lambda _: True
     spans = [
@@ -60,10 +60,10 @@ def combined_metrics(request: Request, parts: list[dict[str, float]]) -> list[me
     Raises:
         RestError: If an aggregation is unknown.
     """
-    kinds = [aggregation.lower() for aggregation in listed(request, "agg") or ()]
+    kinds = [aggregation.lower() for aggregation in query_list(request, "agg") or ()]
     if unknown := [aggregation for aggregation in kinds if aggregation not in metrics.AGGREGATIONS]:
         raise RestError(400, f"Unknown aggregation {unknown[0]!r}.")
-    return metrics.aggregated_metrics(parts, wanted_metrics(request), kinds)
+    return metrics.aggregated_metrics(parts, requested_metrics(request), kinds)
 
 
 def number(request: Request, name: str, default: int) -> int:

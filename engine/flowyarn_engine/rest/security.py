@@ -70,13 +70,13 @@ class Guard:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Forward the request, or respond with 403 and the reason for the rejection."""
-        reason = self._refusal(Headers(scope=scope)) if scope["type"] == "http" else None
+        reason = self._rejection_reason(Headers(scope=scope)) if scope["type"] == "http" else None
         if reason is None:
             await self._app(scope, receive, send)
         else:
             await JSONResponse({"errors": [reason]}, status_code=403)(scope, receive, send)
 
-    def _refusal(self, headers: Headers) -> str | None:
+    def _rejection_reason(self, headers: Headers) -> str | None:
         netloc = headers.get("host", "").lower()
         host = host_of(netloc)
         if not self._is_own_name(host):

@@ -30,7 +30,7 @@ from flowyarn.config import options
 from flowyarn.errors import FlowyarnError, JobNotFoundError
 from flowyarn.system.addresses import is_loopback
 from flowyarn_engine.jobmanager.job_manager import JobManager
-from flowyarn_engine.rest.access import REFUSAL, Access, Authorizer, Endpoint
+from flowyarn_engine.rest.access import UNAUTHORIZED_MESSAGE, Access, Authorizer, Endpoint
 from flowyarn_engine.rest.cluster_handlers import ClusterHandlers
 from flowyarn_engine.rest.handlers import JobHandlers
 from flowyarn_engine.rest.operation_handlers import OperationHandlers
@@ -96,8 +96,8 @@ def routes(
         RouteSpec("GET", "/metrics", c.prometheus),
         RouteSpec("GET", "/datasets", c.datasets),
         RouteSpec("GET", "/jars", c.jars),
-        RouteSpec("POST", "/jars/upload", c.refuse_jars, Access.OWNER),
-        RouteSpec("POST", "/jars/{jarid}/{verb}", c.refuse_jars, Access.OWNER),
+        RouteSpec("POST", "/jars/upload", c.reject_jars, Access.OWNER),
+        RouteSpec("POST", "/jars/{jarid}/{verb}", c.reject_jars, Access.OWNER),
         RouteSpec("GET", "/jobmanager/config", c.job_manager_config, Access.OWNER),
         RouteSpec("GET", "/jobmanager/environment", c.job_manager_environment),
         RouteSpec("GET", "/jobmanager/metrics", c.job_manager_metrics),
@@ -223,7 +223,7 @@ def create_app(
     cluster = ClusterHandlers(job_manager, configuration, log_file, shut_down, history)
     specs = routes(jobs, cluster, OperationHandlers(job_manager))
     # The web UI changes jobs with PUT, because proxies do not forward POST or PATCH.
-    specs += [route._replace(method="PUT") for route in specs if _is_change_of_job(route)]
+    specs += [route._replace(method="PUT") for route in specs if _modifies_job(route)]
     return guarded_application(
         specs,
         configuration,
@@ -243,7 +243,7 @@ def guarded_application(
     page_host: str,
     prefixes: Sequence[str] = ("", "/v1"),
     pages: WebPage | None = None,
-    refusal: str = REFUSAL,
+    unauthorized_message: str = UNAUTHORIZED_MESSAGE,
 ) -> Starlette:
     """Create an application that authenticates direct clients.
 
@@ -253,7 +253,7 @@ def guarded_application(
         token, token_for_all, page_host: See `create_app`.
         prefixes: The path prefixes under which every route is served.
         pages: The web UI, or None to serve no web UI.
-        refusal: The message for an unauthenticated client.
+        unauthorized_message: The message for an unauthenticated client.
     """
     bind_address = configuration.get(options.REST_BIND_ADDRESS)
     guard = Middleware(Guard, bind_address=bind_address, names=_own_names(configuration))
@@ -262,7 +262,7 @@ def guarded_application(
         for_all=not is_loopback(bind_address) if token_for_all is None else token_for_all,
         view_logs=configuration.get(options.REST_VIEW_LOGS),
         page_host=page_host,
-        refusal=refusal,
+        refusal=unauthorized_message,
     )
     return _application(served, authorizer, [Middleware(SafeHeaders), guard], prefixes, pages)
 
@@ -292,20 +292,24 @@ def create_proxied_app(
     return SafeHeaders(BehindPrefix(app, prefix=prefix, route=SKEIN_ROUTE))
 
 
-def _is_change_of_job(route: RouteSpec) -> bool:
+def _modifies_job(route: RouteSpec) -> bool:
     changes = route.method in ("POST", "PATCH") and route.access is Access.OWNER
     return changes and route.path.startswith("/jobs/")
 
 
 def _application(
     served: Sequence[RouteSpec],
-    door: Authorizer,
+    authorizer: Authorizer,
     middleware: list[Middleware],
     prefixes: Sequence[str],
     pages: WebPage | None,
 ) -> Starlette:
     app_routes = [
-        Route(prefix + spec.path, door.guarded(spec.endpoint, spec.access), methods=[spec.method])
+        Route(
+            prefix + spec.path,
+            authorizer.guarded(spec.endpoint, spec.access),
+            methods=[spec.method],
+        )
         for spec in served
         for prefix in prefixes
     ]
@@ -317,9 +321,9 @@ def _application(
         exception_handlers={
             RestError: _rest_error,
             JobNotFoundError: _not_found,
-            FlowyarnError: _our_error,
+            FlowyarnError: _flowyarn_error,
             HTTPException: _http_error,
-            ClientDisconnect: _gone,
+            ClientDisconnect: _client_disconnected,
         },
     )
     app.router.redirect_slashes = False  # a redirect would expose the real address to proxies
@@ -347,7 +351,7 @@ async def _rest_error(_: Request, error: Exception) -> Response:
     return _errors(error.status, error.message)
 
 
-async def _gone(_: Request, error: Exception) -> Response:
+async def _client_disconnected(_: Request, error: Exception) -> Response:
     # The client has disconnected and will not receive this response.
     return _errors(400, "The request was aborted.")
 
@@ -356,7 +360,7 @@ async def _not_found(_: Request, error: Exception) -> Response:
     return _errors(404, str(error))
 
 
-async def _our_error(_: Request, error: Exception) -> Response:
+async def _flowyarn_error(_: Request, error: Exception) -> Response:
     return _errors(400, str(error))
 
 

@@ -27,7 +27,7 @@ VERSIONS: Final = ("V1", "V2", "V3")
 #: The maximum size of a request body in bytes. Generated statements can contain very long lists of
 #: values.
 STATEMENT_BYTES_MAX: Final = 16 << 20
-_REFUSAL: Final = (
+_UNAUTHORIZED_MESSAGE: Final = (
     "The SQL gateway requires its token, which `flow sql-gateway token` prints. Send it as "
     "`Authorization: Bearer TOKEN`, or as the password of HTTP basic authentication."
 )
@@ -84,7 +84,7 @@ class Gateway(Protocol):
         """
         ...
 
-    def completions(self, handle: str, begun: str) -> list[str]:
+    def completions(self, handle: str, prefix: str) -> list[str]:
         """Return the completion candidates for a partial statement."""
         ...
 
@@ -110,7 +110,7 @@ def create_gateway_app(
         token=token,
         token_for_all=token_for_all,
         page_host=page_host,
-        refusal=_REFUSAL,
+        unauthorized_message=_UNAUTHORIZED_MESSAGE,
         prefixes=("", *(f"/{version.lower()}" for version in VERSIONS)),
     )
 
@@ -153,7 +153,7 @@ class _Handlers:
 
     async def open(self, request: Request) -> Response:
         """Open a session."""
-        properties = _texts(await _fields(request), "properties")
+        properties = _string_map_field(await _fields(request), "properties")
         handle = await asyncio.to_thread(self._gateway.open, properties)
         return JSONResponse({"sessionHandle": handle})
 
@@ -173,14 +173,17 @@ class _Handlers:
 
     async def configure(self, request: Request) -> Response:
         """Execute a statement that returns no rows, such as SET, USE or CREATE."""
-        statement = _text(await _fields(request), "statement")
+        statement = _string_field(await _fields(request), "statement")
         await asyncio.to_thread(self._gateway.configure, _session(request), statement)
         return JSONResponse({})
 
     async def execute(self, request: Request) -> Response:
         """Start a statement and return its operation handle."""
         fields = await _fields(request)
-        statement, properties = _text(fields, "statement"), _texts(fields, "executionConfig")
+        statement, properties = (
+            _string_field(fields, "statement"),
+            _string_map_field(fields, "executionConfig"),
+        )
         session = _session(request)
         handle = await asyncio.to_thread(self._gateway.execute, session, statement, properties)
         return JSONResponse({"operationHandle": handle})
@@ -188,25 +191,27 @@ class _Handlers:
     async def complete(self, request: Request) -> Response:
         """Return the completion candidates at the cursor position in a statement."""
         fields = await _fields(request)
-        statement, position = _text(fields, "statement"), fields.get("position")
+        statement, position = _string_field(fields, "statement"), fields.get("position")
         prefix = statement[:position] if isinstance(position, int) else statement
         candidates = await asyncio.to_thread(self._gateway.completions, _session(request), prefix)
         return JSONResponse({"candidates": candidates})
 
     async def status(self, request: Request) -> Response:
         """Return the status of an operation."""
-        return await self._told(request, self._gateway.status)
+        return await self._status_response(request, self._gateway.status)
 
     async def cancel(self, request: Request) -> Response:
         """Cancel an operation."""
-        return await self._told(request, self._gateway.cancel)
+        return await self._status_response(request, self._gateway.cancel)
 
     async def close_operation(self, request: Request) -> Response:
         """Close an operation and discard its result."""
-        return await self._told(request, self._gateway.close_operation)
+        return await self._status_response(request, self._gateway.close_operation)
 
-    async def _told(self, request: Request, ask: Callable[[str, str], str]) -> Response:
-        status = await asyncio.to_thread(ask, _session(request), _operation(request))
+    async def _status_response(
+        self, request: Request, action: Callable[[str, str], str]
+    ) -> Response:
+        status = await asyncio.to_thread(action, _session(request), _operation(request))
         return JSONResponse({"status": status})
 
     async def result(self, request: Request) -> Response:
@@ -238,14 +243,14 @@ def _operation(request: Request) -> str:
     return str(request.path_params["operation"])
 
 
-def _text(fields: Mapping[str, Any], name: str) -> str:
+def _string_field(fields: Mapping[str, Any], name: str) -> str:
     value = fields.get(name)
     if not isinstance(value, str):
         raise RestError(400, f"The field {name!r} is missing or is not a string.")
     return value
 
 
-def _texts(fields: Mapping[str, Any], name: str) -> dict[str, str]:
+def _string_map_field(fields: Mapping[str, Any], name: str) -> dict[str, str]:
     value = fields.get(name) or {}
     if not isinstance(value, dict):
         raise RestError(400, f"The field {name!r} is not an object.")

@@ -17,7 +17,7 @@ RUN_DIGITS: Final = 16
 _JOB_DIGITS: Final = 6
 
 
-def run_of(job_id: str, epoch: str, attempt_number: int) -> str:
+def run_prefix(job_id: str, epoch: str, attempt_number: int) -> str:
     """Return the attempt ID prefix of a job's run. The prefix increases with each run.
 
     Args:
@@ -36,6 +36,6 @@ def is_later(attempt_id: str, run: str) -> bool:
 
     Args:
         attempt_id: The attempt ID, or any string that starts with its first 16 digits.
-        run: A prefix returned by `run_of`.
+        run: A prefix returned by `run_prefix`.
     """
     return attempt_id[:_JOB_DIGITS] == run[:_JOB_DIGITS] and attempt_id[:RUN_DIGITS] > run

@@ -71,7 +71,7 @@ class Certificates:
         return context
 
 
-def certificates_of(secret: bytes) -> Certificates:
+def issue_certificates(secret: bytes) -> Certificates:
     """Create a certificate for this process, signed by the CA derived from the secret."""
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import ec
@@ -94,7 +94,7 @@ def certificates_of(secret: bytes) -> Certificates:
     return Certificates(_pem(root), _pem(certificate), _key_pem(key))
 
 
-def authority_of(secret: bytes) -> bytes:
+def authority_certificate(secret: bytes) -> bytes:
     """Return the PEM certificate of the CA derived from the secret."""
     return _pem(_authority(secret)[1])
 
@@ -113,14 +113,14 @@ def pinned_context(authority: bytes) -> ssl.SSLContext:
     return context
 
 
-def first_of(certificates: bytes) -> bytes:
+def leaf_certificate(certificates: bytes) -> bytes:
     """Return the first certificate of a PEM chain, without the CA certificates."""
     from cryptography import x509
 
     return _pem(x509.load_pem_x509_certificate(certificates))
 
 
-def name_in(certificate: bytes) -> str:
+def certificate_name(certificate: bytes) -> str:
     """Return the first DNS name of a PEM certificate, falling back to its common name."""
     from cryptography import x509
     from cryptography.x509.oid import NameOID

@@ -404,7 +404,7 @@ async def connect(
     if certificates is None:
         channel = grpc.aio.insecure_channel(address, options=_OPTIONS)
     else:
-        channel = grpc.aio.secure_channel(address, *_secured(certificates))
+        channel = grpc.aio.secure_channel(address, *_tls_arguments(certificates))
     method: Any = channel.stream_stream(
         f"/{_GATEWAY}/Connect",
         request_serializer=pb.ToJobManager.SerializeToString,
@@ -413,7 +413,7 @@ async def connect(
     call = method()
     try:
         async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
-            epoch, blob_proof = await _shake_hands(call, secret)
+            epoch, blob_proof = await _client_handshake(call, secret)
     except BaseException as error:
         call.cancel()
         await channel.close(None)
@@ -433,7 +433,7 @@ async def connect(
     return GrpcJobManagerLink(channel, call, epoch, blob_proof)
 
 
-async def _shake_hands(call: Any, secret: bytes) -> tuple[str, str]:
+async def _client_handshake(call: Any, secret: bytes) -> tuple[str, str]:
     """Perform the client handshake and return the leader epoch and the blob proof."""
     nonce = auth.new_nonce()
     await call.write(pb.ToJobManager(hello=hello(nonce)))
@@ -456,7 +456,7 @@ async def _shake_hands(call: Any, secret: bytes) -> tuple[str, str]:
     return reply.epoch, auth.prove(secret, _BLOBS, peer_nonce, nonce).hex()
 
 
-def _secured(
+def _tls_arguments(
     certificates: Certificates,
 ) -> tuple[grpc.ChannelCredentials, list[tuple[str, int | str]]]:
     """Return the credentials and options for a TLS channel."""
@@ -481,7 +481,7 @@ def rest_address(
     if certificates is None:
         new_channel = grpc.insecure_channel(address, options=_OPTIONS)
     else:
-        new_channel = grpc.secure_channel(address, *_secured(certificates))
+        new_channel = grpc.secure_channel(address, *_tls_arguments(certificates))
     with new_channel as channel:
         call = channel.unary_unary(
             f"/{_CLIENT_GATEWAY}/GetRestAddress",
@@ -508,11 +508,11 @@ def port_in_use(host: str, port: int) -> ClusterError:
     )
 
 
-def _translate(error: grpc.RpcError, what: str) -> ClusterError:
+def _translate(error: grpc.RpcError, message: str) -> ClusterError:
     """Convert a gRPC error to the corresponding `ClusterError`."""
     code = _code(error)
     if code is grpc.StatusCode.UNAUTHENTICATED:
-        return AuthenticationError(what, detail=_details(error))
+        return AuthenticationError(message, detail=_details(error))
     unreachable = (
         grpc.StatusCode.UNAVAILABLE,
         grpc.StatusCode.DEADLINE_EXCEEDED,
@@ -521,12 +521,12 @@ def _translate(error: grpc.RpcError, what: str) -> ClusterError:
     )
     if code in unreachable:
         return ClusterUnreachableError(
-            what,
+            message,
             detail=_details(error),
             hint="check that the cluster is running and that jobmanager.rpc.address and "
             "jobmanager.rpc.port are correct",
         )
-    return ClusterError(what, detail=f"{code.name if code else 'no status'}: {_details(error)}")
+    return ClusterError(message, detail=f"{code.name if code else 'no status'}: {_details(error)}")
 
 
 def _code(error: grpc.RpcError) -> grpc.StatusCode | None:

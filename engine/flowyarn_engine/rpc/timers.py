@@ -26,7 +26,7 @@ class Timers:
         self._call_later = call_later
         self._running: dict[TimerKey, asyncio.TimerHandle] = {}
 
-    def carry_out(self, command: StartTimer | StopTimer) -> None:
+    def execute(self, command: StartTimer | StopTimer) -> None:
         """Start, restart or stop a timer."""
         if running := self._running.pop(command.key, None):
             running.cancel()

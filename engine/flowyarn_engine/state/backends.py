@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import StateError
-from flowyarn.records.values import as_it_is
+from flowyarn.records.values import no_copy
 from flowyarn.system.clock import Clock
 from flowyarn_engine.keys.groups import key_group
-from flowyarn_engine.keys.validation import PLAIN_KEYS, usable
+from flowyarn_engine.keys.validation import PLAIN_KEYS, normalize_key
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.snapshot import Piece, StateInfo
 
@@ -41,7 +41,7 @@ TIMERS: Final = "timers"
 Namespace = tuple[str, int]
 
 #: The number of keys that are read from a table per chunk.
-KEYS_AT_ONCE: Final = 1024
+KEYS_PER_CHUNK: Final = 1024
 
 
 class _NoKey:
@@ -108,7 +108,7 @@ class KeyedStateBackend(ABC):
         return key_group(key, self._max_parallelism)
 
     def get_state(
-        self, descriptor: StateDescriptor, cursor: Cursor | None = None, keep: Keep = as_it_is
+        self, descriptor: StateDescriptor, cursor: Cursor | None = None, keep: Keep = no_copy
     ) -> State:
         """Return the state object for a descriptor, creating and caching it on first use.
 
@@ -117,8 +117,8 @@ class KeyedStateBackend(ABC):
             cursor: The cursor for state that is scoped by key and namespace, such as a window. The
                 operator sets its `key` to `(key, namespace)`. If None, the state is scoped by key
                 only.
-            keep: Applied to values before they are stored. Pass `own` for user functions, which may
-                modify a value later.
+            keep: Applied to values before they are stored. Pass `defensive_copy` for user
+                functions, which may modify a value later.
 
         Raises:
             StateError: If the name is already used by a state of another kind or type.
@@ -142,7 +142,7 @@ class KeyedStateBackend(ABC):
         """Stop copying values into the existing states. Callers must not modify stored values."""
         for state, _ in self._states.values():
             if hasattr(state, "_keep"):
-                state._keep = as_it_is
+                state._keep = no_copy
 
     def apply_to_keys(
         self, descriptor: StateDescriptor, function: Callable[[Any, Any], Any], keep: Keep
@@ -151,7 +151,7 @@ class KeyedStateBackend(ABC):
         state = self.get_state(descriptor, keep=keep)
         previous_key = self.key
         try:
-            for keys in self._tables[descriptor.name].key_chunks(KEYS_AT_ONCE):
+            for keys in self._tables[descriptor.name].key_chunks(KEYS_PER_CHUNK):
                 for self.key in keys:
                     function(self.key, state)
         finally:
@@ -221,10 +221,10 @@ class KeyedStateBackend(ABC):
             if isinstance(table_key, tuple) and table_key[0] == name
         ]
 
-    def rename_namespace(self, name: str, namespace: int, to: str) -> None:
+    def rename_namespace(self, name: str, namespace: int, new_name: str) -> None:
         """Rename the table of a namespace. The new name must be unused in that namespace."""
-        table = self._tables[to, namespace] = self._tables.pop((name, namespace))
-        table.name = to
+        table = self._tables[new_name, namespace] = self._tables.pop((name, namespace))
+        table.name = new_name
 
     def drop_namespace(self, name: str, namespace: int) -> None:
         """Remove the table of a namespace and all its entries."""
@@ -316,7 +316,7 @@ class KeyedStateBackend(ABC):
             for timers in pickling.loads_all(piece.data):
                 for timestamp_ms, key, namespace in timers:
                     if not foreign or self._is_own(key):
-                        queue.add(timestamp_ms, usable(key), namespace)
+                        queue.add(timestamp_ms, normalize_key(key), namespace)
             return
         table = self._tables.get(state.table)
         if table is None:
@@ -325,7 +325,9 @@ class KeyedStateBackend(ABC):
             )
             table.type = state.type
         for keys, values in pickling.loads_all(piece.data):
-            entries = dict(zip(usable_again(keys, state.by_namespace), values, strict=True))
+            entries = dict(
+                zip(normalize_restored_keys(keys, state.by_namespace), values, strict=True)
+            )
             if foreign:
                 owners = [key[0] for key in entries] if state.by_namespace else list(entries)
                 groups = map(self.key_group, owners)
@@ -341,13 +343,13 @@ class KeyedStateBackend(ABC):
         """Release all resources."""
 
 
-def usable_again(keys: list[Any], by_namespace: bool) -> list[Any]:
+def normalize_restored_keys(keys: list[Any], by_namespace: bool) -> list[Any]:
     """Normalize restored keys for lookup, because an unpickled NaN is a different object."""
     if set(map(type, [key for key, _ in keys] if by_namespace else keys)) <= PLAIN_KEYS:
         return keys
     if by_namespace:
-        return [(usable(key), namespace) for key, namespace in keys]
-    return list(map(usable, keys))
+        return [(normalize_key(key), namespace) for key, namespace in keys]
+    return list(map(normalize_key, keys))
 
 
 def local_directory(configuration: Mapping[str, str], work_dir: str = "") -> str | None:

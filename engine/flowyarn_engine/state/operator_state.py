@@ -19,11 +19,11 @@ from flowyarn.datastream.state import (
     ReadOnlyBroadcastState,
 )
 from flowyarn.errors import StateError
-from flowyarn.records.values import own
+from flowyarn.records.values import defensive_copy
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.snapshot import Piece, StateInfo, items_of, items_piece
 from flowyarn_engine.state.table import MemoryTable
-from flowyarn_engine.state.types import following
+from flowyarn_engine.state.types import resolve_state_type
 from flowyarn_engine.state.values import Keep
 
 
@@ -134,7 +134,7 @@ class OperatorStateBackend(OperatorStateStore):
     """
 
     def __init__(self) -> None:
-        self.keep: Keep = own
+        self.keep: Keep = defensive_copy
         self._broadcast: dict[str, HashMapBroadcastState] = {}
         self._lists: dict[str, list[Any]] = {}
         self._unions: dict[str, list[Any]] = {}
@@ -144,7 +144,9 @@ class OperatorStateBackend(OperatorStateStore):
     def get_broadcast_state(self, state_descriptor: MapStateDescriptor) -> HashMapBroadcastState:
         state = self._broadcast_named(state_descriptor.name)
         table = state.table
-        table.type = following(f"state {table.name!r}", table.type, state_descriptor.type_info)
+        table.type = resolve_state_type(
+            f"state {table.name!r}", table.type, state_descriptor.type_info
+        )
         return state
 
     def _broadcast_named(self, name: str) -> HashMapBroadcastState:
@@ -175,7 +177,7 @@ class OperatorStateBackend(OperatorStateStore):
                 "snapshot",
                 hint="keep the original declaration, or give the two states different names",
             )
-        self._types[name] = following(
+        self._types[name] = resolve_state_type(
             f"state {name!r}", self._types.get(name, ""), descriptor.type_info
         )
         return OperatorListState(lists.setdefault(name, []), self.keep)

@@ -131,24 +131,24 @@ class _Unpickler(pickle.Unpickler):
         """Return the stand-in for a class or function."""
         stand_in = _PLAIN.get((module, name)) or self._classes.get((module, name))
         if stand_in is None:
-            stand_in = self._classes[module, name] = self._made(module, name)
+            stand_in = self._classes[module, name] = self._create_stand_in(module, name)
         return stand_in
 
-    def _made(self, module: str, name: str) -> Any:
+    def _create_stand_in(self, module: str, name: str) -> Any:
         from flowyarn_engine.state import pickled_arrays
 
         if (module, name) == ("flowyarn_engine.state.pickling", "find_class"):
-            return _calling(self.find_class)
+            return _wrap_in_class(self.find_class)
         if (module, name) == ("flowyarn.common.types", "_create_row"):
-            return _calling(_row)
+            return _wrap_in_class(_row)
         if (module, name) == ("builtins", "getattr"):
-            return _calling(self._attribute)
+            return _wrap_in_class(self._attribute)
         if (module, name) == ("cloudpickle.cloudpickle", "_make_skeleton_class"):
-            return _calling(lambda _, name, *__: self.find_class("__main__", name))
+            return _wrap_in_class(lambda _, name, *__: self.find_class("__main__", name))
         if (module, name) == ("uuid", "UUID"):
             return type(name, (_Uuid,), {"__slots__": ()})
         if function := pickled_arrays.FUNCTIONS.get((module.replace("._core.", ".core."), name)):
-            return _calling(function)
+            return _wrap_in_class(function)
         return type(name.rpartition(".")[2], (Record,), {"__slots__": (), "__module__": module})
 
     def _attribute(self, owner: Any, name: str) -> Any:
@@ -157,7 +157,7 @@ class _Unpickler(pickle.Unpickler):
         return _Attribute(name)
 
 
-def _calling(function: Callable[..., Any]) -> type:
+def _wrap_in_class(function: Callable[..., Any]) -> type:
     """Wrap a function in a class, so that a pickle can call the function but not access it."""
     return type(
         "Call", (), {"__slots__": (), "__new__": lambda _, *arguments: function(*arguments)}

@@ -124,11 +124,12 @@ def _by_value(module: str, name: str) -> Any:
     return None
 
 
-def dumps(value: Any, what: str) -> bytes:
+def dumps(value: Any, description: str) -> bytes:
     """Pickle a value.
 
     Raises:
-        SerializationError: If the value cannot be pickled. The message refers to it as `what`.
+        SerializationError: If the value cannot be pickled. The message refers to it as
+            `description`.
     """
     try:
         return pickle.dumps(value, cloudpickle_io.PROTOCOL)
@@ -137,7 +138,7 @@ def dumps(value: Any, what: str) -> bytes:
     except Exception:
         return cloudpickle_io.dumps(
             value,
-            what,
+            description,
             _pickler(),
             purpose="written",
             hint="store only plain data in state; create connections, locks, files and threads "

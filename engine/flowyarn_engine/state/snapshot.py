@@ -233,5 +233,5 @@ def read_pieces(file: BinaryIO, section: Section) -> Iterator[Piece]:
         yield Piece(section.state, entries, data)
 
 
-def _damaged(what: str, how: str = "checksum mismatch") -> StateError:
-    return StateError(f"{what} is damaged in a state file: {how}")
+def _damaged(subject: str, reason: str = "checksum mismatch") -> StateError:
+    return StateError(f"{subject} is damaged in a state file: {reason}")

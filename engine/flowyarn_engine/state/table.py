@@ -165,7 +165,7 @@ class MemoryTable(StateTable):
     ) -> None:
         super().__init__(name, kind, by_namespace, with_ttl)
         self.entries: dict[Any, Any] = {}
-        self.cutting: _Cut | None = None
+        self.cutting: _TableSnapshot | None = None
 
     def expire(self, ttl: TimeToLive | None) -> None:
         if ttl is not None and self.ttl is None:
@@ -226,7 +226,7 @@ class MemoryTable(StateTable):
 
     def snapshot(self, now_ms: int) -> Iterator[Part]:
         self.abort_snapshot()
-        self.cutting = _Cut(self, now_ms)
+        self.cutting = _TableSnapshot(self, now_ms)
         return self.cutting.parts()
 
     def abort_snapshot(self) -> None:
@@ -235,7 +235,7 @@ class MemoryTable(StateTable):
             self.cutting = None
 
 
-class _Cut:
+class _TableSnapshot:
     """A point-in-time copy of a table's entries that is being written to a snapshot."""
 
     def __init__(self, table: MemoryTable, now_ms: int) -> None:

@@ -190,7 +190,7 @@ class TimerQueue:
         Timers with the same timestamp remain in registration order.
         """
         near = self._near[::-1] if self._alive is None else list(self._alive)
-        return _written([near, *map(list, self._later.values())])
+        return _serialize_buckets([near, *map(list, self._later.values())])
 
     def take_later(self, left_max: int) -> list[Timer]:
         """Remove the latest timers so that at most `left_max` remain, and return them in order."""
@@ -206,7 +206,7 @@ class TimerQueue:
         return timers[end:]
 
 
-def _written(buckets: list[list[Timer]]) -> Iterator[Part]:
+def _serialize_buckets(buckets: list[list[Timer]]) -> Iterator[Part]:
     while buckets:
         bucket = buckets.pop()
         if len(bucket) < _LISTED_MAX:  # a list bucket may contain duplicates

@@ -38,7 +38,7 @@ class TimeToLive:
         strategy = config.get_cleanup_strategies().get_incremental_cleanup_strategy()
         self.cleanup_size: int = 0 if strategy is None else strategy.get_cleanup_size()
         #: Called with the key and the time (ms) whenever state is written.
-        self.wrote: Callable[[Any, int], object] = _nobody_looks
+        self.wrote: Callable[[Any, int], object] = _ignore_write
 
     @classmethod
     def of(cls, descriptor: StateDescriptor, clock: Clock) -> TimeToLive | None:
@@ -83,7 +83,7 @@ class TimeToLive:
         return None if self.expired(entry[1], now_ms) else entry
 
 
-def _nobody_looks(key: Any, now_ms: int) -> None:
+def _ignore_write(key: Any, now_ms: int) -> None:
     """Ignore a write. Used if cleanup is disabled or the table performs its own cleanup."""
 
 
@@ -123,11 +123,11 @@ class Cleanup:
         self._next_ms = min(last_ms, end_ms + self._ttl.ttl_ms)
         if end_ms + self._ttl.ttl_ms <= now_ms:
             for _ in range(min(self._ttl.cleanup_size, len(keys))):
-                self._look_at(keys.pop(), now_ms)
+                self._remove_expired(keys.pop(), now_ms)
             if not keys:
                 spans.popleft()
 
-    def _look_at(self, key: Any, now_ms: int) -> None:
+    def _remove_expired(self, key: Any, now_ms: int) -> None:
         table = self._table
         entry = table.get(key)
         if entry is None:

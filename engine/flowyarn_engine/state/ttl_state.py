@@ -17,7 +17,7 @@ from flowyarn.datastream.state import (
     ValueStateDescriptor,
 )
 from flowyarn.errors import StateError
-from flowyarn.records.values import as_it_is
+from flowyarn.records.values import no_copy
 from flowyarn.system.clock import Clock
 from flowyarn_engine.state.objects import (
     Cell,
@@ -26,7 +26,7 @@ from flowyarn_engine.state.objects import (
     MergingListState,
 )
 from flowyarn_engine.state.ttl import Stamped, TimeToLive
-from flowyarn_engine.state.types import following
+from flowyarn_engine.state.types import resolve_state_type
 from flowyarn_engine.state.values import Keep, check_elements
 
 if TYPE_CHECKING:
@@ -154,23 +154,23 @@ class TtlMapState(MapState[Any, Any]):
         self._cursor = cursor
         self._ttl = ttl
 
-    def _look_at(self, key: Any, found: Stamped | None) -> Stamped | None:
+    def _apply_ttl(self, key: Any, entry: Stamped | None) -> Stamped | None:
         """Delete or refresh an entry that was read, and return it if it is visible."""
-        if found is None:
+        if entry is None:
             return None
         ttl = self._ttl
         now_ms = ttl.now_ms()
-        if found[1] + ttl.ttl_ms <= now_ms:
+        if entry[1] + ttl.ttl_ms <= now_ms:
             self._state.remove(key)
-            return found if ttl.show_expired else None
+            return entry if ttl.show_expired else None
         if ttl.on_read:
-            self._state.put(key, (found[0], now_ms))
+            self._state.put(key, (entry[0], now_ms))
             self._ttl.wrote(self._cursor.key, now_ms)
-        return found
+        return entry
 
     def get(self, key: Any) -> Any:
         """Return the value for `key`, or None."""
-        value = self._look_at(key, self._state.get(key))
+        value = self._apply_ttl(key, self._state.get(key))
         return None if value is None else value[0]
 
     def put(self, key: Any, value: Any) -> None:
@@ -187,10 +187,10 @@ class TtlMapState(MapState[Any, Any]):
         self._state.remove(key)
 
     def contains(self, key: Any) -> bool:
-        return self._look_at(key, self._state.get(key)) is not None
+        return self._apply_ttl(key, self._state.get(key)) is not None
 
     def items(self) -> list[tuple[Any, Any]]:
-        entries = [(key, self._look_at(key, stamped)) for key, stamped in self._state.items()]
+        entries = [(key, self._apply_ttl(key, stamped)) for key, stamped in self._state.items()]
         return [(key, stamped[0]) for key, stamped in entries if stamped is not None]
 
     def keys(self) -> list[Any]:
@@ -231,7 +231,7 @@ def create_state(
     descriptor: StateDescriptor,
     cursor: Cursor | KeyedStateBackend,
     clock: Clock,
-    keep: Keep = as_it_is,
+    keep: Keep = no_copy,
 ) -> State:
     """Create the state object for a descriptor."""
     ttl = TimeToLive.of(descriptor, clock)
@@ -241,7 +241,9 @@ def create_state(
         # Per-window state may have the same name as per-key state. The prefix distinguishes them.
         name = f"window/{descriptor.name}" if by_namespace else descriptor.name
         opened = backend.table(name, kind, by_namespace, ttl is not None)
-        opened.type = following(f"state {descriptor.name!r}", opened.type, descriptor.type_info)
+        opened.type = resolve_state_type(
+            f"state {descriptor.name!r}", opened.type, descriptor.type_info
+        )
         opened.expire(ttl)
         return opened
 

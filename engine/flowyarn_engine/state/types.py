@@ -20,11 +20,13 @@ _ANY: Final = "any"
 Tree = Any
 
 
-def following(what: str, saved: str, declared: TypeInformation, *more: str, hint: str = "") -> str:
+def resolve_state_type(
+    description: str, saved: str, declared: TypeInformation, *more: str, hint: str = ""
+) -> str:
     """Check a state's declared type against its saved type and return the new type as JSON.
 
     Args:
-        what: A description of the state for error messages.
+        description: A description of the state for error messages.
         saved: The type in the snapshot, or "" if unknown.
         declared: The value type that the program declares.
         more: Descriptions of additional properties that must also match.
@@ -34,9 +36,9 @@ def following(what: str, saved: str, declared: TypeInformation, *more: str, hint
         StateError: If the types are incompatible.
     """
     now = [*more, _tree(declared)] if more else _tree(declared)
-    if saved and not _fits(before := json.loads(saved), now):
+    if saved and not _is_compatible(before := json.loads(saved), now):
         raise StateError(
-            f"{what} was saved as {_readable(before)}, and is declared as {_readable(now)}",
+            f"{description} was saved as {_readable(before)}, and is declared as {_readable(now)}",
             hint=hint
             or "keep the original type, or use a new state name for values of a different type",
         )
@@ -57,12 +59,12 @@ def _tree(type_info: TypeInformation) -> Tree:
     return [type_name, *parts] if parts else type_name
 
 
-def _fits(before: Tree, now: Tree) -> bool:
+def _is_compatible(before: Tree, now: Tree) -> bool:
     if _ANY in (before, now):
         return True
     if isinstance(before, str) or isinstance(now, str):
         return bool(before == now)
-    return len(before) == len(now) and all(map(_fits, before, now))
+    return len(before) == len(now) and all(map(_is_compatible, before, now))
 
 
 def _readable(tree: Tree) -> str:

@@ -11,9 +11,10 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from flowyarn.errors import StateError
-from flowyarn.records.values import as_it_is
+from flowyarn.records.values import no_copy
 
-#: Copies a value for storage: `own`, or `as_it_is` for values that only the engine references.
+#: Copies a value for storage: `defensive_copy`, or `no_copy` for values that only the engine
+#: references.
 Keep = Callable[[Any], Any]
 
 
@@ -23,7 +24,7 @@ def combining(function: Callable[[Any, Any], Any], keep: Keep) -> Callable[[Any,
     The function may mutate and return the old value. Any other result is copied with `keep`,
     because the function may reuse that object.
     """
-    if keep is as_it_is:
+    if keep is no_copy:
         return function
 
     def combine(before: Any, value: Any) -> Any:

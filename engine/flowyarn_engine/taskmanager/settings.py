@@ -11,7 +11,7 @@ from msgspec import Struct
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ConfigurationError
-from flowyarn.system.user import is_open_to_all
+from flowyarn.system.user import is_world_writable
 from flowyarn_engine.state.backends import local_directory
 
 
@@ -73,7 +73,7 @@ class TaskManagerSettings(Struct, frozen=True):
             os.makedirs(self.tmp_dir, mode=0o700, exist_ok=True)
             with tempfile.TemporaryFile(dir=self.tmp_dir):
                 pass
-            is_open = not is_alone and is_open_to_all(Path(self.tmp_dir))
+            is_open = not is_alone and is_world_writable(Path(self.tmp_dir))
         except OSError as error:
             raise ConfigurationError(
                 f"cannot write temporary files to {self.tmp_dir}",

@@ -23,7 +23,7 @@ from flowyarn_engine.taskmanager.diagnostics.watchdog import mark_blocked
 
 #: The interval at which cancellation is resent to a task that is still running, because user code
 #: may swallow `TaskCancelled`.
-CANCEL_AGAIN_MS: Final = 250
+CANCEL_RESEND_INTERVAL_MS: Final = 250
 #: The time that a task that stops before the end of its input may take to finalize its output, in
 #: addition to the grace period for user code. Each file on HDFS takes half a second.
 COMPLETION_MS_MAX: Final = 10_000
@@ -69,7 +69,7 @@ class ProcessEnded(Struct, frozen=True):
     """A slot process exited or failed to start. All of its messages precede this event."""
 
     allocation_id: str
-    how: str
+    exit_reason: str
 
 
 class TimerFired(Struct, frozen=True):
@@ -189,7 +189,7 @@ class TaskSlotTable:
         match event:
             case Connected():
                 self._epoch = event.epoch
-                self._tell(pb.ToJobManager(register=pb.Register(info=self._info)))
+                self._send_to_job_manager(pb.ToJobManager(register=pb.Register(info=self._info)))
             case Received():
                 if event.message.epoch == self._epoch:
                     self._received(event.message, event.at_ms)
@@ -199,9 +199,9 @@ class TaskSlotTable:
                 for slot in self.slots.values():
                     self._release(slot, event.reason)
             case ProcessMessage():
-                self._said(self.slots[event.allocation_id], event.message, event.at_ms)
+                self._on_slot_message(self.slots[event.allocation_id], event.message, event.at_ms)
             case ProcessEnded():
-                self._ended(self.slots.pop(event.allocation_id), event.how)
+                self._ended(self.slots.pop(event.allocation_id), event.exit_reason)
             case TimerFired():
                 self._timer_fired(self.slots[event.key[1]], event.at_ms)
         if self._releasing and not self.slots:
@@ -210,7 +210,7 @@ class TaskSlotTable:
         commands, self._commands = self._commands, []
         return commands
 
-    def _tell(self, message: pb.ToJobManager) -> None:
+    def _send_to_job_manager(self, message: pb.ToJobManager) -> None:
         if self._epoch:
             self._commands.append(Send(message))
 
@@ -233,7 +233,7 @@ class TaskSlotTable:
                     for attempt_id in message.cancel_tasks.attempt_ids:
                         if attempt_id in slot.attempts:
                             slot.cancelling.setdefault(attempt_id, at_ms + self._grace_ms)
-                    self._press(slot, at_ms)
+                    self._enforce_cancellation(slot, at_ms)
             case "slot_addresses":
                 addresses = pb.ToSlot(slot_addresses=message.slot_addresses)
                 for slot in map(self._active, self.slots):
@@ -262,7 +262,7 @@ class TaskSlotTable:
         text = f"none of the {self._info.slots} slots of {self._info.resource_id} is free"
         reason = failure("NoResourceError", text)
         lost = pb.SlotLost(allocation_id=allocation_id, reason=reason)
-        self._tell(pb.ToJobManager(slot_lost=lost))
+        self._send_to_job_manager(pb.ToJobManager(slot_lost=lost))
 
     # ------------------------------------------------------------------ processes
 
@@ -291,18 +291,18 @@ class TaskSlotTable:
 
     def _timer_fired(self, slot: TaskSlot, at_ms: int) -> None:
         if slot.state is not TaskSlotState.RELEASING:
-            self._press(slot, at_ms)
+            self._enforce_cancellation(slot, at_ms)
         elif at_ms < slot.completes_until_ms:
             self._commands.append(StartTimer(slot.timer, slot.completes_until_ms - at_ms))
         else:
             self._commands.append(KillProcess(slot.allocation_id))
 
-    def _ended(self, slot: TaskSlot, how: str) -> None:
+    def _ended(self, slot: TaskSlot, exit_reason: str) -> None:
         self._commands.append(StopTimer(slot.timer))
         if slot.successor is not None:
             self._start(slot.index, slot.allocation_id, slot.successor)
             return
-        reason = slot.failure or failure("SlotLost", how)
+        reason = slot.failure or failure("SlotLost", exit_reason)
         reason.location = reason.location or self._info.host
         lost = pb.SlotLost(
             allocation_id=slot.allocation_id,
@@ -310,14 +310,14 @@ class TaskSlotTable:
             reason=reason,
             expected=slot.state is TaskSlotState.RELEASING,
         )
-        self._tell(pb.ToJobManager(slot_lost=lost))
+        self._send_to_job_manager(pb.ToJobManager(slot_lost=lost))
 
     def _to_process(self, slot: TaskSlot, message: pb.ToSlot) -> None:
         self._commands.append(ToProcess(slot.allocation_id, message))
 
     # ------------------------------------------------------------------------------- slot messages
 
-    def _said(self, slot: TaskSlot, message: pb.FromSlot, at_ms: int) -> None:
+    def _on_slot_message(self, slot: TaskSlot, message: pb.FromSlot, at_ms: int) -> None:
         content = message.WhichOneof("message")
         if content == "failed":
             slot.failure = message.failed.reason
@@ -340,7 +340,9 @@ class TaskSlotTable:
         else:
             if content == "stood_still":
                 message.stood_still.allocation_id = slot.allocation_id
-            self._tell(pb.ToJobManager(for_job=pb.ForJob(job_id=slot.job_id, message=message)))
+            self._send_to_job_manager(
+                pb.ToJobManager(for_job=pb.ForJob(job_id=slot.job_id, message=message))
+            )
 
     def _blocked(self, slot: TaskSlot, blocked: pb.Blocked) -> None:
         for attempt_id in blocked.attempt_ids or slot.attempts:
@@ -364,13 +366,13 @@ class TaskSlotTable:
             address=ready.address,
             pid=ready.pid,
         )
-        self._tell(pb.ToJobManager(slot_allocated=pb.SlotAllocated(offer=offer)))
+        self._send_to_job_manager(pb.ToJobManager(slot_allocated=pb.SlotAllocated(offer=offer)))
 
     def _report(self, sequence: int) -> None:
         """Send a heartbeat with the latest metrics of all tasks."""
         tasks = [task for slot in self.slots.values() for task in slot.metrics.values()]
         heartbeat = pb.TaskManagerHeartbeat(sequence=sequence, tasks=tasks)
-        self._tell(pb.ToJobManager(heartbeat=heartbeat))
+        self._send_to_job_manager(pb.ToJobManager(heartbeat=heartbeat))
 
     # ------------------------------------------------------------------ tasks
 
@@ -386,16 +388,16 @@ class TaskSlotTable:
             # update.
             if attempt_id in slot.metrics:
                 self._report(sequence=0)
-            self._forget(slot, attempt_id)
+            self._remove_attempt(slot, attempt_id)
         update = pb.TaskStateUpdate(job_id=slot.job_id, state=state)
-        self._tell(pb.ToJobManager(task_state=update))
+        self._send_to_job_manager(pb.ToJobManager(task_state=update))
 
-    def _forget(self, slot: TaskSlot, attempt_id: str) -> None:
+    def _remove_attempt(self, slot: TaskSlot, attempt_id: str) -> None:
         del slot.attempts[attempt_id]
         slot.cancelling.pop(attempt_id, None)
         slot.metrics.pop(attempt_id, None)
 
-    def _press(self, slot: TaskSlot, at_ms: int) -> None:
+    def _enforce_cancellation(self, slot: TaskSlot, at_ms: int) -> None:
         """Send or resend cancellation requests, or kill the process if the grace period has
         expired.
         """
@@ -403,13 +405,13 @@ class TaskSlotTable:
             return
         remaining_ms = max(min(slot.cancelling.values()), slot.completes_until_ms) - at_ms
         if remaining_ms <= 0:
-            self._end_by_force(slot)
+            self._force_cancel(slot)
             return
         cancel = pb.CancelTasks(allocation_id=slot.allocation_id, attempt_ids=slot.cancelling)
         self._to_process(slot, pb.ToSlot(cancel_tasks=cancel))
-        self._commands.append(StartTimer(slot.timer, min(CANCEL_AGAIN_MS, remaining_ms)))
+        self._commands.append(StartTimer(slot.timer, min(CANCEL_RESEND_INTERVAL_MS, remaining_ms)))
 
-    def _end_by_force(self, slot: TaskSlot) -> None:
+    def _force_cancel(self, slot: TaskSlot) -> None:
         """Kill a slot process and report the tasks that were being canceled as canceled.
 
         Any other tasks in the process are lost rather than canceled. If the slot runs in the user's

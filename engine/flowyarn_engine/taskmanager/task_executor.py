@@ -20,7 +20,7 @@ from typing import Final
 from flowyarn.errors import ClusterError, ClusterUnreachableError, FlowyarnError
 from flowyarn.hadoop.security.tokens import replace_tokens
 from flowyarn.io.retry import Backoff, retry_async
-from flowyarn.native.compiled import say_if_missing
+from flowyarn.native.compiled import warn_if_missing
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.certificates import Certificates
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, failure
@@ -107,12 +107,12 @@ class TaskExecutor:
         Raises:
             ClusterError: If the JobManager rejects the registration or cannot be reached in time.
         """
-        say_if_missing(logger)
+        warn_if_missing(logger)
         if self._settings.memory_bytes is not None:
             self._spawn(self._watch_memory(self._settings.memory_bytes))
         self._spawn(self._watch_gil())
         while self._closed is None:
-            self._link = await self._connected()
+            self._link = await self._connect_with_retries()
             self._post(slots.Connected(self._link.epoch))
             async for message in self._link:
                 if self._received(message):
@@ -123,7 +123,7 @@ class TaskExecutor:
                 )
                 await self._release_all("the connection to the JobManager was lost")
 
-    async def _connected(self) -> JobManagerLink:
+    async def _connect_with_retries(self) -> JobManagerLink:
         """Connect to the JobManager, retrying with exponential backoff until the timeout."""
         settings, level = self._settings, logging.INFO
 
@@ -178,7 +178,7 @@ class TaskExecutor:
         match message.WhichOneof("message"):
             case "log_request":
                 chunk = answer_log_request(message.log_request, self.info.log_dir)
-                self._carry_out(slots.Send(pb.ToJobManager(log_chunk=chunk)))
+                self._execute(slots.Send(pb.ToJobManager(log_chunk=chunk)))
             case "registered":
                 logger.info("Registered with the JobManager as %s", self.info.resource_id)
                 # The last heartbeat may have been sent up to one interval before a stall, so use
@@ -201,9 +201,9 @@ class TaskExecutor:
 
     def _post(self, event: slots.Event) -> None:
         for command in self._core.handle(event):
-            self._carry_out(command)
+            self._execute(command)
 
-    def _carry_out(self, command: slots.Command) -> None:
+    def _execute(self, command: slots.Command) -> None:
         match command:
             case slots.Send():
                 self._send(command.message)
@@ -217,7 +217,7 @@ class TaskExecutor:
             case slots.KillProcess():
                 self._handles[command.allocation_id].kill()
             case StartTimer() | StopTimer():
-                self._timers.carry_out(command)
+                self._timers.execute(command)
             case slots.AllReleased():
                 self._released.set()
 
@@ -255,10 +255,10 @@ class TaskExecutor:
         try:
             if not self._launcher.in_process:
                 name = f"slot-{command.index}-{allocation_id[:8]}"
-                await self._give_files(start, name, cleanup)
+                await self._prepare_files(start, name, cleanup)
                 self._work_dirs[allocation_id] = start.work_dir
                 cleanup.callback(self._work_dirs.pop, allocation_id)
-            on_message = partial(self._said, allocation_id)
+            on_message = partial(self._on_slot_message, allocation_id)
             handle = await self._launcher.launch(start, on_message, on_exit)
         except (FlowyarnError, OSError) as error:
             reason = failure(type(error).__name__, str(error))
@@ -268,14 +268,14 @@ class TaskExecutor:
                     f"on TaskManager {self.info.resource_id}, in directory {self._directory}"
                 )
             del self._waiting[allocation_id]
-            self._said(allocation_id, pb.FromSlot(failed=pb.SlotFailed(reason=reason)))
+            self._on_slot_message(allocation_id, pb.FromSlot(failed=pb.SlotFailed(reason=reason)))
             on_exit("the slot process failed to start")
             return
         self._handles[allocation_id] = handle
         for waiting in self._waiting.pop(allocation_id):
-            self._carry_out(waiting)
+            self._execute(waiting)
 
-    async def _give_files(self, start: pb.StartSlot, name: str, cleanup: ExitStack) -> None:
+    async def _prepare_files(self, start: pb.StartSlot, name: str, cleanup: ExitStack) -> None:
         """Acquire the job's blobs and create a working directory for the lifetime of a slot."""
         if self._blobs is None:
             self._directory = Path(tempfile.mkdtemp(prefix="flowyarn-", dir=self._settings.tmp_dir))
@@ -292,15 +292,15 @@ class TaskExecutor:
         cleanup.callback(shutil.rmtree, work_dir, ignore_errors=True)
         start.blob_dir, start.work_dir = str(blobs), str(work_dir)
 
-    def _said(self, allocation_id: str, message: pb.FromSlot) -> None:
+    def _on_slot_message(self, allocation_id: str, message: pb.FromSlot) -> None:
         if message.HasField("metrics"):
             self._add_memory(allocation_id, message.metrics.tasks)
         self._post(slots.ProcessMessage(allocation_id, message, _now_ms()))
 
-    def _ended(self, allocation_id: str, cleanup: ExitStack, how: str) -> None:
+    def _ended(self, allocation_id: str, cleanup: ExitStack, exit_reason: str) -> None:
         handle = self._handles.pop(allocation_id, None)
         cleanup.close()
-        text = f"slot process {handle.pid} ended: {how}" if handle else how
+        text = f"slot process {handle.pid} ended: {exit_reason}" if handle else exit_reason
         self._post(slots.ProcessEnded(allocation_id, text))
 
     async def _watch_memory(self, memory_bytes: int) -> None:
@@ -312,7 +312,7 @@ class TaskExecutor:
                 continue
             self._memory = SlotsMemory(pids, memory_bytes, self.info.slots)
             for name, reason in self._memory.over_their_share():
-                self._said(name, pb.FromSlot(failed=pb.SlotFailed(reason=reason)))
+                self._on_slot_message(name, pb.FromSlot(failed=pb.SlotFailed(reason=reason)))
                 self._handles[name].kill()
 
     async def _watch_gil(self) -> None:
@@ -323,7 +323,7 @@ class TaskExecutor:
             await asyncio.sleep(watchdog.CHECK_S)
             for allocation_id, work_dir in list(self._work_dirs.items()):
                 if call := watchdog.call_holding_gil(work_dir):
-                    self._said(allocation_id, pb.FromSlot(blocked=pb.Blocked(call=call)))
+                    self._on_slot_message(allocation_id, pb.FromSlot(blocked=pb.Blocked(call=call)))
 
     def _add_memory(self, name: str, tasks: Iterable[pb.TaskMetrics]) -> None:
         """Add a slot's memory usage and limit to its task metrics, if it has a limit."""

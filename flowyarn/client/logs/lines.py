@@ -44,7 +44,7 @@ class LogLine:
     begins: bool = True
 
 
-def cut(stream: BinaryIO, offset: int, *, final: bool) -> Iterator[tuple[int, bytes]]:
+def split_lines(stream: BinaryIO, offset: int, *, final: bool) -> Iterator[tuple[int, bytes]]:
     """Yield the offset and the bytes of each remaining complete line in a stream.
 
     Args:

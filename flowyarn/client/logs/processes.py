@@ -72,8 +72,8 @@ def process_of_task_manager(source: LogSource, task_manager: str) -> str:
     raise _missing(task_manager, candidates.values())
 
 
-def _missing(name: str, there: Iterable[LogProcess]) -> ClusterError:
-    others = ", ".join(sorted(f"{process.short} ({process.id})" for process in there))
+def _missing(name: str, available: Iterable[LogProcess]) -> ClusterError:
+    others = ", ".join(sorted(f"{process.short} ({process.id})" for process in available))
     return ClusterError(
         f"no logs found for {name}", detail=f"logs are available for: {others or 'nothing'}"
     )

@@ -26,18 +26,18 @@ class RestLogs:
     Args:
         client: The cluster's REST client.
         report: Called with a message when the cluster is no longer reachable.
-        wanted: A predicate that selects the processes.
+        process_filter: A predicate that selects the processes.
     """
 
     def __init__(
         self,
         client: RestClient,
         report: Callable[[str], None],
-        wanted: Callable[[LogProcess], bool] = lambda _: True,
+        process_filter: Callable[[LogProcess], bool] = lambda _: True,
     ) -> None:
         self._client = client
         self._report = report
-        self._wanted = wanted
+        self._process_filter = process_filter
         self._answered_at: float | None = None
 
     def look(self) -> LogListing:
@@ -69,7 +69,7 @@ class RestLogs:
         files = [
             file
             for path, process in processes.items()
-            if self._wanted(process)
+            if self._process_filter(process)
             for file in self._files(path, process)
         ]
         return LogListing(files, ended=False)

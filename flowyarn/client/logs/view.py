@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from typing import BinaryIO, Final
 
-from flowyarn.client.logs.lines import LogLine, cut, text_of, time_of
+from flowyarn.client.logs.lines import LogLine, split_lines, text_of, time_of
 from flowyarn.client.logs.source import LogFile, LogListing, LogSource
 from flowyarn.errors import ClusterError
 
@@ -67,9 +67,9 @@ class LogFilter:
     def wants_file(self, name: str) -> bool:
         """Return whether the file name passes the filter."""
         if self.files is None:
-            return name not in _OF_YARN
+            return name not in _YARN_LAUNCH_FILES
         if self.files.startswith("."):
-            return name.endswith(self.files) and name not in _OF_YARN
+            return name.endswith(self.files) and name not in _YARN_LAUNCH_FILES
         return fnmatchcase(name, self.files)
 
     def wants(self, message: Sequence[LogLine]) -> bool:
@@ -81,7 +81,7 @@ class LogFilter:
 
 #: Launch files that YARN writes to a container's log directory. They are shown only if requested by
 #: name.
-_OF_YARN = frozenset(
+_YARN_LAUNCH_FILES = frozenset(
     ("launch_container.sh", "directory.info", "prelaunch.err", "prelaunch.out")
     + ("container-localizer-syslog",)
 )
@@ -96,7 +96,7 @@ class _Position:
         time: The timestamp of the previous line.
         dated: Whether an earlier line had its own timestamp. If so, lines without a timestamp
             continue the previous message.
-        wanted: Whether the previous message passed the filter.
+        matched: Whether the previous message passed the filter.
         seen: The file size up to which no further complete line was found.
     """
 
@@ -104,7 +104,7 @@ class _Position:
     check: bytes = b""
     time: float | None = None
     dated: bool = False
-    wanted: bool = False
+    matched: bool = False
     seen: int = -1
 
 
@@ -143,7 +143,7 @@ class LogView:
         self._report = report
         self._pause = pause
         self._positions: dict[tuple[str, str], _Position] = {}
-        self._told: set[str] = set()
+        self._reported: set[str] = set()
         #: Whether this is the last poll, in which case an unterminated last line is shown too.
         self._all = False
 
@@ -190,37 +190,37 @@ class LogView:
                 failures += 1
                 if failures >= FAILURES_MAX:
                     raise
-                self._tell(f"{error.message}: {error.detail or 'trying again'}")
+                self._report_once(f"{error.message}: {error.detail or 'trying again'}")
                 continue
             failures = 0
-            yield from self._news(listing)
+            yield from self._new_lines(listing)
         for _ in range(LAST_TRIES):
-            if not any(self._has_news(file) for file in listing.files):
+            if not any(self._has_new_data(file) for file in listing.files):
                 return
             self._pause(POLL_S)
-            yield from self._news(listing)
+            yield from self._new_lines(listing)
 
-    def _first(self, look: LogListing) -> Iterator[LogLine]:
-        chosen = self._news(look, first=True)
+    def _first(self, listing: LogListing) -> Iterator[LogLine]:
+        chosen = self._new_lines(listing, first=True)
         if self._choice.last is None:
             return chosen
         return iter(deque(chosen, maxlen=self._choice.last))
 
-    def _news(self, look: LogListing, *, first: bool = False) -> Iterator[LogLine]:
+    def _new_lines(self, listing: LogListing, *, first: bool = False) -> Iterator[LogLine]:
         """Return the matching lines added since the previous poll, merged by timestamp."""
         streams = []
         # Read rotated files last. Rotation is detected while reading the active file, and only then
         # are the positions assigned to the rotated names.
         for rotated in (False, True):
-            files = [file for file in look.files if bool(_ROTATED.search(file.name)) is rotated]
-            grown = [file for file in files if self._has_news(file)]
+            files = [file for file in listing.files if bool(_ROTATED.search(file.name)) is rotated]
+            grown = [file for file in files if self._has_new_data(file)]
             if grown:
                 with ThreadPoolExecutor(min(_READERS, len(grown))) as pool:
                     fetched = pool.map(self._fetch_end if first else self._fetch, grown)
                     streams += [self._chosen(chunk) for chunk in fetched if chunk is not None]
         return heapq.merge(*streams, key=_time)
 
-    def _has_news(self, file: LogFile) -> bool:
+    def _has_new_data(self, file: LogFile) -> bool:
         if not self._choice.wants_file(file.name):
             return False
         position = self._position(file)
@@ -280,7 +280,7 @@ class LogView:
             for data in file.read(start):
                 spool.write(data)
         except ClusterError as error:
-            self._tell(f"{error.message}: {error.detail}" if error.detail else error.message)
+            self._report_once(f"{error.message}: {error.detail}" if error.detail else error.message)
             whole = False
         spool.seek(0)
         before = spool.read(len(position.check))
@@ -307,26 +307,26 @@ class LogView:
     def _chosen(self, fetched: _Fetched) -> Iterator[LogLine]:
         """Yield the lines of the messages that pass the filter."""
         message: list[LogLine] = []
-        for line in self._cut(fetched):
+        for line in self._parse_lines(fetched):
             if line.begins and message:
-                yield from self._if_wanted(message, fetched.position)
+                yield from self._filter_message(message, fetched.position)
                 message = []
             message.append(line)
         if message:
-            yield from self._if_wanted(message, fetched.position)
+            yield from self._filter_message(message, fetched.position)
 
-    def _if_wanted(self, message: list[LogLine], position: _Position) -> list[LogLine]:
+    def _filter_message(self, message: list[LogLine], position: _Position) -> list[LogLine]:
         """Return the message if it matches or continues a matching message, else no lines."""
         is_continuation = not message[0].begins
-        position.wanted = (is_continuation and position.wanted) or self._choice.wants(message)
-        return message if position.wanted else []
+        position.matched = (is_continuation and position.matched) or self._choice.wants(message)
+        return message if position.matched else []
 
-    def _cut(self, fetched: _Fetched) -> Iterator[LogLine]:
+    def _parse_lines(self, fetched: _Fetched) -> Iterator[LogLine]:
         """Yield the fetched lines and advance the file's read position."""
         file, position = fetched.file, fetched.position
         time = position.time
         final = fetched.whole and (file.complete or self._all)
-        for offset, raw in cut(fetched.data, position.offset, final=final):
+        for offset, raw in split_lines(fetched.data, position.offset, final=final):
             text = text_of(raw)
             timestamp = time_of(text, file.utc_offset)
             if timestamp is not None:
@@ -353,9 +353,9 @@ class LogView:
                 return time
         return fetched.file.modified
 
-    def _tell(self, text: str) -> None:
-        if text not in self._told:
-            self._told.add(text)
+    def _report_once(self, text: str) -> None:
+        if text not in self._reported:
+            self._reported.add(text)
             self._report(text)
 
 

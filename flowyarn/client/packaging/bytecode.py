@@ -39,7 +39,7 @@ def compiled(source: Path, data: bytes, cache: Path) -> bytes | None:
     """
     digest = importlib.util.source_hash(data)
     header = importlib.util.MAGIC_NUMBER + _FLAGS + digest
-    body = _beside(source, digest)
+    body = _existing_bytecode(source, digest)
     if body is not None:
         return header + body
     cache_file = cache / f"{sys.implementation.cache_tag}-{digest.hex()}"
@@ -59,7 +59,7 @@ def compiled(source: Path, data: bytes, cache: Path) -> bytes | None:
     return header + body
 
 
-def _beside(source: Path, digest: bytes) -> bytes | None:
+def _existing_bytecode(source: Path, digest: bytes) -> bytes | None:
     """Return the bytecode that Python has cached for a source file, if it is up to date."""
     try:
         path = importlib.util.cache_from_source(str(source), optimization="")

@@ -9,14 +9,14 @@ from typing import Protocol
 class FileStore(Protocol):
     """A store of files keyed by SHA-256 digest, on a file system that all nodes can read."""
 
-    def keep(self, sha256: str, suffix: str, path: Path, what: str) -> str:
+    def keep(self, sha256: str, suffix: str, path: Path, description: str) -> str:
         """Upload a file unless the store already contains it, and return its URL.
 
         Args:
             sha256: The file's digest.
             suffix: The file name suffix, such as ".tar.gz".
             path: The local file.
-            what: A description of the file for progress messages.
+            description: A description of the file for progress messages.
 
         Raises:
             ClusterError: If the file cannot be written.

@@ -27,11 +27,11 @@ _INSTALLED = (
     # another environment.
     os.path.dirname(os.path.dirname(msgspec.__file__)),
 )
-_OURS = ("flowyarn", "__editable___flowyarn")
+_FLOWYARN_PREFIXES = ("flowyarn", "__editable___flowyarn")
 
 
 @contextmanager
-def program_travels_by_value_if_hooked() -> Iterator[None]:
+def pickle_program_by_value_if_hooked() -> Iterator[None]:
     """Pickle the program's modules by value within the context if an import hook is in use."""
     if not _imports_are_changed():
         yield
@@ -45,7 +45,7 @@ def program_travels_by_value_if_hooked() -> Iterator[None]:
         if getattr(module, "__name__", None) == name
         and name not in before
         and name != "__main__"
-        and _is_of_program(module)
+        and _is_program_module(module)
     ]
     for module in modules:
         cloudpickle.register_pickle_by_value(module)
@@ -58,22 +58,24 @@ def program_travels_by_value_if_hooked() -> Iterator[None]:
 
 def _imports_are_changed() -> bool:
     finders = (sys.modules.get(getattr(finder, "__module__", "")) for finder in sys.meta_path)
-    if any(module is not None and _is_of_program(module) for module in finders):
+    if any(module is not None and _is_program_module(module) for module in finders):
         return True
-    expected_prefixes = (*_OURS, "pyflink") if stands_in_for_pyflink() else _OURS
+    expected_prefixes = (
+        (*_FLOWYARN_PREFIXES, "pyflink") if stands_in_for_pyflink() else _FLOWYARN_PREFIXES
+    )
     return any(
         not name.startswith(expected_prefixes)
         and isinstance(module, ModuleType)
-        and str(vars(module).get("__name__")).startswith(_OURS)
+        and str(vars(module).get("__name__")).startswith(_FLOWYARN_PREFIXES)
         for name, module in list(sys.modules.items())
     )
 
 
-def _is_of_program(module: ModuleType) -> bool:
+def _is_program_module(module: ModuleType) -> bool:
     """Return whether a module is not part of Python, an installed package or flowyarn."""
     if module.__name__ == "__main__":
         return True
     file = getattr(module, "__file__", None)
-    if not isinstance(file, str) or module.__name__.startswith(_OURS):
+    if not isinstance(file, str) or module.__name__.startswith(_FLOWYARN_PREFIXES):
         return False
     return not file.startswith(_INSTALLED)

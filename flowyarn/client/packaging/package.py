@@ -22,8 +22,8 @@ from flowyarn.client.packaging.program_modules import files_below, import_roots,
 from flowyarn.client.packaging.requirements import (
     PACKED_SUFFIX,
     install_requirements,
-    keep_requirements,
     read_requirements,
+    upload_requirements,
 )
 from flowyarn.errors import FlowyarnError, ProgramError
 from flowyarn_engine.graph import job_graph_pb2 as pb
@@ -42,7 +42,7 @@ PROGRAM_MODULES = "program.zip"
 _ZIP_EPOCH = (1980, 1, 1, 0, 0, 0)
 _BLOCK_BYTES: Final = 4 * 1024 * 1024
 #: A file in a FileStore is named by its SHA-256 digest, so it need not be read to get the digest.
-_KEPT_NAME: Final = re.compile(r"[0-9a-f]{64}(?=\.)")
+_STORED_NAME: Final = re.compile(r"[0-9a-f]{64}(?=\.)")
 
 
 @dataclass
@@ -66,7 +66,7 @@ def package_pipeline(
 
     Args:
         pipeline: The program's pipeline. If its requirements are already installed and packed, they
-            are specified as the URL of the archive stored by `keep_requirements`.
+            are specified as the URL of the archive stored by `upload_requirements`.
         embedded: Whether the job runs on this machine, with this process's `sys.path` and working
             directory.
         store: The store for large files, or None to ship everything as blobs.
@@ -102,7 +102,7 @@ def package_pipeline(
         environment.digest = _name_of(url).removesuffix(PACKED_SUFFIX)
         environment.stored[environment.digest] = url
     elif requirements is not None and store is not None:
-        environment.digest = keep_requirements(install_requirements(*requirements), store)
+        environment.digest = upload_requirements(install_requirements(*requirements), store)
         environment.stored[environment.digest] = store.url(environment.digest, PACKED_SUFFIX)
     elif requirements is not None:
         environment.requirements = _requirements(*requirements, package)
@@ -240,7 +240,7 @@ def _archive_name(path: str) -> str:
 def _add_archive(path: str, package: Package, store: FileStore | None) -> str:
     """Add an archive to the package, as a blob or by URL, and return its digest."""
     description = "the archive"
-    if is_url(path) and (digest_match := _KEPT_NAME.match(_name_of(path))):
+    if is_url(path) and (digest_match := _STORED_NAME.match(_name_of(path))):
         package.environment.stored[digest_match[0]] = path
         return digest_match[0]
     if store is None:
@@ -298,12 +298,12 @@ def _requirements(path: str, cache: str | None, package: Package) -> str:
     return text
 
 
-def _existing(path: str, what: str, said_by: str) -> Path:
+def _existing(path: str, description: str, option: str) -> Path:
     local = Path(path.removeprefix("file://")).expanduser()
     if not local.exists():
         raise ProgramError(
-            f"{what} does not exist: {path}",
-            detail=f"specified with {said_by}",
+            f"{description} does not exist: {path}",
+            detail=f"specified with {option}",
             hint=f"paths are relative to {Path.cwd()}",
         )
     return local
@@ -318,29 +318,29 @@ def _name_of(url: str) -> str:
     return url.rstrip("/").rsplit("/", 1)[-1]
 
 
-def _read_url(url: str, what: str) -> bytes:
-    with _opened(url, what) as file:
+def _read_url(url: str, description: str) -> bytes:
+    with _opened(url, description) as file:
         data: bytes = file.read()
     return data
 
 
-def _digest_of_url(url: str, what: str) -> str:
+def _digest_of_url(url: str, description: str) -> str:
     digest = hashlib.sha256()
-    with _opened(url, what) as file:
+    with _opened(url, description) as file:
         while block := file.read(_BLOCK_BYTES):
             digest.update(block)
     return digest.hexdigest()
 
 
 @contextlib.contextmanager
-def _opened(url: str, what: str) -> Iterator[IO[bytes]]:
+def _opened(url: str, description: str) -> Iterator[IO[bytes]]:
     from flowyarn.hadoop.hdfs import filesystem
 
     try:
         with filesystem(url).open(url, "rb") as file:
             yield file
     except (OSError, ValueError, FlowyarnError) as error:
-        raise ProgramError(f"{what} cannot be read: {url}", detail=str(error)) from error
+        raise ProgramError(f"{description} cannot be read: {url}", detail=str(error)) from error
 
 
 def _search_paths() -> list[str]:

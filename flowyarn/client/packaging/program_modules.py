@@ -45,20 +45,20 @@ def import_roots() -> list[Path]:
     return list(dict.fromkeys(place if _is_archive(place) else place.parent for place in places))
 
 
-def program_modules(known: Iterable[str] = ()) -> tuple[dict[str, Path], list[Path]]:
+def program_modules(already_shipped: Iterable[str] = ()) -> tuple[dict[str, Path], list[Path]]:
     """Find the modules that the program has imported or that its functions will import.
 
     A regular package is included in full. A directory without `__init__.py` has no clear extent, so
     only its modules and the packages in it are included.
 
     Args:
-        known: Files and directories that are already shipped.
+        already_shipped: Files and directories that are already shipped.
 
     Returns:
         The files keyed by their path relative to a `sys.path` entry, and the zip files to import
         from.
     """
-    shipped_paths = [Path(shipped_path).resolve() for shipped_path in known]
+    shipped_paths = [Path(shipped_path).resolve() for shipped_path in already_shipped]
     files: dict[str, Path] = {}
     archives: dict[Path, None] = {}
     script = getattr(sys.modules.get("__main__"), "__file__", None)

@@ -26,7 +26,7 @@ from flowyarn.client.packaging.bytecode import cache_name, compiled
 from flowyarn.errors import ProgramError
 from flowyarn.system.cache_directory import cache_directory
 from flowyarn.system.pip import CONSTRAINTS_URL, pip_install
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 
 if TYPE_CHECKING:
     from flowyarn.client.packaging.file_store import FileStore
@@ -105,7 +105,7 @@ def read_requirements(
     return b"\n".join(lines) + b"\n"
 
 
-def keep_requirements(directory: Path, store: FileStore) -> str:
+def upload_requirements(directory: Path, store: FileStore) -> str:
     """Archive installed requirements in a file store and return the archive's SHA-256.
 
     `directory` is a result of `install_requirements`. An archive that is already in the store is
@@ -146,7 +146,7 @@ def _members(directory: Path, byte_code: Path) -> Iterator[Member]:
 
 
 def _pip(python: str, file: str, packages: str | None, target: Path) -> None:
-    say(f"installing the requirements in {file} (first use only) ...")
+    print_to_stderr(f"installing the requirements in {file} (first use only) ...")
     directory = Path(packages) if packages is not None else None
     error_output = pip_install(python, Path(file), directory, target / "site")
     if error_output is not None:

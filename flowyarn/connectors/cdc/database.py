@@ -220,7 +220,7 @@ class Log(ABC):
 
         The bounds are strictly ascending. Keys are compared in the same order as in `read_chunk`.
         For strings, this is the column's collation, which only the server can evaluate. For numbers
-        and times, `ranks_here` is sufficient.
+        and times, `local_ranks` is sufficient.
         """
 
     def keep_alive(self, confirmed: Any) -> None:  # noqa: B027
@@ -314,7 +314,7 @@ class Database(ABC):
         """Return whether no transaction at or after `position` was visible to the snapshot."""
 
 
-def ranks_here(bounds: Sequence[Key], keys: Sequence[Key]) -> list[int]:
+def local_ranks(bounds: Sequence[Key], keys: Sequence[Key]) -> list[int]:
     """Implement `Log.ranks` locally for keys that consist of numbers, dates and times.
 
     Python orders these types in the same way as every database.

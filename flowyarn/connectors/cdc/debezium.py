@@ -91,7 +91,7 @@ class DebeziumRecords(RecordMaker):
 
     def _batch(
         self,
-        told: Iterable[tuple[str, Table, Values | None, Values | None, Mapping[str, Any]]],
+        events: Iterable[tuple[str, Table, Values | None, Values | None, Mapping[str, Any]]],
     ) -> RecordBatch:
         now_ms = SystemClock().now_ms()
         json_records = [
@@ -104,7 +104,7 @@ class DebeziumRecords(RecordMaker):
                     "ts_ms": now_ms,
                 }
             ).decode()
-            for operation, table, before, after, source in told
+            for operation, table, before, after, source in events
         ]
         return RecordBatch.from_rows(json_records, type_info=self.type_info, private=True)
 

@@ -164,7 +164,7 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
                 splits += [] if rest is None else [rest]
                 continue
             assert isinstance(split, LogSplit)
-            self._confirming.noted(checkpoint_id, split.position.position)
+            self._confirming.record_checkpoint(checkpoint_id, split.position.position)
             splits.append(split)
         return splits + [PieceSplit(f"{piece.table.path}>={piece.low}", piece) for piece in pieces]
 
@@ -193,7 +193,7 @@ class ConfirmedPosition:
         #: The confirmed log position. Read by the thread that fetches the log.
         self.position: Any = None
 
-    def noted(self, checkpoint_id: int, position: Any) -> None:
+    def record_checkpoint(self, checkpoint_id: int, position: Any) -> None:
         """Record the log position at the start of a checkpoint."""
         self._noted[checkpoint_id] = position
 

@@ -65,7 +65,7 @@ class RowRecords(RecordMaker):
             (names.index(name), adjust) for name, adjust in self._adjustments.items()
         ]
 
-        def made(rows: Iterable[Sequence[Any]]) -> list[Row]:
+        def to_rows(rows: Iterable[Sequence[Any]]) -> list[Row]:
             if column_adjustments:
                 columns: list[Sequence[Any]] = list(zip(*rows, strict=True))
                 for index, adjust in column_adjustments if columns else ():
@@ -75,13 +75,13 @@ class RowRecords(RecordMaker):
                 rows = list(zip(*columns, strict=True))
             return make(convert(rows))  # type: ignore[arg-type]
 
-        return made
+        return to_rows
 
     def copied(self, table: Table, rows: Sequence[Values]) -> RecordBatch:
         if len(table.columns) > self._width:
             rows = [row[: self._width] for row in rows]
         if self._metadata:
-            metadata_values = self._known(table, COPIED, RowKind.INSERT)
+            metadata_values = self._metadata_values(table, COPIED, RowKind.INSERT)
             rows = [(*row, *metadata_values) for row in rows]
         return RecordBatch.from_rows(self._make(rows), type_info=self.type_info, private=True)
 
@@ -118,11 +118,11 @@ class RowRecords(RecordMaker):
             if side is not None
         ]
         return [
-            (*row[: self._width], *self._known(change.table, change.commit, kind))
+            (*row[: self._width], *self._metadata_values(change.table, change.commit, kind))
             for change, row, kind in zip(owners, values, kinds, strict=True)
         ]
 
-    def _known(self, table: Table, commit: Commit, kind: RowKind) -> tuple[Any, ...]:
+    def _metadata_values(self, table: Table, commit: Commit, kind: RowKind) -> tuple[Any, ...]:
         return tuple(
             [METADATA[name](self._database, table, commit, kind) for name in self._metadata]
         )

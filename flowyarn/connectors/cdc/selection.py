@@ -24,11 +24,13 @@ class Selection:
     columns: tuple[str, ...] | None = None
     key: str | None = None
 
-    def choose(self, every: Collection[tuple[str, str]], address: str) -> list[tuple[str, str]]:
+    def choose(
+        self, all_tables: Collection[tuple[str, str]], address: str
+    ) -> list[tuple[str, str]]:
         """Return the selected (schema, table) pairs in sorted order.
 
         Args:
-            every: The (schema, table) pairs of all existing tables.
+            all_tables: The (schema, table) pairs of all existing tables.
             address: The description of the database, for error messages.
 
         Raises:
@@ -38,16 +40,18 @@ class Selection:
         for schema, table in self.names:
             # An exact match takes precedence, even if the name would match other tables as a
             # pattern.
-            if (schema, table) in every:
+            if (schema, table) in all_tables:
                 chosen.add((schema, table))
                 continue
             matches = {
                 names
-                for names in every
+                for names in all_tables
                 if re.fullmatch(schema, names[0]) and re.fullmatch(table, names[1])
             }
             if not matches:
-                schema_tables = [name for table_schema, name in every if table_schema == schema]
+                schema_tables = [
+                    name for table_schema, name in all_tables if table_schema == schema
+                ]
                 raise ConfigurationError(
                     f"the {address} has no table {schema}.{table}",
                     detail=f"{schema} has {', '.join(schema_tables) or 'no tables'}",

@@ -99,16 +99,16 @@ class BackfillState:
     Attributes:
         pieces: The finished snapshot splits by `Table.path`. They are ordered by key and cover the
             table without gaps.
-        told: The rows that a failed attempt may have emitted, by table and key.
+        possibly_emitted: The rows that a failed attempt may have emitted, by table and key.
         corrected: Whether the corrections of the markers have been emitted.
     """
 
     pieces: Mapping[str, tuple[FinishedSnapshotSplitInfo, ...]]
-    told: Mapping[tuple[str, Key], PossiblyEmitted]
+    possibly_emitted: Mapping[tuple[str, Key], PossiblyEmitted]
     corrected: bool = False
 
     @classmethod
-    def up_with(cls, pieces: Iterable[FinishedSnapshotSplitInfo]) -> BackfillState:
+    def from_finished_splits(cls, pieces: Iterable[FinishedSnapshotSplitInfo]) -> BackfillState:
         """Create the initial state from splits that cover their tables, in any order."""
         pieces_by_table: dict[str, dict[Key | None, FinishedSnapshotSplitInfo]] = {}
         for piece in pieces:
@@ -143,7 +143,7 @@ class BackfillState:
 
     def caught_up(self) -> list[Change]:
         """Return the remaining changes to emit once the log has passed every marker."""
-        return [change for before in self.told.values() for change in before.changes()]
+        return [change for before in self.possibly_emitted.values() for change in before.changes()]
 
     def join(
         self, changes: Sequence[Change], ranks: Ranks, has_seen: HasSeen
@@ -163,14 +163,20 @@ class BackfillState:
                 place = table.path, key
                 if piece is None or not has_seen(piece.mark, commit):
                     sides[index] = values
-                    if place in (self.told if possibly_emitted is None else possibly_emitted):
+                    if place in (
+                        self.possibly_emitted if possibly_emitted is None else possibly_emitted
+                    ):
                         possibly_emitted = (
-                            dict(self.told) if possibly_emitted is None else possibly_emitted
+                            dict(self.possibly_emitted)
+                            if possibly_emitted is None
+                            else possibly_emitted
                         )
                         output += possibly_emitted.pop(place).changes()
                 elif piece.retold is not None and not _is_older(commit, piece.retold, has_seen):
                     possibly_emitted = (
-                        dict(self.told) if possibly_emitted is None else possibly_emitted
+                        dict(self.possibly_emitted)
+                        if possibly_emitted is None
+                        else possibly_emitted
                     )
                     if values is before:
                         previous = possibly_emitted.get(place)
@@ -180,7 +186,9 @@ class BackfillState:
                         possibly_emitted[place] = replace(possibly_emitted[place], now=values)
             if sides[0] is not None or sides[1] is not None:
                 output.append(Change(table, sides[0], sides[1], commit))
-        return output, self if possibly_emitted is None else replace(self, told=possibly_emitted)
+        return output, self if possibly_emitted is None else replace(
+            self, possibly_emitted=possibly_emitted
+        )
 
     def _finder(
         self, changes: Sequence[Change], ranks: Ranks

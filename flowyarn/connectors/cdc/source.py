@@ -136,8 +136,9 @@ class _State:
         start: The tables and the initial log position, or None if they are not known yet.
         uncut: The tables that are not fully split into chunks yet, each with its last boundary.
         todo: The unassigned chunks, in assignment order.
-        given: The number of chunks assigned so far.
-        allowed: The limit on `given` until the next checkpoint completes, or None for no limit.
+        assigned_count: The number of chunks assigned so far.
+        allowed: The limit on `assigned_count` until the next checkpoint completes, or None for no
+            limit.
         pieces: The finished snapshot splits, by `FinishedSnapshotSplitInfo.place`.
         retold: The replay flag for all chunks that have not been created yet.
         log_given: Whether the log split has been assigned, which is the last assignment.
@@ -146,7 +147,7 @@ class _State:
     start: Start | None = None
     uncut: list[tuple[Table, Key | None]] = field(default_factory=list)
     todo: deque[ChunkSplit] = field(default_factory=deque)
-    given: int = 0
+    assigned_count: int = 0
     allowed: int | None = 0
     pieces: dict[tuple[str, Key | None], FinishedSnapshotSplitInfo] = field(default_factory=dict)
     retold: ReplayedRange | None = None
@@ -158,7 +159,7 @@ class _State:
         """
         since = next(reversed(self.pieces.values())).mark if self.pieces else None
         retold = ReplayedRange(since)
-        read = len(self.todo) if self.allowed is None else self.allowed - self.given
+        read = len(self.todo) if self.allowed is None else self.allowed - self.assigned_count
         todo = [
             replace(split, retold=split.retold or retold) if number < read else split
             for number, split in enumerate(self.todo)
@@ -189,22 +190,22 @@ class CdcEnumerator(SplitEnumerator[Any]):
         #: Checkpoint ID -> value of `_State.allowed` that takes effect when the checkpoint
         #: completes.
         self._allowances: dict[int, int | None] = {}
-        self._given_before = self._state.given
+        self._assigned_at_last_checkpoint = self._state.assigned_count
         #: The first checkpoint that started after the snapshot phase finished, or after a finished
         #: snapshot phase was restored.
-        self._whole_since: int | None = None
+        self._post_snapshot_checkpoint_id: int | None = None
         #: Whether a checkpoint exists from which the job could be restored.
         self._has_checkpoint = restored is not None
         #: Whether a bounded log split has been read to its end.
-        self._is_through = False
-        self._rows_are_through = False
+        self._log_finished = False
+        self._snapshot_checkpointed = False
 
     # ------------------------------------------------------------------------------------- startup
 
     def start(self) -> None:
         """Prepare the database or, after a restore, resume splitting tables into chunks."""
         if self._state.start is not None:
-            self._cut()
+            self._split_next_table()
             return
         self.context.call_async(partial(self._database.prepare, self._startup), self._prepared)
         self.context.call_async(lambda: None, self._still_preparing, delay_ms=SLOW_START_MS)
@@ -224,16 +225,16 @@ class CdcEnumerator(SplitEnumerator[Any]):
         if self._startup.mode.copies:
             state.uncut = [(table, None) for table in start.tables]
         logger.info("Reading tables=%s", [table.path for table in start.tables])
-        self._cut()
+        self._split_next_table()
         self._serve()
 
-    def _cut(self) -> None:
+    def _split_next_table(self) -> None:
         """Request the next chunk boundaries asynchronously, if a table remains to be split."""
         if self._state.uncut:
             table, low = self._state.uncut[0]
-            self.context.call_async(partial(self._database.cut, table, low), self._were_cut)
+            self.context.call_async(partial(self._database.cut, table, low), self._on_chunk_bounds)
 
-    def _were_cut(
+    def _on_chunk_bounds(
         self, cuts: tuple[Sequence[Key], bool] | None, error: BaseException | None
     ) -> None:
         if error is not None:
@@ -249,7 +250,7 @@ class CdcEnumerator(SplitEnumerator[Any]):
             del state.uncut[0]
         else:
             state.uncut[0] = table, low
-        self._cut()
+        self._split_next_table()
         self._serve()
 
     # ---------------------------------------------------------------------------- split assignment
@@ -261,7 +262,7 @@ class CdcEnumerator(SplitEnumerator[Any]):
     def handle_source_event(self, subtask_index: int, event: Report) -> None:
         """Record and acknowledge the finished snapshot splits that a reader reports."""
         self._interval_ms = event.interval_ms
-        self._is_through = self._is_through or event.is_through
+        self._log_finished = self._log_finished or event.is_log_finished
         if event.pieces:
             if not self._state.log_given:
                 self._state.pieces.update({piece.place: piece for piece in event.pieces})
@@ -273,11 +274,11 @@ class CdcEnumerator(SplitEnumerator[Any]):
         """Assign all currently assignable splits to waiting readers. Called after every event."""
         state = self._state
         if self._interval_ms == math.inf:
-            self._leave_to_one()
-        while self._waiting and self._may_give_chunk():
-            state.given += 1
+            self._use_single_reader()
+        while self._waiting and self._can_assign_chunk():
+            state.assigned_count += 1
             self.context.assign_split(state.todo.popleft(), self._next_waiting())
-        if self._waiting and self._may_give_log():
+        if self._waiting and self._can_assign_log():
             state.log_given = True
             self.context.assign_split(self._log(), self._next_waiting())
             state.pieces = {}
@@ -291,7 +292,7 @@ class CdcEnumerator(SplitEnumerator[Any]):
         del self._waiting[subtask_index]
         return subtask_index
 
-    def _leave_to_one(self) -> None:
+    def _use_single_reader(self) -> None:
         """Signal the end of input to every waiting reader except subtask 0.
 
         Without checkpoints, there is no way to determine when the rows of other readers have been
@@ -305,21 +306,21 @@ class CdcEnumerator(SplitEnumerator[Any]):
     def _waits_for_checkpoints(self) -> bool:
         return self._interval_ms <= WAIT_MAX_MS
 
-    def _may_give_chunk(self) -> bool:
+    def _can_assign_chunk(self) -> bool:
         state = self._state
-        is_allowed = state.allowed is None or state.given < state.allowed
+        is_allowed = state.allowed is None or state.assigned_count < state.allowed
         return bool(state.todo) and (is_allowed or not self._waits_for_checkpoints)
 
-    def _may_give_log(self) -> bool:
+    def _can_assign_log(self) -> bool:
         state = self._state
-        if state.start is None or state.log_given or not self._is_whole():
+        if state.start is None or state.log_given or not self._is_snapshot_complete():
             return False
         if self._startup.mode.copies:
             one_reader = self.context.parallelism == 1 or self._interval_ms == math.inf
-            return one_reader or self._rows_are_through
-        return self._rows_are_through or not self._waits_for_checkpoints
+            return one_reader or self._snapshot_checkpointed
+        return self._snapshot_checkpointed or not self._waits_for_checkpoints
 
-    def _is_whole(self) -> bool:
+    def _is_snapshot_complete(self) -> bool:
         """Return whether all chunks have been read."""
         state = self._state
         if state.start is None or state.uncut or state.todo:
@@ -340,7 +341,9 @@ class CdcEnumerator(SplitEnumerator[Any]):
         state = self._state
         assert state.start is not None
         catching = (
-            BackfillState.up_with(state.pieces.values()) if self._startup.mode.copies else None
+            BackfillState.from_finished_splits(state.pieces.values())
+            if self._startup.mode.copies
+            else None
         )
         return LogSplit(
             "log",
@@ -356,12 +359,15 @@ class CdcEnumerator(SplitEnumerator[Any]):
         state = self._state
         allowed = None
         if self._waits_for_checkpoints:
-            chunk_budget = max(CHUNKS_FIRST, CHUNKS_FACTOR * (state.given - self._given_before))
-            allowed = state.given + min(chunk_budget, len(state.todo))
-        self._given_before = state.given
+            chunk_budget = max(
+                CHUNKS_FIRST,
+                CHUNKS_FACTOR * (state.assigned_count - self._assigned_at_last_checkpoint),
+            )
+            allowed = state.assigned_count + min(chunk_budget, len(state.todo))
+        self._assigned_at_last_checkpoint = state.assigned_count
         self._allowances[checkpoint_id] = allowed
-        if self._whole_since is None and self._is_whole():
-            self._whole_since = checkpoint_id
+        if self._post_snapshot_checkpoint_id is None and self._is_snapshot_complete():
+            self._post_snapshot_checkpoint_id = checkpoint_id
         return replace(state, allowed=allowed)
 
     def notify_checkpoint_complete(self, checkpoint_id: int) -> None:
@@ -371,8 +377,11 @@ class CdcEnumerator(SplitEnumerator[Any]):
             pending_id for pending_id in self._allowances if pending_id <= checkpoint_id
         ]:
             self._state.allowed = self._allowances.pop(completed_id)
-        if self._whole_since is not None and checkpoint_id >= self._whole_since:
-            self._rows_are_through = True
+        if (
+            self._post_snapshot_checkpoint_id is not None
+            and checkpoint_id >= self._post_snapshot_checkpoint_id
+        ):
+            self._snapshot_checkpointed = True
         self._serve()
 
     def end(self, finished: bool, checkpoint_kept: bool) -> None:
@@ -380,7 +389,7 @@ class CdcEnumerator(SplitEnumerator[Any]):
         mode = self._startup.mode
         if finished:
             # A job that finishes before its source has ended was stopped with a savepoint.
-            is_over = self._is_through
+            is_over = self._log_finished
         elif self._has_checkpoint:
             ends = mode is StartupMode.SNAPSHOT or self._database.ends_with_job
             is_over = ends and not checkpoint_kept

@@ -98,12 +98,13 @@ class Report(NamedTuple):
     Attributes:
         interval_ms: The job's checkpoint interval, or infinity if checkpointing is disabled.
         pieces: The finished chunks that the enumerator has not acknowledged yet.
-        is_through: Whether the reader has finished the log split. Only a bounded split finishes.
+        is_log_finished: Whether the reader has finished the log split. Only a bounded split
+            finishes.
     """
 
     interval_ms: float
     pieces: tuple[FinishedSnapshotSplitInfo, ...]
-    is_through: bool = False
+    is_log_finished: bool = False
 
 
 class Acknowledged(NamedTuple):

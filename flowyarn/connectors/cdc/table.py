@@ -119,7 +119,7 @@ class CdcTable(Connector):
                     detail=f"available metadata keys: {', '.join(self.metadata_names)}",
                 )
 
-    def gives_changes(self, table: TableDescriptor) -> bool:
+    def emits_changes(self, table: TableDescriptor) -> bool:
         return True
 
     def read(

@@ -48,21 +48,21 @@ class DeltaCommitter(Committer):
                     uncommitted += files
         return uncommitted
 
-    def _commit(self, sink_id: str, given: Sequence[DataFile]) -> bool:
+    def _commit(self, sink_id: str, committables: Sequence[DataFile]) -> bool:
         """Commit the files, and return False if a conflict requires a retry."""
         from deltalake.exceptions import CommitFailedError, DeltaProtocolError
 
         committed_id = self._last_committed_id(sink_id)
-        files = [file for file in given if file.checkpoint_id > committed_id]
+        files = [file for file in committables if file.checkpoint_id > committed_id]
         if committed_id == 0 and files:
-            files = self._without_known(files)
-        are_changes = any([file.keys for file in given])
+            files = self._uncommitted_files(files)
+        are_changes = any([file.keys for file in committables])
         try:
             with log.translated("writing to", self._path, OutputError):
                 if files and are_changes:
-                    merge(self._table, files, _naming(sink_id, files))
+                    merge(self._table, files, _commit_properties(sink_id, files))
                 elif files:
-                    self._add(files, _naming(sink_id, files))
+                    self._add(files, _commit_properties(sink_id, files))
         except InputError:
             # After a leader change, two JobManagers may commit the same checkpoint. The first one
             # to succeed deletes the change files that the other one is about to read.
@@ -77,7 +77,7 @@ class DeltaCommitter(Committer):
                 "Commit conflicted with another writer table=%s %s", self._path, error.detail
             )
             return False
-        for file in given if are_changes else ():
+        for file in committables if are_changes else ():
             fs.remove(file.path)
         return True
 
@@ -87,7 +87,7 @@ class DeltaCommitter(Committer):
             self._table.update_incremental()
             return self._table.transaction_version(sink_id) or 0
 
-    def _without_known(self, files: Sequence[DataFile]) -> list[DataFile]:
+    def _uncommitted_files(self, files: Sequence[DataFile]) -> list[DataFile]:
         """Return the uncommitted files, given that the table's transaction IDs may have expired."""
         if RETENTION not in self._table.metadata().configuration:
             return list(files)
@@ -140,7 +140,9 @@ class DeltaCommitter(Committer):
             )
         keys = self._table.metadata().partition_columns
         files = pa.table(self._table.get_add_actions(flatten=True))
-        partition_values = [log.as_texts(files[f"partition.{key}"]).to_pylist() for key in keys]
+        partition_values = [
+            log.to_partition_strings(files[f"partition.{key}"]).to_pylist() for key in keys
+        ]
         rows = zip(
             files["path"].to_pylist(),
             files["size_bytes"].to_pylist(),
@@ -154,7 +156,7 @@ class DeltaCommitter(Committer):
         ]
 
 
-def _naming(sink_id: str, files: Sequence[DataFile]) -> CommitProperties:
+def _commit_properties(sink_id: str, files: Sequence[DataFile]) -> CommitProperties:
     """Return commit properties that record the sink ID and the files' latest checkpoint ID."""
     from deltalake import CommitProperties, Transaction
 

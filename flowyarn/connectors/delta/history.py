@@ -55,17 +55,17 @@ class ScanOptions:
     time_column: TimeColumn | None = None
 
 
-def check_columns(names: Sequence[str], there: Sequence[str], path: str) -> None:
+def check_columns(names: Sequence[str], available: Sequence[str], path: str) -> None:
     """Check that a table has all the named columns.
 
     Raises:
         InputError: If a column is missing.
     """
-    missing = [name for name in names if name not in there]
+    missing = [name for name in names if name not in available]
     if missing:
         raise InputError(
             f"the Delta table {path} has no column {missing[0]!r}",
-            detail=f"available columns: {', '.join(there)}",
+            detail=f"available columns: {', '.join(available)}",
         )
 
 
@@ -83,14 +83,14 @@ class Versions(TableHistory):
         # Python before 3.14 crashes if it exits while a daemon thread is inside `deltalake`. At
         # exit, a program with an embedded job therefore waits for a running scan and blocks new
         # scans.
-        self._looking = threading.Lock()
-        weakref.finalize(self, self._looking.acquire, timeout=_EXIT_WAIT_S)
+        self._scan_lock = threading.Lock()
+        weakref.finalize(self, self._scan_lock.acquire, timeout=_EXIT_WAIT_S)
 
     def since(self, seen: int | None) -> IncrementalScanResult:
-        with self._looking:
-            return self._grown(seen)
+        with self._scan_lock:
+            return self._scan_since(seen)
 
-    def _grown(self, seen: int | None) -> IncrementalScanResult:
+    def _scan_since(self, seen: int | None) -> IncrementalScanResult:
         reading = self._reading
         if self._table is None:
             is_bounded = reading.interval_ms is None
@@ -101,12 +101,12 @@ class Versions(TableHistory):
                 self._table.update_incremental()
         table, latest = self._table, self._table.version()
         if seen is None and (reading.interval_ms is None or reading.version is None):
-            commits = [self._whole(table)]
+            commits = [self._snapshot_splits(table)]
         else:
             if seen is None:
                 seen = self._before(latest if reading.version == LATEST else reading.version or 0)
             commits = [self._added(table, version) for version in range(seen + 1, latest + 1)]
-        pruned = self._unwanted(table) if any(commits) else set()
+        pruned = self._pruned_paths(table) if any(commits) else set()
         selected = [
             [split for split in files if _plain(split.path) not in pruned] for files in commits
         ]
@@ -130,7 +130,7 @@ class Versions(TableHistory):
         previous_version = log.version_at(log.open_table(self._path), just_before)
         return -1 if previous_version is None else previous_version
 
-    def _whole(self, table: DeltaTable) -> list[LakeSplit]:
+    def _snapshot_splits(self, table: DeltaTable) -> list[LakeSplit]:
         """Return the splits of the loaded snapshot, in the order in which they were written."""
         import numpy as np
         import pyarrow as pa
@@ -159,7 +159,7 @@ class Versions(TableHistory):
             for entry in actions
         ]
 
-    def _unwanted(self, table: DeltaTable) -> set[str]:
+    def _pruned_paths(self, table: DeltaTable) -> set[str]:
         """Return the paths of the files that the filter prunes, normalized with `_plain`.
 
         A file is still read if a compaction has since replaced it, or if `deltalake` spells its
@@ -235,7 +235,7 @@ class Versions(TableHistory):
         partition: Mapping[str, Any],
         lowest: Mapping[str, Any],
         names: Mapping[str, str],
-        kept: bytes,
+        row_mask: bytes,
         version: int | None = None,
     ) -> LakeSplit:
         path = _path(self._path, name)
@@ -249,7 +249,7 @@ class Versions(TableHistory):
                 if key in partition
             },
             columns={column_name: key for column_name, key in names.items() if column_name != key},
-            kept=kept,
+            live_bitmap=row_mask,
             earliest_ms=self._earliest_ms({**lowest, **partition}, names),
         )
 

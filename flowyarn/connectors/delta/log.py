@@ -45,11 +45,11 @@ def check_installed() -> None:
 
 
 @contextmanager
-def translated(doing: str, path: str, error_class: type[FlowyarnError]) -> Iterator[None]:
+def translated(operation: str, path: str, error_class: type[FlowyarnError]) -> Iterator[None]:
     """Translate `deltalake` errors and OS errors into flowyarn errors.
 
     Args:
-        doing: The operation for the error message, such as "reading".
+        operation: The operation for the error message, such as "reading".
         path: The table path.
         error_class: The exception class to raise.
     """
@@ -64,7 +64,9 @@ def translated(doing: str, path: str, error_class: type[FlowyarnError]) -> Itera
             hint="a table is created when the first job writes to it",
         ) from error
     except (DeltaError, OSError) as error:
-        raise error_class(f"{doing} the Delta table {path} failed", detail=str(error)) from error
+        raise error_class(
+            f"{operation} the Delta table {path} failed", detail=str(error)
+        ) from error
 
 
 def open_table(path: str, version: int | str | None = None) -> DeltaTable:
@@ -177,7 +179,7 @@ def physical_names(table: DeltaTable) -> dict[str, str]:
     }
 
 
-def as_texts(column: pa.Array) -> pa.Array:
+def to_partition_strings(column: pa.Array) -> pa.Array:
     """Format partition values as strings for the Delta log. Empty strings become null."""
     import pyarrow as pa
     import pyarrow.compute as pc

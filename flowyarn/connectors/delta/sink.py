@@ -34,7 +34,15 @@ logger = logging.getLogger(__name__)
 #: Column metadata keys of the writer features that this sink does not support.
 _COMPUTED: Final = ("delta.generationExpression", "delta.invariants", "delta.identity.start")
 #: Types that cannot be partition columns because the log cannot store their values as strings.
-_NO_KEYS: Final = ("ARRAY", "BINARY", "MAP", "MULTISET", "ROW", "TIME", "VARBINARY")
+_UNSUPPORTED_PARTITION_TYPES: Final = (
+    "ARRAY",
+    "BINARY",
+    "MAP",
+    "MULTISET",
+    "ROW",
+    "TIME",
+    "VARBINARY",
+)
 #: Longer strings get no min/max statistics in the log, since queries rarely compare them.
 _BOUND_LENGTH_MAX: Final = 64
 
@@ -139,7 +147,7 @@ class DeltaSink(Sink):
             check_overwriting(f"the Delta table {self.path}", self.keys, configuration)
         types = {column.name: column.data_type for column in self.row_type.fields}
         for key in self.partition_keys:
-            if key not in types or types[key].name in _NO_KEYS:
+            if key not in types or types[key].name in _UNSUPPORTED_PARTITION_TYPES:
                 raise ConfigurationError(
                     f"cannot partition a Delta table by {key!r}",
                     detail=f"that is {types.get(key, 'none of its columns')}",
@@ -209,12 +217,14 @@ class DeltaSink(Sink):
     def create_committer(self) -> Committer:
         return DeltaCommitter(self.path, self.table())
 
-    def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
+    def clean_up(
+        self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
+    ) -> None:
         table = self.table()
         committed_id = table.transaction_version(sink_id)
         if committed_id is None and RETENTION in table.metadata().configuration:
             return  # the transaction ID may have expired, so any file may be committed
-        paths = {file.path for file in known}
+        paths = {file.path for file in checkpointed}
         count = remove_abandoned(self.path, sink_id, committed_id or 0, paths, is_later)
         logger.info("Removed abandoned files count=%d table=%s", count, self.path)
 
@@ -256,7 +266,7 @@ class _DeltaLayout(Layout):
         )
 
     def partition_columns(self, rows: pa.RecordBatch) -> Sequence[pa.Array]:
-        return [log.as_texts(rows.column(key)) for key in self.partition_keys]
+        return [log.to_partition_strings(rows.column(key)) for key in self.partition_keys]
 
     def statistics(self, metadata: Any) -> dict[str, Any]:
         return file_statistics(metadata, self.stored)
@@ -304,7 +314,7 @@ def file_statistics(metadata: Any, schema: pa.Schema) -> dict[str, Any]:
             nulls[name] = nulls.get(name, 0) + (statistics.null_count or 0)
             if statistics.null_count == row_group.num_rows:
                 continue
-            if not _is_told(statistics):
+            if not _has_usable_bounds(statistics):
                 unbounded.add(name)
                 continue
             for entry, value, choose in zip(
@@ -320,13 +330,13 @@ def file_statistics(metadata: Any, schema: pa.Schema) -> dict[str, Any]:
     }
 
 
-def _is_told(given: Any) -> bool:
+def _has_usable_bounds(statistics: Any) -> bool:
     """Return whether a column's min and max values can be written to the log."""
-    if not given.has_min_max:
+    if not statistics.has_min_max:
         return False
-    if isinstance(given.min, str):
-        return max(len(given.min), len(given.max)) <= _BOUND_LENGTH_MAX
-    return isinstance(given.min, int | date) and not isinstance(given.min, bool)
+    if isinstance(statistics.min, str):
+        return max(len(statistics.min), len(statistics.max)) <= _BOUND_LENGTH_MAX
+    return isinstance(statistics.min, int | date) and not isinstance(statistics.min, bool)
 
 
 def _bound(value: Any, is_upper: bool = False) -> Any:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from flowyarn.connectors.delta import log
 from flowyarn.connectors.delta.history import LATEST, ScanOptions, Versions, check_columns
 from flowyarn.connectors.lake.source import LakeSource, TableHistory
-from flowyarn.connectors.lake.time_column import USUAL_UNIT, TimeColumn
+from flowyarn.connectors.lake.time_column import DEFAULT_UNIT, TimeColumn
 from flowyarn.connectors.lake.types import row_fields
 from flowyarn.io import filesystems as fs
 from flowyarn.records.data_types import DataTypes, RowType
@@ -104,7 +104,7 @@ class _Builder:
         self._names = column_names
         return self
 
-    def watermark_column(self, column_name: str, time_unit: str = USUAL_UNIT) -> Self:
+    def watermark_column(self, column_name: str, time_unit: str = DEFAULT_UNIT) -> Self:
         """Read files in the order of their earliest timestamp in a column, like `IcebergSource`.
 
         Args:

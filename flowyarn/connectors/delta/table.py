@@ -23,8 +23,8 @@ from flowyarn.table.table_descriptor import TableDescriptor
 
 _MERGE, _UPSERT = "mergeSchema", "upsert-enabled"
 #: Options for batch reads and for streaming reads, respectively.
-_ONCE: Final = ("versionAsOf", "timestampAsOf")
-_ON: Final = (
+_BATCH_OPTIONS: Final = ("versionAsOf", "timestampAsOf")
+_STREAMING_OPTIONS: Final = (
     *("startingVersion", "startingTimestamp"),
     *("updateCheckIntervalMillis", "ignoreDeletes", "ignoreChanges"),
 )
@@ -35,7 +35,17 @@ class DeltaTable(LakeTable):
 
     name = "delta"
     side_effect_free = True
-    options = ("table-path", "mode", *_ONCE, *_ON, *TIME_OPTIONS, FILTER, _MERGE, _UPSERT, "delta.")
+    options = (
+        "table-path",
+        "mode",
+        *_BATCH_OPTIONS,
+        *_STREAMING_OPTIONS,
+        *TIME_OPTIONS,
+        FILTER,
+        _MERGE,
+        _UPSERT,
+        "delta.",
+    )
     required = ("table-path",)
 
     def check(self, table: TableDescriptor) -> None:
@@ -86,11 +96,13 @@ def reading(table: TableDescriptor) -> ScanOptions:
     """
     options = table.options
     is_streaming = choice(table, "mode", ("batch", "streaming")) == "streaming"
-    inapplicable = [key for key in (_ONCE if is_streaming else _ON) if key in options]
+    inapplicable = [
+        key for key in (_BATCH_OPTIONS if is_streaming else _STREAMING_OPTIONS) if key in options
+    ]
     if inapplicable:
         mode = "batch" if is_streaming else "streaming"
         raise SqlError(f"{inapplicable[0]} has no effect without 'mode' = '{mode}'")
-    number_key, time_key = _ON[:2] if is_streaming else _ONCE
+    number_key, time_key = _STREAMING_OPTIONS[:2] if is_streaming else _BATCH_OPTIONS
     if number_key in options and time_key in options:
         raise SqlError(f"{number_key} and {time_key} are mutually exclusive; set only one of them")
     version: int | str | None = options.get(time_key)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from deltalake import CommitProperties, DeltaTable
 
 #: The marker column that is true if a change deletes its key.
-_GONE: Final = "__flowyarn_gone"
+_DELETED_COLUMN: Final = "__flowyarn_gone"
 
 
 def merge(table: DeltaTable, files: Sequence[DataFile], commit: CommitProperties) -> None:
@@ -40,7 +40,7 @@ def merge(table: DeltaTable, files: Sequence[DataFile], commit: CommitProperties
     deleted = keys.join(rows.select(names), names, join_type="left anti")
     changes = pa.concat_tables(
         [
-            part.append_column(_GONE, pa.repeat(is_deleted, len(part)))
+            part.append_column(_DELETED_COLUMN, pa.repeat(is_deleted, len(part)))
             for part, is_deleted in ((rows, False), (deleted, True))
         ],
         promote_options="default",
@@ -56,8 +56,8 @@ def merge(table: DeltaTable, files: Sequence[DataFile], commit: CommitProperties
         commit_properties=commit,
         post_commithook_properties=commit_hooks(table),
     )
-    merger.when_matched_delete(f"new.{_GONE}").when_matched_update(values)
-    merger.when_not_matched_insert(values, f"NOT new.{_GONE}").execute()
+    merger.when_matched_delete(f"new.{_DELETED_COLUMN}").when_matched_update(values)
+    merger.when_not_matched_insert(values, f"NOT new.{_DELETED_COLUMN}").execute()
     if (table.transaction_version(files[0].sink_id) or 0) < files[0].checkpoint_id:
         # No row changed, so MERGE created no version. The checkpoint must still be recorded,
         # because its files are removed next.

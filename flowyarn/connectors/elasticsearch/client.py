@@ -30,7 +30,7 @@ _BULK: Final = "/_bulk?filter_path=errors,items.*.status,items.*.error"
 
 #: Retryable statuses of a response or a single document. 429 means too many requests, and 503 means
 #: that a shard or node is unavailable. Proxies return 502 and 504.
-_PASSING: Final = frozenset({429, 502, 503, 504})
+_RETRYABLE_STATUSES: Final = frozenset({429, 502, 503, 504})
 _FULL: Final = "is temporarily rejecting documents"
 
 
@@ -135,8 +135,8 @@ class BulkClient:
             nonlocal operations
             status, content = self._request("POST", _BULK, b"".join(operations))
             if status != 200 or b'"errors"' not in content:
-                raise self._refusal(status, content)
-            retryable, cause = self._judge(operations, json.loads(content), rejected)
+                raise self._rejection_error(status, content)
+            retryable, cause = self._classify_results(operations, json.loads(content), rejected)
             progress, operations = len(retryable) < len(operations), retryable
             if retryable:
                 raise _Unavailable(_FULL, cause, progress)
@@ -144,23 +144,23 @@ class BulkClient:
         self._retry(attempt, RETRY_TIMEOUT_S, lambda: f": {len(operations)} documents pending")
         return rejected
 
-    def _judge(
-        self, operations: Sequence[bytes], answer: Any, refused: list[PermanentFailure]
+    def _classify_results(
+        self, operations: Sequence[bytes], response: Any, rejected: list[PermanentFailure]
     ) -> tuple[list[bytes], str]:
-        """Return the operations to retry and the reason. Add permanent failures to `refused`."""
+        """Return the operations to retry and the reason. Add permanent failures to `rejected`."""
         retryable: list[bytes] = []
         cause = ""
-        if not answer["errors"]:
+        if not response["errors"]:
             return retryable, cause
-        for operation, item in zip(operations, answer["items"], strict=True):
+        for operation, item in zip(operations, response["items"], strict=True):
             (result,) = item.values()
             if "error" not in result:
                 continue
-            if result["status"] in _PASSING:
+            if result["status"] in _RETRYABLE_STATUSES:
                 retryable.append(operation)
                 cause = reason_of(result["error"])
             else:
-                refused.append(PermanentFailure(operation, result["status"], result["error"]))
+                rejected.append(PermanentFailure(operation, result["status"], result["error"]))
         return retryable, cause
 
     # ------------------------------------------------------------------------------------- retries
@@ -223,10 +223,10 @@ class BulkClient:
                 tries -= 1
                 if not tries or self._closed.is_set():
                     raise _Unavailable("cannot be reached", cause) from error
-        if status in _PASSING:
+        if status in _RETRYABLE_STATUSES:
             raise _Unavailable(_FULL, f"{self._address()}: {status} {_text(content)}")
         if status == 401:
-            raise self._refusal(status, content)
+            raise self._rejection_error(status, content)
         return status, content
 
     def _exchange(self, method: str, path: str, body: bytes | None) -> tuple[int, bytes]:
@@ -261,7 +261,7 @@ class BulkClient:
     def _address(self) -> str:
         return self._cluster.hosts[self._host].geturl() + self._cluster.path_prefix
 
-    def _refusal(self, status: int, content: bytes) -> OutputError:
+    def _rejection_error(self, status: int, content: bytes) -> OutputError:
         """Return the error to raise when the server rejects a whole request."""
         product, address = self._cluster.product, self._address()
         if status in (401, 403):

@@ -109,7 +109,7 @@ class ElasticsearchTable(Connector):
             else SinkChangelogMode.INSERTS
         )
 
-    def between_times(self, table: TableDescriptor) -> str | None:
+    def date_time_separator(self, table: TableDescriptor) -> str | None:
         """Return a space as the separator between date and time, as in SQL."""
         return " "
 
@@ -224,17 +224,17 @@ def set_flushing(builder: ElasticsearchSinkBuilderBase, table: TableDescriptor) 
 class _Documents(ElasticsearchEmitter):
     """Emitter that converts each row to an index or delete request."""
 
-    def __init__(self, index: IndexName, keys: tuple[str, ...], between: str) -> None:
+    def __init__(self, index: IndexName, keys: tuple[str, ...], key_delimiter: str) -> None:
         self._index = index
         self._keys = keys
-        self._between = between
+        self._key_delimiter = key_delimiter
 
     def emit(self, element: Row, context: Any) -> Iterable[Request]:
         document: Mapping[str, Any] = element.as_dict(True)
         index = self._index.of(document)
         identity = None
         if self._keys:
-            identity = self._between.join([str(document[key]) for key in self._keys])
+            identity = self._key_delimiter.join([str(document[key]) for key in self._keys])
         row_kind = element.get_row_kind()
         if row_kind in (RowKind.DELETE, RowKind.UPDATE_BEFORE):
             assert identity is not None, "only tables with a primary key receive retractions"

@@ -25,7 +25,7 @@ from flowyarn.system.pause_detector import before_writing
 logger = logging.getLogger(__name__)
 
 #: Interval between error checks if no flush interval is set, in milliseconds.
-LOOK_INTERVAL_MS: Final = 1_000
+ERROR_CHECK_INTERVAL_MS: Final = 1_000
 #: Minimum timer delay in milliseconds.
 INTERVAL_MS_MIN: Final = 10
 #: Timeout in seconds for the final flush when a job without checkpointing is canceled.
@@ -110,23 +110,23 @@ class ElasticsearchWriter(SinkWriter):
             operation = encoded(request, self._writing.defaults)
             if self._operations and self._size + len(operation) > self._writing.bytes_max:
                 self._send()
-            self._take(operation)
+            self._buffer_operation(operation)
             if len(self._operations) >= self._writing.actions_max:
                 self._send()
 
-    def _take(self, operation: bytes) -> None:
+    def _buffer_operation(self, operation: bytes) -> None:
         self._operations.append(operation)
         self._size += len(operation)
         self._set_timer()
 
     def _send(self) -> None:
         """Send the buffered operations as soon as the previous bulk request completes."""
-        self._settle()
+        self._await_response()
         operations, self._operations, self._size = self._operations, [], 0
         self._sent = _in_background(lambda: self._client.bulk(operations))
         self._set_timer()
 
-    def _settle(self) -> None:
+    def _await_response(self) -> None:
         """Wait for the in-flight bulk request and handle its failures.
 
         Raises:
@@ -139,7 +139,7 @@ class ElasticsearchWriter(SinkWriter):
         sent, self._sent = self._sent, None
         for failure in sent.result() or ():
             for request in self._handle(_failed(failure)) or ():
-                self._take(encoded(request, self._writing.defaults))
+                self._buffer_operation(encoded(request, self._writing.defaults))
 
     def _handle(self, failed: FailedRequest) -> Iterable[Request] | None:
         if self._writing.failure_handler is not None:
@@ -158,14 +158,16 @@ class ElasticsearchWriter(SinkWriter):
             return
         self._timer_set = True
         interval_ms = self._writing.interval_ms
-        delay_ms = LOOK_INTERVAL_MS if interval_ms is None else max(interval_ms, INTERVAL_MS_MIN)
+        delay_ms = (
+            ERROR_CHECK_INTERVAL_MS if interval_ms is None else max(interval_ms, INTERVAL_MS_MIN)
+        )
         self._context.call_later(delay_ms, self._on_timer)
 
     def _on_timer(self) -> None:
         """Check for errors and send operations that are due, without waiting for the server."""
         self._timer_set = False
         if self._sent is None or self._sent.done():
-            self._settle()
+            self._await_response()
             if self._operations and self._writing.interval_ms is not None:
                 self._send()
         self._set_timer()
@@ -180,12 +182,12 @@ class ElasticsearchWriter(SinkWriter):
             if self._operations:
                 self._send()
             else:
-                self._settle()
+                self._await_response()
 
     def close(self) -> None:
         """Abort pending requests. Without checkpointing, try a short final flush first."""
         if not self._context.checkpointed and (self._operations or self._sent is not None):
-            self._flush_soon()
+            self._flush_with_timeout()
         self._client.abort()
         if self._sent is None:
             self._client.close()
@@ -193,7 +195,7 @@ class ElasticsearchWriter(SinkWriter):
             self._sent.add_done_callback(lambda _: self._client.close())
         self._writing.emitter.close()
 
-    def _flush_soon(self) -> None:
+    def _flush_with_timeout(self) -> None:
         """Flush the remaining operations of a canceled job, aborting after `LAST_FLUSH_S`."""
         abort_timer = threading.Timer(LAST_FLUSH_S, self._client.abort)
         abort_timer.start()
@@ -205,16 +207,16 @@ class ElasticsearchWriter(SinkWriter):
             abort_timer.cancel()
 
 
-def _failed(refused: PermanentFailure) -> FailedRequest:
-    lines = [json.loads(line) for line in refused.operation.splitlines()]
+def _failed(failure: PermanentFailure) -> FailedRequest:
+    lines = [json.loads(line) for line in failure.operation.splitlines()]
     ((action, parameters),) = lines[0].items()
     return FailedRequest(
         action=action,
         index=parameters["_index"],
         id=parameters.get("_id"),
         document=_document(action, lines[1:]),
-        status=refused.status,
-        reason=reason_of(refused.error),
+        status=failure.status,
+        reason=reason_of(failure.error),
     )
 
 

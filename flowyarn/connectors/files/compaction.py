@@ -91,7 +91,7 @@ def groups(files: Iterable[SmallFile], strategy: FileCompactStrategy) -> list[Gr
     return [group for bucket in buckets.values() for group in bucket]
 
 
-def growing(
+def awaits_more_files(
     committables: Sequence[Any], strategy: FileCompactStrategy, checkpoint_id: int
 ) -> list[bool]:
     """Return for each committable whether it waits for more files after this checkpoint."""
@@ -122,7 +122,7 @@ class FileCommitter(PartFileCommitter):
     def __init__(self, compaction: Compaction | None) -> None:
         self._compaction = compaction
         #: The (directory, sink ID) pairs whose interrupted compactions have been completed.
-        self._settled: set[tuple[str, str]] = set()
+        self._recovered: set[tuple[str, str]] = set()
         #: Paths of the small files from the last `commit` call, which may no longer exist on a
         #: retry. None before the first call, when an earlier committer may have compacted any file.
         self._seen: frozenset[str] | None = None
@@ -130,7 +130,7 @@ class FileCommitter(PartFileCommitter):
     def commit(self, committables: Sequence[Any]) -> Sequence[Any]:
         """Commit the files idempotently. Return the files to retry if HDFS is unavailable."""
         try:
-            self._settle(committables)
+            self._finish_interrupted(committables)
         except (ClusterUnreachableError, SafeModeError):
             return committables
         compaction = self._compaction
@@ -155,11 +155,11 @@ class FileCommitter(PartFileCommitter):
         """Disable compaction, so that the remaining files are published as they are."""
         self._compaction = None
 
-    def _settle(self, committables: Sequence[Pending]) -> None:
+    def _finish_interrupted(self, committables: Sequence[Pending]) -> None:
         owners = {_owner(committable.parts[0].path) for committable in committables}
-        for directory, sink_id in owners - self._settled:
+        for directory, sink_id in owners - self._recovered:
             finish_joined(directory, sink_id)
-        self._settled |= owners
+        self._recovered |= owners
 
     def _join(self, seen: frozenset[str] | None, group: Group) -> Sequence[SmallFile]:
         """Compact a group into one file. Return its files if the compaction must be retried."""
@@ -168,7 +168,7 @@ class FileCommitter(PartFileCommitter):
             if files:
                 self._join_files(files)
         except (ClusterUnreachableError, SafeModeError):
-            self._settled.clear()
+            self._recovered.clear()
             return group.files
         return []
 
@@ -181,9 +181,9 @@ class FileCommitter(PartFileCommitter):
             return
         joined = f"{first.parts[0].path}.{uuid.uuid4().hex[:8]}"
         paths = [file.parts[0].path for file in files]
-        fs.write_anew(joined, lambda file: self._compact(paths, file))
+        fs.write_durably(joined, lambda file: self._compact(paths, file))
         _write_record(joined, target, paths)
-        _show(joined)
+        _publish_compacted(joined)
 
     def _compact(self, paths: Sequence[str], file: BinaryIO) -> None:
         assert self._compaction is not None, "compaction is disabled"
@@ -233,7 +233,7 @@ def _write_record(joined: str, target: str, paths: Sequence[str]) -> None:
         with fs.writing(joined):
             fs.write_all(record, content)
 
-    fs.write_anew(f"{joined}.record", write)
+    fs.write_durably(f"{joined}.record", write)
     fs.rename(f"{joined}.record", joined + RECORD_ENDING)
 
 
@@ -265,7 +265,7 @@ def _read_record(record: str) -> tuple[str, list[str]]:
     return target, paths
 
 
-def _show(joined: str) -> None:
+def _publish_compacted(joined: str) -> None:
     """Publish a compacted file and delete its inputs and its record. Safe to repeat."""
     record = joined + RECORD_ENDING
     target, paths = _read_record(record)
@@ -285,4 +285,4 @@ def finish_joined(directory: str, sink_id: str) -> None:
     """Publish the files that a sink has compacted but not yet published."""
     for name in fs.names(directory or "/"):
         if name.endswith(RECORD_ENDING) and f".inprogress.{sink_id}." in name:
-            _show(fs.join(directory, name.removesuffix(RECORD_ENDING)))
+            _publish_compacted(fs.join(directory, name.removesuffix(RECORD_ENDING)))

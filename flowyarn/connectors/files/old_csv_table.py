@@ -20,7 +20,7 @@ from flowyarn.table.connectors.base import Connector, choice
 from flowyarn.table.formats.base import is_true
 from flowyarn.table.table_descriptor import TableDescriptor
 
-_BY_HAND: Final = "read whole lines with the raw format and split them with SPLIT_INDEX"
+_RAW_FORMAT_HINT: Final = "read whole lines with the raw format and split them with SPLIT_INDEX"
 
 
 class OldCsvTable(Connector):
@@ -48,7 +48,7 @@ class OldCsvTable(Connector):
         name: str,
         watermarks: WatermarkStrategy | None,
     ) -> DataStream:
-        form = CsvReaderFormat(_lines(table), is_true(table.options, "ignore-parse-errors"))
+        form = CsvReaderFormat(_csv_schema(table), is_true(table.options, "ignore-parse-errors"))
         source = FileSource.for_record_stream_format(form, table.options["path"])
         return env.from_source(source.build(), watermarks, name)
 
@@ -59,11 +59,14 @@ class OldCsvTable(Connector):
                 hint="use 'connector' = 'filesystem' with 'format' = 'csv'",
             )
         mode = choice(table, "write-mode", ("NO_OVERWRITE", "OVERWRITE"))
-        lines, fields = _sign(table, "line-delimiter", "\n"), _sign(table, "field-delimiter", ",")
+        lines, fields = (
+            _unescaped_option(table, "line-delimiter", "\n"),
+            _unescaped_option(table, "field-delimiter", ","),
+        )
         return rows.sink_to(CsvFileSink(table.options["path"], mode == "OVERWRITE", lines, fields))
 
 
-def _sign(table: TableDescriptor, key: str, default: str) -> str:
+def _unescaped_option(table: TableDescriptor, key: str, default: str) -> str:
     """Return an option's value with escaped tabs, carriage returns and newlines decoded."""
     text = table.options.get(key, default)
     return text.replace("\\t", "\t").replace("\\r", "\r").replace("\\n", "\n")
@@ -71,32 +74,32 @@ def _sign(table: TableDescriptor, key: str, default: str) -> str:
 
 def _character(table: TableDescriptor, key: str, default: str) -> str:
     """Return an option that must be a single-byte character, as Arrow's CSV reader requires."""
-    character = _sign(table, key, default)
+    character = _unescaped_option(table, key, default)
     if len(character.encode()) != 1:
-        raise SqlError(f"cannot read files with {key} {character!r}", hint=_BY_HAND)
+        raise SqlError(f"cannot read files with {key} {character!r}", hint=_RAW_FORMAT_HINT)
     return character
 
 
 def _line_end(table: TableDescriptor) -> str | None:
     """Return the line delimiter to accept in addition to newlines, or None."""
-    if _sign(table, "line-delimiter", "\n") in ("\n", "\r\n"):
+    if _unescaped_option(table, "line-delimiter", "\n") in ("\n", "\r\n"):
         return None
     if "quote-character" in table.options:
         raise SqlError(
             "files with quoted fields can only be read with a newline as the line delimiter",
-            hint=_BY_HAND,
+            hint=_RAW_FORMAT_HINT,
         )
     return _character(table, "line-delimiter", "\n")
 
 
-def _lines(table: TableDescriptor) -> CsvSchema:
+def _csv_schema(table: TableDescriptor) -> CsvSchema:
     """Return the CSV schema for reading the table's files.
 
     Raises:
         SqlError: If a delimiter, quote character or comment prefix is not supported.
     """
     if (prefix := table.options.get("comment-prefix", "#")) != "#":
-        raise SqlError(f"comment-prefix must be '#', got {prefix!r}", hint=_BY_HAND)
+        raise SqlError(f"comment-prefix must be '#', got {prefix!r}", hint=_RAW_FORMAT_HINT)
     builder = CsvSchema.builder().disable_quote_char()
     builder.set_column_separator(_character(table, "field-delimiter", ","))
     if "quote-character" in table.options:

@@ -61,8 +61,10 @@ class OverwritingSink(FileSink):
         """Create a committer that publishes the new files and then deletes the old files."""
         return _Committer(super().create_committer(), self._number)
 
-    def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
-        files = [entry for entry in known if not isinstance(entry, _Replaced)]
+    def clean_up(
+        self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
+    ) -> None:
+        files = [entry for entry in checkpointed if not isinstance(entry, _Replaced)]
         super().clean_up(sink_id, files, is_later)
 
 

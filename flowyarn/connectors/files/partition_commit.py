@@ -100,17 +100,17 @@ class SuccessFiles(CommitPolicy):
 
     def commit(self, directories: Sequence[str]) -> None:
         for directory in directories:
-            fs.write_anew(fs.join(self.base_path, directory, self.name), lambda file: None)
+            fs.write_durably(fs.join(self.base_path, directory, self.name), lambda file: None)
 
 
-def policy_kinds(table: TableDescriptor, known: Sequence[str] = (SUCCESS_FILE,)) -> list[str]:
+def policy_kinds(table: TableDescriptor, supported: Sequence[str] = (SUCCESS_FILE,)) -> list[str]:
     """Validate the partition commit options and return the configured policy kinds.
 
     The list is empty if no such option is set.
 
     Args:
         table: The sink table.
-        known: The policy kinds that the connector supports.
+        supported: The policy kinds that the connector supports.
 
     Raises:
         SqlError: If an option is invalid or has no effect.
@@ -119,12 +119,14 @@ def policy_kinds(table: TableDescriptor, known: Sequence[str] = (SUCCESS_FILE,))
     if not configured_keys:
         return []
     if KIND not in configured_keys:
-        raise SqlError(f"{configured_keys[0]} has no effect without '{KIND}' = '{','.join(known)}'")
+        raise SqlError(
+            f"{configured_keys[0]} has no effect without '{KIND}' = '{','.join(supported)}'"
+        )
     kinds = [kind.strip() for kind in table.options[KIND].split(",")]
     for kind in kinds:
-        if kind not in known:
+        if kind not in supported:
             raise SqlError(
-                f"{KIND} must be {' or '.join(known)} for {table.connector}, got {kind!r}"
+                f"{KIND} must be {' or '.join(supported)} for {table.connector}, got {kind!r}"
             )
     if not table.partition_keys:
         raise SqlError(f"{KIND} requires a table with a PARTITIONED BY clause")
@@ -359,8 +361,10 @@ class _CommittingSink(Sink):
             for committable in committables
         ]
 
-    def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
-        files = [entry for entry in known if not isinstance(entry, _Complete)]
+    def clean_up(
+        self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
+    ) -> None:
+        files = [entry for entry in checkpointed if not isinstance(entry, _Complete)]
         self._files.clean_up(sink_id, files, is_later)
 
 

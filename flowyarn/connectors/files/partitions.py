@@ -75,16 +75,16 @@ class PartitionBuckets(BucketAssigner):
 
     def __init__(self, row_type: RowTypeInfo, keys: Sequence[str], default_name: str) -> None:
         self._keys = tuple(keys)
-        self._places = [row_type.get_field_names().index(key) for key in keys]
+        self._key_indexes = [row_type.get_field_names().index(key) for key in keys]
         self._default_name = default_name
-        self._left = without(row_type, keys)
+        self._stored_type = without(row_type, keys)
 
     def get_bucket_id(self, element: Any, processing_time_ms: int) -> str:
         return self.directory(element)
 
     def directory(self, row: Any) -> str:
         """Return the partition directory of a Row or tuple."""
-        return self.directory_of([row[place] for place in self._places])
+        return self.directory_of([row[place] for place in self._key_indexes])
 
     def directory_of(self, values: Iterable[Any]) -> str:
         """Return the directory for the given partition column values."""
@@ -99,11 +99,13 @@ class PartitionBuckets(BucketAssigner):
         """Return the directories in order of first appearance, and each row's index into them."""
         import numpy as np
 
-        firsts, codes = distinct_rows([columns.column(place) for place in self._places])
+        firsts, codes = distinct_rows([columns.column(place) for place in self._key_indexes])
         numbers = np.zeros(len(firsts), np.int64)
         directories: dict[str, int] = {}
         for code in np.argsort(firsts):
-            values = [columns.column(place)[int(firsts[code])].as_py() for place in self._places]
+            values = [
+                columns.column(place)[int(firsts[code])].as_py() for place in self._key_indexes
+            ]
             numbers[code] = directories.setdefault(self.directory_of(values), len(directories))
         return list(directories), numbers[codes]
 
@@ -116,12 +118,12 @@ class PartitionBuckets(BucketAssigner):
 
         columns = batch.columns()
         directories, numbers = self.directories(columns)
-        stored = columns.select(self._left.get_field_names())
+        stored = columns.select(self._stored_type.get_field_names())
         for number, directory in enumerate(directories):
             part = stored
             if len(directories) > 1:
                 part = stored.take(pa.array(np.flatnonzero(numbers == number)))
-            yield directory, RecordBatch.from_columns(part, self._left)
+            yield directory, RecordBatch.from_columns(part, self._stored_type)
 
 
 #: Metadata column of a file -> its type, and the function that reads it from the file system.

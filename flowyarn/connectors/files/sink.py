@@ -18,8 +18,8 @@ from flowyarn.connectors.files.compaction import (
     Compaction,
     FileCommitter,
     SmallFile,
+    awaits_more_files,
     finish_joined,
-    growing,
 )
 from flowyarn.connectors.files.compactors import (
     ConcatFileCompactor,
@@ -51,8 +51,8 @@ from flowyarn.io.part_file import (
     complete,
     hidden_path,
     is_own,
+    publish_prefix,
     remove_hidden,
-    show_beginning,
 )
 from flowyarn.records.batch import RecordBatch
 
@@ -163,21 +163,23 @@ class FileSink(Sink, SupportsPreprocessing):
             One flag per committable, which is true if its commit is deferred.
         """
         assert self.compaction is not None, "commits are deferred only if compaction is enabled"
-        return growing(committables, self.compaction.strategy, checkpoint_id)
+        return awaits_more_files(committables, self.compaction.strategy, checkpoint_id)
 
-    def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
+    def clean_up(
+        self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
+    ) -> None:
         """Publish in-progress files at their checkpointed length and delete other hidden files.
 
         Args:
             sink_id: The ID of this sink. Hidden files of other sinks are not deleted.
-            known: The committables and the writer state of the last checkpoint.
+            checkpointed: The committables and the writer state of the last checkpoint.
             is_later: Returns whether an attempt ID belongs to writers that started after this
                 cleanup was requested. Their files are not deleted.
         """
         finish_joined(self.base_path, sink_id)
-        for pending in known:
+        for pending in checkpointed:
             if not pending.parts[0].closed:
-                (complete if is_own(pending.parts[0], sink_id) else show_beginning)(pending)
+                (complete if is_own(pending.parts[0], sink_id) else publish_prefix)(pending)
         remove_hidden(self.base_path, sink_id, is_later)
 
     @staticmethod
@@ -491,7 +493,7 @@ class _FileWriter(SinkWriter):
         self._parts: dict[str, _Part] = {}
         self._closed: list[Pending] = []
         #: Paths of checkpointed files, which must exist as long as the checkpoint can be restored.
-        self._kept: set[str] = set()
+        self._checkpointed_paths: set[str] = set()
         if sink.rolling.age_ms_min is not None:
             context.call_later(sink.check_interval_ms, self._check)
 
@@ -555,7 +557,7 @@ class _FileWriter(SinkWriter):
 
     def prepare_commit(self) -> list[Any]:
         closed, self._closed = self._closed, []
-        self._kept.difference_update(pending.parts[0].path for pending in closed)
+        self._checkpointed_paths.difference_update(pending.parts[0].path for pending in closed)
         if self._sink.compaction is None:
             return closed
         checkpoint_id = self._context.checkpoint_id
@@ -567,7 +569,7 @@ class _FileWriter(SinkWriter):
         ]
 
     def snapshot_state(self, checkpoint_id: int) -> list[Any]:
-        self._kept.update(part.path for part in self._parts.values())
+        self._checkpointed_paths.update(part.path for part in self._parts.values())
         return [part.pending(closed=False) for part in self._parts.values()]
 
     def close(self) -> None:
@@ -576,7 +578,7 @@ class _FileWriter(SinkWriter):
         written = [part.path for part in self._parts.values()]
         written += [pending.parts[0].path for pending in self._closed]
         for path in written:
-            if path not in self._kept:
+            if path not in self._checkpointed_paths:
                 fs.remove(path)
         self._parts.clear()
 

@@ -195,10 +195,10 @@ class FileSystem(Connector):
             return ()
         return [SuccessFiles.of(table, fs.absolute(table.options["path"]))]
 
-    def between_times(self, table: TableDescriptor) -> str | None:
+    def date_time_separator(self, table: TableDescriptor) -> str | None:
         """Return the format's separator between the date and the time."""
         format_descriptor = table.format_of()
-        return formats.file_format(format_descriptor).between_times(format_descriptor.options)
+        return formats.file_format(format_descriptor).date_time_separator(format_descriptor.options)
 
 
 class _Rolling(DefaultRollingPolicy, OnCheckpointRollingPolicy):

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from flowyarn.connectors.hive import flink_tables
-from flowyarn.connectors.hive.definitions import changed, new_table
+from flowyarn.connectors.hive.definitions import alter_definition, new_table
 from flowyarn.connectors.hive.metastore_config import HADOOP_DIRECTORY, without_hadoop_directory
-from flowyarn.connectors.hive.table import KEPT
+from flowyarn.connectors.hive.table import STORED_OPTIONS
 from flowyarn.connectors.hive.types import data_type
 from flowyarn.errors import FlowyarnError, SqlError
 from flowyarn.hadoop.metastore.client import AlreadyExistsError, Metastore, MetastoreSettings
@@ -55,7 +55,7 @@ class HiveCatalogBackend(WritableCatalogBackend):
         options = without_hadoop_directory(options)
         self._default = options.get(_DEFAULT, "default")
         #: The options that connectors use to connect to the Metastore.
-        self._place: dict[str, str] = {
+        self._connection_options: dict[str, str] = {
             key: options[key] for key in ("hive-conf-dir", "uri") if key in options
         }
         self.metastore = Metastore(
@@ -92,18 +92,18 @@ class HiveCatalogBackend(WritableCatalogBackend):
         if table is None:
             return None
         parameters = table.parameters or {}
-        if flink_tables.is_flinks(parameters):
+        if flink_tables.is_flink_table(parameters):
             return flink_tables.read(name, parameters)
         if parameters.get("table_type", "").upper() == "ICEBERG":
             return self._iceberg(table)
         if parameters.get("spark.sql.sources.provider", "").lower() == "delta":
             return _delta(table)
-        options = {key: parameters[key] for key in KEPT if key in parameters}
+        options = {key: parameters[key] for key in STORED_OPTIONS if key in parameters}
         keys = tuple([key.name for key in table.partition_keys or ()])
         return TableDescriptor(
             "hive",
             _schema(table),
-            {**self._named(table), **options},
+            {**self._identifying_options(table), **options},
             keys,
             parameters.get("comment"),
         )
@@ -123,7 +123,7 @@ class HiveCatalogBackend(WritableCatalogBackend):
         hive_table = self.metastore.table(database, name)
         if hive_table is None:
             raise SqlError(f"Hive table {database}.{name} no longer exists")
-        self.metastore.alter_table(database, name, changed(hive_table, table))
+        self.metastore.alter_table(database, name, alter_definition(hive_table, table))
 
     def rename(self, database: str, name: str, new_database: str, new_name: str) -> None:
         hive_table = self.metastore.table(database, name)
@@ -135,7 +135,7 @@ class HiveCatalogBackend(WritableCatalogBackend):
     def drop(self, database: str, name: str) -> None:
         # The Metastore treats a Flink table as managed, but the table does not own its directory.
         table = self.metastore.table(database, name)
-        has_files = table is not None and not flink_tables.is_flinks(table.parameters or {})
+        has_files = table is not None and not flink_tables.is_flink_table(table.parameters or {})
         self.metastore.drop_table(database, name, with_files=has_files)
 
     def create_database(self, name: str, options: Mapping[str, str]) -> None:
@@ -170,9 +170,9 @@ class HiveCatalogBackend(WritableCatalogBackend):
                 hint="use another name, or set 'path' to create an external table",
             )
 
-    def _named(self, table: Table) -> dict[str, str]:
+    def _identifying_options(self, table: Table) -> dict[str, str]:
         return {
-            **self._place,
+            **self._connection_options,
             "catalog-database": table.database,
             "catalog-table": table.name,
         }
@@ -180,11 +180,11 @@ class HiveCatalogBackend(WritableCatalogBackend):
     def _iceberg(self, table: Table) -> TableDescriptor:
         """Describe an Iceberg table from its own metadata, which is more complete than Hive's."""
         from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
-        from flowyarn.connectors.iceberg.definitions import described
+        from flowyarn.connectors.iceberg.definitions import describe_table
 
-        loader = CatalogLoader("hive", {"catalog-type": "hive", **self._place})
-        options = {"catalog-name": "hive", **loader.options, **self._named(table)}
-        return described(TableLoader(loader, table.database, table.name).load(), options)
+        loader = CatalogLoader("hive", {"catalog-type": "hive", **self._connection_options})
+        options = {"catalog-name": "hive", **loader.options, **self._identifying_options(table)}
+        return describe_table(TableLoader(loader, table.database, table.name).load(), options)
 
 
 def _delta(table: Table) -> TableDescriptor:

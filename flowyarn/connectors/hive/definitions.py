@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from flowyarn.connectors.hive import flink_tables
 from flowyarn.connectors.hive.storage import CLASSES
-from flowyarn.connectors.hive.table import FILTER, KEPT, PLACE
+from flowyarn.connectors.hive.table import FILTER, IDENTIFYING_OPTIONS, STORED_OPTIONS
 from flowyarn.connectors.hive.types import hive_type
 from flowyarn.errors import SqlError
 from flowyarn.hadoop.metastore.client import MetastoreSettings, user
@@ -30,7 +30,7 @@ def new_table(
     now = SystemClock().now_ms() // 1000
     new = Table(name, database, user(), now, now, 0, Storage([]), [], {}, "MANAGED_TABLE")
     if table.connector != "hive":
-        new.parameters = flink_tables.written(table)
+        new.parameters = flink_tables.to_parameters(table)
         new.storage = _storage("text", [], None)
         return new
     options = dict(table.options)
@@ -39,11 +39,11 @@ def new_table(
         raise SqlError(
             f"the format of a Hive table must be one of {', '.join(CLASSES)}, got {form!r}"
         )
-    unknown = [key for key in options if key not in KEPT]
+    unknown = [key for key in options if key not in STORED_OPTIONS]
     if unknown:
         raise SqlError(
             f"unknown option {unknown[0]!r} for a new Hive table",
-            detail=f"supported options: {', '.join([_FORMAT, _PATH, *KEPT])}",
+            detail=f"supported options: {', '.join([_FORMAT, _PATH, *STORED_OPTIONS])}",
         )
     columns, keys = _columns(table)
     new.storage, new.partition_keys = _storage(form, columns, path), keys
@@ -54,39 +54,41 @@ def new_table(
     return new
 
 
-def changed(known: Table, table: TableDescriptor) -> Table:
-    """Update `known` in place with the columns and options of `table`, and return it.
+def alter_definition(hive_table: Table, table: TableDescriptor) -> Table:
+    """Update `hive_table` in place with the columns and options of `table`, and return it.
 
     Raises:
         SqlError: If the change is not supported.
     """
-    parameters = known.parameters or {}
-    if flink_tables.is_flinks(parameters):
+    parameters = hive_table.parameters or {}
+    if flink_tables.is_flink_table(parameters):
         other_parameters = {
             key: value
             for key, value in parameters.items()
             if not key.startswith(flink_tables.PREFIX)
         }
-        known.parameters = {**other_parameters, **flink_tables.written(table)}
-        return known
+        hive_table.parameters = {**other_parameters, **flink_tables.to_parameters(table)}
+        return hive_table
     if table.connector != "hive":
         raise SqlError(
-            f"cannot alter {table.connector} table {known.name!r} through a hive catalog"
+            f"cannot alter {table.connector} table {hive_table.name!r} through a hive catalog"
         )
-    unknown = [key for key in table.options if key not in (*PLACE, *KEPT)]
+    unknown = [key for key in table.options if key not in (*IDENTIFYING_OPTIONS, *STORED_OPTIONS)]
     if unknown:
         raise SqlError(
             f"cannot set option {unknown[0]!r} on a Hive table",
-            detail=f"supported options: {', '.join(KEPT)}",
+            detail=f"supported options: {', '.join(STORED_OPTIONS)}",
             hint="set it in a query hint: /*+ OPTIONS(...) */" if unknown[0] == FILTER else None,
         )
     columns, _ = _columns(table)
-    assert known.storage is not None, "a Hive table has a storage descriptor"
-    known.storage.columns = columns
-    other_parameters = {key: value for key, value in parameters.items() if key not in KEPT}
-    new_options = {key: value for key, value in table.options.items() if key in KEPT}
-    known.parameters = {**other_parameters, **new_options}
-    return known
+    assert hive_table.storage is not None, "a Hive table has a storage descriptor"
+    hive_table.storage.columns = columns
+    other_parameters = {
+        key: value for key, value in parameters.items() if key not in STORED_OPTIONS
+    }
+    new_options = {key: value for key, value in table.options.items() if key in STORED_OPTIONS}
+    hive_table.parameters = {**other_parameters, **new_options}
+    return hive_table
 
 
 def _columns(table: TableDescriptor) -> tuple[list[Column], list[Column]]:

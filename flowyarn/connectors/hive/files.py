@@ -117,7 +117,7 @@ class _TextReader(FileSplitReader):
         import pyarrow as pa
 
         names = self._form.type_info.get_field_names()
-        rows, columns = self._columns.read(data, self._looked_at(names))
+        rows, columns = self._columns.read(data, self._projected_columns(names))
         arrays: list[Any] = []
         for name, column_info in zip(names, self._form.type_info.get_field_types(), strict=True):
             column, target_type = columns.get(name), column_type(column_info)
@@ -127,7 +127,7 @@ class _TextReader(FileSplitReader):
         batch = pa.RecordBatch.from_arrays(arrays, names=names)
         return RecordBatch.from_columns(batch, self._form.type_info)
 
-    def _looked_at(self, names: list[str]) -> list[str]:
+    def _projected_columns(self, names: list[str]) -> list[str]:
         """Return the names of the columns that downstream operators read."""
         read = self.context.fields_read
         if read is None or any(isinstance(field, int) and field < 0 for field in read):

@@ -15,7 +15,7 @@ from flowyarn.records.data_types import RowField
 from flowyarn.table.plan.expressions import Apply, Constant, Expression, Reference
 
 _MIRRORED: Final = {"=": "=", "<>": "<>", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
-_WHOLE: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
+_INTEGER_TYPES: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
 #: Matches strings that can be quoted in a Metastore filter.
 _QUOTABLE: Final = re.compile(r"[^'\"\\\n]*")
 
@@ -60,19 +60,19 @@ def _filter(condition: Expression, columns: dict[int, RowField]) -> str:
 
 
 def _comparison(
-    sign: str, column: Expression, value: Expression, columns: dict[int, RowField]
+    operator: str, column: Expression, value: Expression, columns: dict[int, RowField]
 ) -> str:
     if not isinstance(column, Reference) or not isinstance(value, Constant):
         return ""
     field = columns.get(column.index)
     literal = None if field is None else _literal(value, field)
-    return "" if field is None or literal is None else f"{field.name} {sign} {literal}"
+    return "" if field is None or literal is None else f"{field.name} {operator} {literal}"
 
 
 def _literal(constant: Constant, field: RowField) -> str | None:
     """Format a constant as a filter literal, or return None if unsupported for the column."""
     value, column_type = constant.value, field.data_type
-    if column_type.name in _WHOLE and type(value) is int:
+    if column_type.name in _INTEGER_TYPES and type(value) is int:
         return str(value)
     if column_type.name == "DATE" and type(value) is datetime.date:
         return f'"{value.isoformat()}"'

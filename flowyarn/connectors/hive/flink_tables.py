@@ -31,7 +31,7 @@ _WATERMARK: Final = "watermark.0"
 _KEYS: Final = "partition.keys"
 
 
-def is_flinks(parameters: Mapping[str, str]) -> bool:
+def is_flink_table(parameters: Mapping[str, str]) -> bool:
     """Return whether the parameters describe a Flink table rather than a Hive table."""
     if parameters.get(_OLD_MARK, "").lower() == "true":
         return True
@@ -113,7 +113,7 @@ def _column(schema: Mapping[str, str], index: str) -> Column:
     )
 
 
-def written(table: TableDescriptor) -> dict[str, str]:
+def to_parameters(table: TableDescriptor) -> dict[str, str]:
     """Return the Metastore parameters that describe a table, in Flink's format."""
     values = dict(table.get_options())
     for index, column in enumerate(table.schema.columns):

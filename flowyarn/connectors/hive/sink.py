@@ -74,18 +74,21 @@ class MetastoreCommitPolicy(CommitPolicy):
             registered = metastore.partitions_named(self.database, self.table, directories)
         finally:
             metastore.close()
-        written = {_place(partition) for partition in partitions}
-        elsewhere = next((other for other in registered if _place(other) not in written), None)
+        written = {_normalized_location(partition) for partition in partitions}
+        elsewhere = next(
+            (other for other in registered if _normalized_location(other) not in written), None
+        )
         if elsewhere is not None:
             raise OutputTargetError(
-                f"a partition of {self.table} is located at {_place(elsewhere)}, but its new "
+                f"a partition of {self.table} is located at {_normalized_location(elsewhere)}, but "
+                "its new "
                 "files were written under the table directory",
                 hint="move the files to the partition's location, or write to that location with "
                 "the filesystem connector",
             )
 
 
-def _place(partition: Partition) -> str:
+def _normalized_location(partition: Partition) -> str:
     """Return the normalized location of a partition."""
     location = (partition.storage.location if partition.storage else None) or ""
     return fs.absolute(location).rstrip("/")

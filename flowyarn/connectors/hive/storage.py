@@ -81,7 +81,7 @@ def check_readable(name: str, table: Table) -> None:
         raise SqlError(f"{name!r} has no files: its rows are stored in another system")
 
 
-def file_form(name: str, storage: Storage, parameters: Mapping[str, str]) -> StorageFormat:
+def storage_format_of(name: str, storage: Storage, parameters: Mapping[str, str]) -> StorageFormat:
     """Return the storage format of a table or partition.
 
     Args:
@@ -124,16 +124,16 @@ def _text_layout(serde: Mapping[str, str], parameters: Mapping[str, str]) -> Tex
     for level, names in enumerate((*keys, ("mapkey.delim",))):
         text = next((serde[name] for name in names if serde.get(name)), None)
         if text is not None:
-            separators[level] = _sign(text)
+            separators[level] = _parse_delimiter(text)
     escape = serde.get("escape.delim", "")
     return TextLayout(
         tuple(separators),
         serde.get("serialization.null.format", "\\N"),
-        _sign(escape) if escape else "",
+        _parse_delimiter(escape) if escape else "",
         int(parameters.get("skip.header.line.count", "0")),
     )
 
 
-def _sign(text: str) -> str:
+def _parse_delimiter(text: str) -> str:
     """Parse a delimiter, which Hive stores as a character or as a decimal byte value."""
     return chr(int(text) % 256) if text.lstrip("-").isdecimal() else text[0]

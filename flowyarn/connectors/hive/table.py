@@ -15,7 +15,7 @@ from flowyarn.config.options import RUNTIME_MODE
 from flowyarn.connectors.hive.filters import partition_filter
 from flowyarn.connectors.hive.sink import DEFAULT_PARTITION, SINK_OPTIONS, HiveFiles
 from flowyarn.connectors.hive.source import FixedParts, HiveSource, HiveTablePartition, Parts
-from flowyarn.connectors.hive.storage import check_readable, file_form
+from flowyarn.connectors.hive.storage import check_readable, storage_format_of
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import InputError, SqlError
 from flowyarn.formats.value_parsers import parser_of
@@ -28,7 +28,7 @@ from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.table_descriptor import TableDescriptor
 
 #: Options that identify the Metastore and the table in it.
-PLACE: Final = ("uri", "hive-conf-dir", "catalog-database", "catalog-table")
+IDENTIFYING_OPTIONS: Final = ("uri", "hive-conf-dir", "catalog-database", "catalog-table")
 FILTER: Final = "partition-filter"
 
 _STREAMING: Final = "streaming-source.enable"
@@ -36,7 +36,7 @@ _INTERVAL: Final = "streaming-source.monitor-interval"
 _INCLUDE: Final = "streaming-source.partition.include"
 READING: Final = (_STREAMING, _INTERVAL, _INCLUDE)
 #: Options that are stored with the table, as parameters in the Metastore.
-KEPT: Final = (*READING, *SINK_OPTIONS)
+STORED_OPTIONS: Final = (*READING, *SINK_OPTIONS)
 
 
 class HiveTable(Connector):
@@ -44,7 +44,7 @@ class HiveTable(Connector):
 
     name = "hive"
     side_effect_free = True
-    options = (*PLACE, FILTER, *KEPT)
+    options = (*IDENTIFYING_OPTIONS, FILTER, *STORED_OPTIONS)
     required = ("catalog-database", "catalog-table")
 
     def check(self, table: TableDescriptor) -> None:
@@ -54,7 +54,7 @@ class HiveTable(Connector):
         if not is_true(table.options, _STREAMING) and _INTERVAL in table.options:
             raise SqlError(f"{_INTERVAL} has no effect without '{_STREAMING}' = 'true'")
 
-    def gives_typed_values(self, table: TableDescriptor) -> bool:
+    def emits_typed_values(self, table: TableDescriptor) -> bool:
         return True
 
     def apply_filters(
@@ -92,9 +92,9 @@ class HiveTable(Connector):
             source = HiveSource(fields, keys, partitions, interval_ms)
         return env.from_source(source, watermarks, name)
 
-    def between_times(self, table: TableDescriptor) -> str | None:
+    def date_time_separator(self, table: TableDescriptor) -> str | None:
         files = self._files(table)
-        return files.between_times(files.described(table))
+        return files.date_time_separator(files.described(table))
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         files = self._files(table)
@@ -122,7 +122,7 @@ class HiveTable(Connector):
         finally:
             metastore.close()
         assert hive_table.storage is not None, "checked"
-        form = file_form(hive_table.name, hive_table.storage, hive_table.parameters or {})
+        form = storage_format_of(hive_table.name, hive_table.storage, hive_table.parameters or {})
         return HiveFiles(metastore_settings, hive_table, form)
 
 
@@ -165,13 +165,13 @@ class _Partitions(Parts):
             parameters = table.parameters or {}
             assert table.storage is not None, "checked"
             if not table.partition_keys:
-                form = file_form(self.table, table.storage, parameters)
+                form = storage_format_of(self.table, table.storage, parameters)
                 return [HiveTablePartition(table.storage.location or "", form)]
-            return [self._part(table, partition) for partition in self._found(metastore)]
+            return [self._part(table, partition) for partition in self._fetch_partitions(metastore)]
         finally:
             metastore.close()
 
-    def _found(self, metastore: Metastore) -> list[Partition]:
+    def _fetch_partitions(self, metastore: Metastore) -> list[Partition]:
         try:
             return metastore.partitions(self.database, self.table, self.condition)
         except MetastoreError:
@@ -190,7 +190,7 @@ class _Partitions(Parts):
             for key, text in zip(keys, partition.values, strict=True)
         }
         return HiveTablePartition(
-            storage.location, file_form(self.table, storage, table.parameters or {}), values
+            storage.location, storage_format_of(self.table, storage, table.parameters or {}), values
         )
 
 

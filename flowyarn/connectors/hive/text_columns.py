@@ -23,7 +23,7 @@ SEPARATORS: Final = ("\x01", "\x02", "\x03", "\x04", "\x05", "\x06", "\x07", "\x
 #: The first of the private-use code points that replace escaped characters while a line is split.
 _PRIVATE: Final = 0xE000
 
-_WHOLE: Final = r"^[+-]?\d{1,38}$"
+_INTEGER_PATTERN: Final = r"^[+-]?\d{1,38}$"
 _INTEGERS: Final = {"TINYINT": "int8", "SMALLINT": "int16", "INT": "int32", "BIGINT": "int64"}
 _FLOATS: Final = {"FLOAT": "float32", "DOUBLE": "float64"}
 _NUMBER: Final = r"^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$"
@@ -65,7 +65,7 @@ class TextColumns:
         self._escaped = [
             (layout.escape + char, chr(_PRIVATE + i)) for i, char in enumerate(special_chars)
         ]
-        self._signs = special_chars
+        self._special_chars = special_chars
 
     def read(self, data: bytes, names: Sequence[str]) -> tuple[int, dict[str, pa.Array]]:
         """Return the number of lines and the requested columns by name.
@@ -90,8 +90,8 @@ class TextColumns:
             for field, column in zip(selected_fields.values(), columns, strict=True)
         }
 
-    def _split(self, texts: pa.Array, level: int, places: Sequence[int]) -> list[pa.Array]:
-        """Split strings and return one array per index in `places`, with NULL for missing
+    def _split(self, texts: pa.Array, level: int, indices: Sequence[int]) -> list[pa.Array]:
+        """Split strings and return one array per index in `indices`, with NULL for missing
         fields.
         """
         import numpy as np
@@ -102,7 +102,7 @@ class TextColumns:
         offsets, values = parts.offsets.to_numpy(), parts.values
         counts = np.diff(offsets)
         return [
-            values.take(pa.array(offsets[:-1] + index, mask=counts <= index)) for index in places
+            values.take(pa.array(offsets[:-1] + index, mask=counts <= index)) for index in indices
         ]
 
     def _value(self, texts: pa.Array, data_type: DataType, level: int) -> pa.Array:
@@ -116,7 +116,7 @@ class TextColumns:
             return self._rows(texts, data_type, level)
         if data_type.name in ("ARRAY", "MAP"):
             return self._collection(texts, data_type, level)
-        for char, (_, private) in zip(self._signs, self._escaped, strict=True):
+        for char, (_, private) in zip(self._special_chars, self._escaped, strict=True):
             texts = pc.replace_substring(texts, private, char)
         return _converted(texts, data_type)
 
@@ -163,53 +163,55 @@ def _converted(texts: pa.Array, data_type: DataType) -> pa.Array:
     if name == "VARBINARY":
         return _binary(texts)
     if name == "TIMESTAMP":
-        times = pc.utf8_slice_codeunits(_fitting(texts, _TIMESTAMP), 0, _TIMESTAMP_CHARS)
+        times = pc.utf8_slice_codeunits(
+            _null_unless_matching(texts, _TIMESTAMP), 0, _TIMESTAMP_CHARS
+        )
         return _cast(times, pa.timestamp("us"))
     if name == "DATE":
-        return _cast(_fitting(texts, _DATE), pa.date32())
+        return _cast(_null_unless_matching(texts, _DATE), pa.date32())
     if name == "DECIMAL":
-        return _decimals(_fitting(texts, _NUMBER), data_type)
+        return _decimals(_null_unless_matching(texts, _NUMBER), data_type)
     if name in _FLOATS:
         return _cast(texts, pa.float64(), _NUMBER).cast(
             pa.type_for_alias(_FLOATS[name]), safe=False
         )
     target_type = pa.type_for_alias(_INTEGERS[name])
-    return _cast(texts, target_type, _WHOLE)
+    return _cast(texts, target_type, _INTEGER_PATTERN)
 
 
-def _fitting(texts: pa.Array, pattern: str) -> pa.Array:
+def _null_unless_matching(texts: pa.Array, pattern: str) -> pa.Array:
     """Replace the strings that do not match `pattern` with NULL."""
     import pyarrow.compute as pc
 
     return pc.if_else(pc.match_substring_regex(texts, pattern), texts, None)
 
 
-def _cast(texts: pa.Array, wanted: pa.DataType, pattern: str = "") -> pa.Array:
+def _cast(texts: pa.Array, target_type: pa.DataType, pattern: str = "") -> pa.Array:
     """Cast strings to a type. Invalid values take a slower path and become NULL."""
     import pyarrow as pa
     import pyarrow.compute as pc
 
     try:
-        return pc.cast(texts, wanted)
+        return pc.cast(texts, target_type)
     except pa.ArrowInvalid:
         pass
     if pattern:
-        texts = _fitting(texts, pattern)
-    if pa.types.is_integer(wanted):
-        numbers, limit = texts.cast(pa.decimal128(38, 0)), Decimal(1 << (wanted.bit_width - 1))
+        texts = _null_unless_matching(texts, pattern)
+    if pa.types.is_integer(target_type):
+        numbers, limit = texts.cast(pa.decimal128(38, 0)), Decimal(1 << (target_type.bit_width - 1))
         fits = pc.and_(pc.less(numbers, limit), pc.greater_equal(numbers, -limit))
-        return pc.if_else(fits, numbers, None).cast(wanted)
+        return pc.if_else(fits, numbers, None).cast(target_type)
     try:
-        return pc.cast(texts, wanted)
+        return pc.cast(texts, target_type)
     except pa.ArrowInvalid:
-        return pa.array([_cast_one(text, wanted) for text in texts], wanted)
+        return pa.array([_cast_one(text, target_type) for text in texts], target_type)
 
 
-def _cast_one(text: Any, wanted: pa.DataType) -> Any:
+def _cast_one(text: Any, target_type: pa.DataType) -> Any:
     import pyarrow as pa
 
     try:
-        return text.cast(wanted).as_py()
+        return text.cast(target_type).as_py()
     except pa.ArrowInvalid:
         return None
 

@@ -55,25 +55,25 @@ class _Parser:
         self._tokens: list[str] = [
             next(filter(None, groups)).strip() for groups in _TOKEN.findall(text)
         ]
-        self._place = 0
+        self._position = 0
 
     @property
     def ended(self) -> bool:
         """Whether all tokens have been consumed."""
-        return self._place == len(self._tokens)
+        return self._position == len(self._tokens)
 
     def _next(self) -> str:
-        self._place += 1
-        return self._tokens[self._place - 1]
+        self._position += 1
+        return self._tokens[self._position - 1]
 
-    def _expect(self, sign: str) -> None:
-        if self._next() != sign:
-            raise ValueError(sign)
+    def _expect(self, token: str) -> None:
+        if self._next() != token:
+            raise ValueError(token)
 
-    def _is_next(self, sign: str) -> bool:
-        """Consume the next token if it equals `sign`, and return whether it did."""
-        is_next = not self.ended and self._tokens[self._place] == sign
-        self._place += is_next
+    def _is_next(self, token: str) -> bool:
+        """Consume the next token if it equals `token`, and return whether it did."""
+        is_next = not self.ended and self._tokens[self._position] == token
+        self._position += is_next
         return is_next
 
     def read(self) -> DataType:
@@ -85,9 +85,9 @@ class _Parser:
             self._expect(">")
             return nested
         if name in ("char", "varchar", "decimal") and not self.ended:
-            numbers = self._tokens[self._place]
+            numbers = self._tokens[self._position]
             if numbers.startswith("("):
-                self._place += 1
+                self._position += 1
                 sizes = [int(size) for size in numbers.strip("()").split(",")]
                 if name == "decimal":
                     return DataTypes.DECIMAL(sizes[0], sizes[1] if len(sizes) > 1 else 0)

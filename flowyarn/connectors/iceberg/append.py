@@ -60,7 +60,7 @@ def committed_id(metadata: TableMetadata, sink_id: str) -> int:
     return int(metadata.properties.get(f"{PROGRESS}{sink_id}", "0").partition(" ")[0])
 
 
-def may_have_forgotten(metadata: TableMetadata) -> bool:
+def may_have_evicted_sinks(metadata: TableMetadata) -> bool:
     """Return whether the table tracks `SINKS_MAX` sinks, so that others may have been evicted."""
     return sum([key.startswith(PROGRESS) for key in metadata.properties]) >= SINKS_MAX
 
@@ -284,7 +284,7 @@ def append(
     producer.replacements = replacements
     for file in files:
         if not isinstance(file, Replacement):
-            producer.append_data_file(_described(file))
+            producer.append_data_file(_to_iceberg_file(file))
     producer.commit()
     key = f"{PROGRESS}{sink_id}"
     idle = _longest_idle(table.metadata, key)
@@ -305,7 +305,7 @@ def _longest_idle(metadata: TableMetadata, new_key: str) -> list[str]:
     return by_time[: max(len(sinks) + 1 - SINKS_MAX, 0)]
 
 
-def _described(file: DataFile) -> IcebergFile:
+def _to_iceberg_file(file: DataFile) -> IcebergFile:
     """Convert a data file to its representation in a manifest."""
     iceberg_file = IcebergFile.from_args(
         content=DataFileContent.EQUALITY_DELETES if file.keys else DataFileContent.DATA,

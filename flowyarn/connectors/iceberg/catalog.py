@@ -74,11 +74,11 @@ def import_pyiceberg() -> None:
 
 
 @contextmanager
-def translated(doing: str, error_class: type[FlowyarnError]) -> Iterator[None]:
+def translate_errors(operation: str, error_class: type[FlowyarnError]) -> Iterator[None]:
     """Convert errors from pyiceberg and its client libraries to flowyarn errors.
 
     Args:
-        doing: The operation, including the table or catalog name, for the error message.
+        operation: The operation, including the table or catalog name, for the error message.
         error_class: The error type to raise. If a REST server is unavailable,
             `ClusterUnreachableError` is raised instead.
     """
@@ -88,11 +88,11 @@ def translated(doing: str, error_class: type[FlowyarnError]) -> Iterator[None]:
         raise
     except _foreign_errors() as error:
         text = str(error) or type(error).__name__
-        error_type = ClusterUnreachableError if _is_away(error) else error_class
-        raise error_type(f"{doing} failed: {text.splitlines()[0]}", detail=text) from error
+        error_type = ClusterUnreachableError if _is_unavailable(error) else error_class
+        raise error_type(f"{operation} failed: {text.splitlines()[0]}", detail=text) from error
 
 
-def _is_away(error: Exception) -> bool:
+def _is_unavailable(error: Exception) -> bool:
     """Return whether the error means that a REST server is temporarily unavailable."""
     from pyiceberg.exceptions import ServiceUnavailableError
 
@@ -127,7 +127,7 @@ class CatalogLoader:
         name: The catalog name. A JDBC catalog stores it as part of each table's identifier.
         options: The catalog options, as in `CREATE CATALOG`.
         metastore: The Hive Metastore connection settings, or `None` if they have not been resolved
-            yet. See `travelling`.
+            yet. See `resolved`.
     """
 
     name: str
@@ -196,7 +196,7 @@ class CatalogLoader:
                 hint="set AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead",
             )
         needed = "warehouse" if kind == "hadoop" else "uri"
-        self.travelling()
+        self.resolved()
         if kind != "hive" and needed not in self.options:
             raise ConfigurationError(
                 f"an Iceberg catalog of type {kind} requires the option {needed!r}"
@@ -212,7 +212,7 @@ class CatalogLoader:
         """Whether this is a Hadoop catalog, where no service tracks the current table version."""
         return self._type == "hadoop"
 
-    def travelling(self) -> CatalogLoader:
+    def resolved(self) -> CatalogLoader:
         """Return a copy of this loader that works on machines without `hive-site.xml`.
 
         The Hive Metastore settings are resolved locally and stored in the copy.
@@ -242,13 +242,13 @@ class CatalogLoader:
         self.check()
         assert not self.is_directory, "use load_table for Hadoop catalogs"
         import_pyiceberg()
-        settings = self.travelling().metastore
+        settings = self.resolved().metastore
         if settings is not None:
             from flowyarn.connectors.iceberg.metastore import metastore_catalog
 
             return metastore_catalog(self.name, settings, self._properties())
         properties = self._properties()
-        with translated(f"opening the Iceberg catalog {self.name!r}", InputError):
+        with translate_errors(f"opening the Iceberg catalog {self.name!r}", InputError):
             if self._type == "rest":
                 from flowyarn.connectors.iceberg.rest import RestTables
 
@@ -268,7 +268,7 @@ class CatalogLoader:
         options = {key: value for key, value in self.options.items() if key not in excluded}
         properties = {"py-io-impl": "flowyarn.connectors.iceberg.files.FileSystems", **options}
         if self._type == "jdbc":
-            properties["uri"] = _database(options)
+            properties["uri"] = _sqlalchemy_url(options)
         if "warehouse" in options and fs.is_local(options["warehouse"]):
             properties["warehouse"] = f"file://{fs.absolute(options['warehouse'])}"
         return properties
@@ -291,7 +291,7 @@ class CatalogLoader:
             catalog = self.load()
             from pyiceberg.exceptions import NoSuchTableError
 
-            with translated(f"opening the Iceberg table {database}.{name}", InputError):
+            with translate_errors(f"opening the Iceberg table {database}.{name}", InputError):
                 try:
                     return catalog.load_table((database, name))
                 except NoSuchTableError as error:
@@ -309,7 +309,7 @@ class CatalogLoader:
         from flowyarn.connectors.iceberg.files import FileSystems
 
         directory = fs.join(fs.absolute(self.options["warehouse"]), database, name)
-        with translated(f"opening the Iceberg table at {directory}", InputError):
+        with translate_errors(f"opening the Iceberg table at {directory}", InputError):
             # `StaticTable.from_metadata` would let the table choose the class that reads files.
             location = StaticTable._metadata_location_from_version_hint(
                 directory, self._properties()
@@ -319,7 +319,7 @@ class CatalogLoader:
             return StaticTable((database, name), metadata, location, files, NoopCatalog(self.name))
 
 
-def _database(options: Mapping[str, str]) -> str:
+def _sqlalchemy_url(options: Mapping[str, str]) -> str:
     """Convert a JDBC URL and the `jdbc.user` and `jdbc.password` options to an SQLAlchemy URL."""
     from flowyarn.connectors.jdbc.urls import parse_url
 
@@ -388,13 +388,13 @@ class TableLoader:
         catalog = CatalogLoader.hadoop("hadoop", None, {"warehouse": warehouse or "/"})
         return TableLoader(catalog, database, name)
 
-    def travelling(self) -> TableLoader:
+    def resolved(self) -> TableLoader:
         """Return a copy of this loader that works on machines without `hive-site.xml`.
 
         Raises:
             ConfigurationError: If the address of the Hive Metastore is not configured.
         """
-        return replace(self, catalog=self.catalog.travelling())
+        return replace(self, catalog=self.catalog.resolved())
 
     def load(self) -> Table:
         """Load the table from its catalog.

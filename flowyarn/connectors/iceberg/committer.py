@@ -6,7 +6,7 @@ import logging
 from collections.abc import Sequence
 from typing import Final
 
-from flowyarn.connectors.iceberg.catalog import TableLoader, translated
+from flowyarn.connectors.iceberg.catalog import TableLoader, translate_errors
 from flowyarn.connectors.lake.files import DataFile, commits_of, not_committed
 from flowyarn.errors import ClusterUnreachableError, FlowyarnError, OutputError
 from flowyarn.io.base import Committer
@@ -56,7 +56,7 @@ class IcebergCommitter(Committer):
         from flowyarn.connectors.iceberg.expiry import EXPIRED_MAX, Retention, expire
 
         try:
-            with translated(f"expiring snapshots of {self._loader}", OutputError):
+            with translate_errors(f"expiring snapshots of {self._loader}", OutputError):
                 retention = Retention.of(self._table.properties, str(self._loader))
                 count = expire(self._table, retention, SystemClock().now_ms())
         except FlowyarnError as error:
@@ -71,7 +71,7 @@ class IcebergCommitter(Committer):
 
         remaining: list[DataFile] = []
         for sink_id in dict.fromkeys([file.sink_id for file in committables]):
-            with translated(f"reading {self._loader}", OutputError):
+            with translate_errors(f"reading {self._loader}", OutputError):
                 self._table.refresh()
             last_id = append.committed_id(self._table.metadata, sink_id)
             files = [
@@ -79,7 +79,7 @@ class IcebergCommitter(Committer):
                 for file in committables
                 if file.sink_id == sink_id and file.checkpoint_id > last_id
             ]
-            if files and not last_id and append.may_have_forgotten(self._table.metadata):
+            if files and not last_id and append.may_have_evicted_sinks(self._table.metadata):
                 files = not_committed(files, append.known_paths(self._table, self._branch))
             for part in commits_of(files):
                 if not remaining and not self._append(sink_id, part) or remaining:
@@ -93,7 +93,7 @@ class IcebergCommitter(Committer):
         from flowyarn.connectors.iceberg import append
 
         try:
-            with translated(f"writing to {self._loader}", OutputError):
+            with translate_errors(f"writing to {self._loader}", OutputError):
                 append.append(self._table, sink_id, files, self._branch)
         except OutputError as error:
             cause = error.__cause__

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.connectors.iceberg.catalog import EXPIRE_SNAPSHOTS, TableLoader, translated
+from flowyarn.connectors.iceberg.catalog import EXPIRE_SNAPSHOTS, TableLoader, translate_errors
 from flowyarn.connectors.lake.types import arrow_schema, row_fields
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import RowField
@@ -27,7 +27,7 @@ def is_missing(loader: TableLoader) -> bool:
     if loader.catalog.is_directory:
         return False
     catalog = loader.catalog.load()
-    with translated(f"looking up {loader}", SqlError):
+    with translate_errors(f"looking up {loader}", SqlError):
         return not catalog.table_exists((loader.database, loader.table))
 
 
@@ -40,7 +40,7 @@ def create_missing(loader: TableLoader, table: TableDescriptor) -> None:
     if not is_missing(loader):
         return
     catalog = loader.catalog.load()
-    with translated(f"looking up {loader}", SqlError):
+    with translate_errors(f"looking up {loader}", SqlError):
         if not catalog.namespace_exists(loader.database):
             catalog.create_namespace_if_not_exists(loader.database)
     create(catalog, loader.database, loader.table, table)
@@ -71,7 +71,7 @@ def create(catalog: Catalog, database: str, name: str, table: TableDescriptor) -
         RowField(column.name, column.data_type.not_null()) if column.name in keys else column
         for column in table.schema.physical_fields
     ]
-    with translated(f"creating the Iceberg table {database}.{name}", SqlError):
+    with translate_errors(f"creating the Iceberg table {database}.{name}", SqlError):
         try:
             transaction = catalog.create_table_transaction(
                 (database, name), arrow_schema(fields), properties=_NEW | properties_of(table)
@@ -110,12 +110,12 @@ def _without_connector_options(options: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-def described(table: Table, place: Mapping[str, str]) -> TableDescriptor:
+def describe_table(table: Table, location_options: Mapping[str, str]) -> TableDescriptor:
     """Return the SQL definition of an Iceberg table.
 
     Args:
         table: The Iceberg table.
-        place: The connector options that locate the table.
+        location_options: The connector options that locate the table.
 
     Raises:
         ProgramError: If a column type has no SQL equivalent.
@@ -145,7 +145,7 @@ def described(table: Table, place: Mapping[str, str]) -> TableDescriptor:
     return TableDescriptor(
         "iceberg",
         Schema(tuple(columns), None, primary_key),
-        {**table_options, **place},
+        {**table_options, **location_options},
         tuple([str(key) for key in keys]),
         comment,
     )
@@ -158,7 +158,7 @@ def alter(table: Table, old: TableDescriptor, new: TableDescriptor) -> None:
         SqlError: If Iceberg does not allow the change.
     """
     before, after = properties_of(old), properties_of(new)
-    with translated(f"altering the Iceberg table {'.'.join(table.name())}", SqlError):
+    with translate_errors(f"altering the Iceberg table {'.'.join(table.name())}", SqlError):
         transaction = table.transaction()
         removed = [key for key in before if key not in after]
         if removed:

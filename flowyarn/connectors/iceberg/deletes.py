@@ -51,7 +51,7 @@ class DeletedRows(Deletions):
         import numpy as np
 
         positions = [
-            _places(delete_file.path, split.path)
+            _deleted_positions(delete_file.path, split.path)
             for delete_file in split.deletes
             if not delete_file.keys
         ]
@@ -63,20 +63,21 @@ class DeletedRows(Deletions):
         names = _names(schema)
         #: Pairs of equality column names in the data file and the deleted key values.
         self._keys = [
-            ([names.get(key) for key in keys], _joined(tables)) for keys, tables in by_keys.items()
+            ([names.get(key) for key in keys], _distinct_keys(tables))
+            for keys, tables in by_keys.items()
         ]
         self.columns = [
             name for key_names, _ in self._keys for name in key_names if name is not None
         ]
 
-    def kept(self, batch: pa.RecordBatch, first: int) -> np.ndarray:
+    def keep_mask(self, batch: pa.RecordBatch, first: int) -> np.ndarray:
         import numpy as np
 
         mask = np.ones(batch.num_rows, bool)
         begin, end = np.searchsorted(self._places, [first, first + batch.num_rows])
         mask[self._places[begin:end] - first] = False
         for names, deleted_keys in self._keys:
-            mask &= ~_are_among(batch, names, deleted_keys)
+            mask &= ~_matches_deleted_keys(batch, names, deleted_keys)
         return mask
 
 
@@ -87,7 +88,7 @@ def _read(path: str) -> pa.Table:
         return parquet.ParquetFile(file).read()
 
 
-def _places(path: str, data_path: str) -> np.ndarray:
+def _deleted_positions(path: str, data_path: str) -> np.ndarray:
     """Return the row positions that a position delete file lists for a data file."""
     import pyarrow.compute as pc
 
@@ -112,7 +113,7 @@ def _keys(file: DeleteFile) -> pa.Table:
     return table.select([names[key] for key in file.keys])
 
 
-def _joined(tables: Iterable[pa.Table]) -> pa.RecordBatch:
+def _distinct_keys(tables: Iterable[pa.Table]) -> pa.RecordBatch:
     """Concatenate the key tables and remove duplicates."""
     import pyarrow as pa
 
@@ -127,21 +128,23 @@ def _joined(tables: Iterable[pa.Table]) -> pa.RecordBatch:
     return batch.take(pa.array(distinct_rows(batch.columns)[0])) if len(batch) else batch
 
 
-def _are_among(batch: pa.RecordBatch, names: list[str | None], gone: pa.RecordBatch) -> np.ndarray:
+def _matches_deleted_keys(
+    batch: pa.RecordBatch, names: list[str | None], deleted_keys: pa.RecordBatch
+) -> np.ndarray:
     """Return a mask of the rows that match a deleted key. NULL matches NULL."""
     import numpy as np
     import pyarrow as pa
     import pyarrow.compute as pc
 
-    if not len(gone) or not len(batch):
+    if not len(deleted_keys) or not len(batch):
         return np.zeros(len(batch), bool)
     rows = [
         pa.nulls(len(batch), values.type) if name is None else batch.column(name).cast(values.type)
-        for name, values in zip(names, gone.columns, strict=True)
+        for name, values in zip(names, deleted_keys.columns, strict=True)
     ]
     if len(rows) == 1:
-        is_deleted: np.ndarray = pc.is_in(rows[0], value_set=gone.column(0)).to_numpy(False)
+        is_deleted: np.ndarray = pc.is_in(rows[0], value_set=deleted_keys.column(0)).to_numpy(False)
         return is_deleted
-    pairs = zip(gone.columns, rows, strict=True)
+    pairs = zip(deleted_keys.columns, rows, strict=True)
     _, numbers = distinct_rows([pa.concat_arrays([old, new]) for old, new in pairs])
-    return np.isin(numbers[len(gone) :], numbers[: len(gone)])
+    return np.isin(numbers[len(deleted_keys) :], numbers[: len(deleted_keys)])

@@ -70,9 +70,9 @@ class Retention:
             ConfigurationError: If a property has an invalid value.
         """
 
-        def wrong(key: str, wanted: str) -> ConfigurationError:
+        def wrong(key: str, expected: str) -> ConfigurationError:
             return ConfigurationError(
-                f"{key} of {table_name} must be {wanted}, got {properties[key]!r}",
+                f"{key} of {table_name} must be {expected}, got {properties[key]!r}",
                 hint=f"ALTER TABLE ... SET ('{key}' = ...)",
             )
 
@@ -118,7 +118,7 @@ def expire(table: Table, retention: Retention, now_ms: int) -> int:
         or now_ms - snapshots[ref.snapshot_id].timestamp_ms
         <= (ref.max_ref_age_ms or retention.max_ref_age_ms)
     }
-    retained_ids = _kept_ids(metadata, refs.values(), retention, now_ms)
+    retained_ids = _retained_ids(metadata, refs.values(), retention, now_ms)
     expired = [
         snapshot for snapshot in metadata.snapshots if snapshot.snapshot_id not in retained_ids
     ][:EXPIRED_MAX]
@@ -143,7 +143,7 @@ def expire(table: Table, retention: Retention, now_ms: int) -> int:
     return len(expired)
 
 
-def _kept_ids(
+def _retained_ids(
     metadata: TableMetadata, refs: Iterable[SnapshotRef], retention: Retention, now_ms: int
 ) -> set[int]:
     """Return the IDs of the snapshots to retain.

@@ -8,7 +8,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Final
 
 from flowyarn.common.time import NO_TIMESTAMP
-from flowyarn.connectors.iceberg.catalog import TableLoader, translated
+from flowyarn.connectors.iceberg.catalog import TableLoader, translate_errors
 from flowyarn.connectors.iceberg.scan import (
     Earliest,
     IcebergSplit,
@@ -84,17 +84,17 @@ class ScanOptions:
     split_bytes: int | None = None
 
 
-def check_columns(names: Sequence[str], there: Sequence[str], loader: TableLoader) -> None:
+def check_columns(names: Sequence[str], available: Sequence[str], loader: TableLoader) -> None:
     """Check that a table has all the requested columns.
 
     Raises:
         InputError: If a column is missing.
     """
-    missing = [name for name in names if name not in there]
+    missing = [name for name in names if name not in available]
     if missing:
         raise InputError(
             f"{loader} has no column {missing[0]!r}",
-            detail=f"available columns: {', '.join(there)}",
+            detail=f"available columns: {', '.join(available)}",
         )
 
 
@@ -118,7 +118,7 @@ class Snapshots(TableHistory):
         self._table: Table | None = None
 
     def since(self, seen: int | None) -> IncrementalScanResult:
-        with translated(f"reading {self._loader}", InputError):
+        with translate_errors(f"reading {self._loader}", InputError):
             if self._table is None:
                 self._table = self._loader.load()
                 column_names = [field.name for field in self._table.schema().fields]
@@ -127,10 +127,10 @@ class Snapshots(TableHistory):
                 self._table.refresh()
             else:  # each version has a different metadata file name
                 self._table = self._loader.load()
-            return self._grown(self._table, seen)
+            return self._scan_increment(self._table, seen)
 
-    def _grown(self, table: Table, seen: int | None) -> IncrementalScanResult:
-        options, latest = self._reading, self._chosen(table)
+    def _scan_increment(self, table: Table, seen: int | None) -> IncrementalScanResult:
+        options, latest = self._reading, self._target_snapshot(table)
         earliest = self._earliest(table)
         if latest is None:
             return IncrementalScanResult(0, [])
@@ -170,7 +170,7 @@ class Snapshots(TableHistory):
 
         return earliest
 
-    def _chosen(self, table: Table) -> Snapshot | None:
+    def _target_snapshot(self, table: Table) -> Snapshot | None:
         """Return the last snapshot to read, or `None` if the table has no snapshots.
 
         Raises:

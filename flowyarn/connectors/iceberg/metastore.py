@@ -91,8 +91,10 @@ class _MetastoreTables(MetadataFiles):
             raise NoSuchTableError(f"the Metastore has {kind} {database}.{name}")
         return self._loaded(hive_table)
 
-    def _loaded(self, known: HiveTable) -> Table:
-        return self.table_at((known.database, known.name), (known.parameters or {})[_METADATA])
+    def _loaded(self, hive_table: HiveTable) -> Table:
+        return self.table_at(
+            (hive_table.database, hive_table.name), (hive_table.parameters or {})[_METADATA]
+        )
 
     def create_table(self, identifier: Any, schema: Any, *more: Any, **named: Any) -> Table:
         staged = self._create_staged_table(identifier, schema, *more, **named)
@@ -130,7 +132,7 @@ class _MetastoreTables(MetadataFiles):
             current = None if hive_table is None else self._loaded(hive_table)
             staged = self._update_and_stage_table(current, table.name(), requirements, updates)
             if current is not None and staged.metadata == current.metadata:
-                return _answer(current)
+                return _commit_response(current)
             self._write_metadata(staged.metadata, staged.io, staged.metadata_location)
             if hive_table is None or current is None:
                 self._register(staged)
@@ -142,10 +144,10 @@ class _MetastoreTables(MetadataFiles):
                 except MetastoreError as error:
                     if _OTHER_TYPES not in str(error):
                         raise
-                    self._forget_columns(database, name)
+                    self._clear_columns(database, name)
                     lock.check()
                     self._replace(hive_table, current.metadata_location)
-        return _answer(staged)
+        return _commit_response(staged)
 
     @contextmanager
     def _locked(self, database: str, name: str) -> Iterator[TableLock]:
@@ -177,7 +179,7 @@ class _MetastoreTables(MetadataFiles):
             self._can_compare = False
             self._replace(table, former)
 
-    def _forget_columns(self, database: str, name: str) -> None:
+    def _clear_columns(self, database: str, name: str) -> None:
         """Clear a table's columns in the Metastore so that it accepts any new schema.
 
         The Metastore compares old and new column types by position, so it rejects dropping a column
@@ -210,7 +212,9 @@ class _MetastoreTables(MetadataFiles):
     def list_tables(self, namespace: Any) -> list[tuple[str, ...]]:
         database = self.identifier_to_database(namespace, NoSuchNamespaceError)
         arguments = (TEXT, database), (TEXT, _ICEBERG_ONLY), (I16, -1)
-        names = self._metastore.ask("get_table_names_by_filter", *arguments, result=list_of(TEXT))
+        names = self._metastore.invoke(
+            "get_table_names_by_filter", *arguments, result=list_of(TEXT)
+        )
         return [(database, name) for name in names]
 
     # --------------------------------------------------------------------------------- databases
@@ -259,16 +263,18 @@ class _MetastoreTables(MetadataFiles):
     def view_exists(self, identifier: Any) -> bool:
         return False
 
-    def _refuse(self, *arguments: Any, **named: Any) -> NoReturn:
+    def _raise_unsupported(self, *arguments: Any, **named: Any) -> NoReturn:
         raise ProgramError(
             f"the Iceberg catalog {self.name!r} does not support views or altering databases",
             hint="use Spark or Hive with the same Metastore",
         )
 
-    create_view = load_view = register_view = drop_view = update_namespace_properties = _refuse
+    create_view = load_view = register_view = drop_view = update_namespace_properties = (
+        _raise_unsupported
+    )
 
 
-def _answer(table: Table) -> CommitTableResponse:
+def _commit_response(table: Table) -> CommitTableResponse:
     location = {"metadata-location": table.metadata_location}
     return CommitTableResponse(metadata=table.metadata, **location)
 
@@ -278,11 +284,11 @@ def _is_iceberg(table: HiveTable) -> bool:
     return parameters.get(_TYPE, "").upper() == "ICEBERG" and _METADATA in parameters
 
 
-def _describe(known: HiveTable, table: Table, former: Table | None) -> None:
+def _describe(hive_table: HiveTable, table: Table, former: Table | None) -> None:
     """Update a Hive table from its Iceberg metadata, preserving parameters set by other clients."""
     before = {} if former is None else former.properties
     parameters = {
-        key: value for key, value in (known.parameters or {}).items() if key not in before
+        key: value for key, value in (hive_table.parameters or {}).items() if key not in before
     }
     parameters |= {
         key: value for key, value in table.properties.items() if not key.startswith(PROGRESS)
@@ -290,14 +296,14 @@ def _describe(known: HiveTable, table: Table, former: Table | None) -> None:
     parameters |= {"EXTERNAL": "TRUE", _TYPE: "ICEBERG", _METADATA: table.metadata_location}
     if former is not None:
         parameters[_FORMER] = former.metadata_location
-    storage = known.storage or Storage(None, None, None, None, False, -1, None, [], [], {})
+    storage = hive_table.storage or Storage(None, None, None, None, False, -1, None, [], [], {})
     if former is None or _HANDLER in parameters:
         parameters[_HANDLER] = f"{_CLASSES}StorageHandler"
         storage.input_format = f"{_CLASSES}InputFormat"
         storage.output_format = f"{_CLASSES}OutputFormat"
         storage.serde = SerDe("", f"{_CLASSES}SerDe", {})
     storage.columns, storage.location = _columns(table.schema()), table.location()
-    known.storage, known.parameters = storage, parameters
+    hive_table.storage, hive_table.parameters = storage, parameters
 
 
 def _columns(schema: Schema) -> list[Column]:

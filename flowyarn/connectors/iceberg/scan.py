@@ -78,14 +78,14 @@ def files_of(
     for entry in entries:
         if entry.data_file.content != DataFileContent.DATA:
             _check_format(table, entry.data_file)
-            deletes[_place(table, entry.data_file)].append(entry)
+            deletes[_partition_of(table, entry.data_file)].append(entry)
     global_deletes = deletes.pop(None, [])
     splits = []
     for entry in sorted(entries, key=lambda item: item.sequence_number or 0):
         file = entry.data_file
         if file.content == DataFileContent.DATA:
-            candidates = [*global_deletes, *deletes.get(_place(table, file), ())]
-            splits.append(_split(table, file, _applying(entry, candidates), earliest))
+            candidates = [*global_deletes, *deletes.get(_partition_of(table, file), ())]
+            splits.append(_split(table, file, _applicable_deletes(entry, candidates), earliest))
     return splits
 
 
@@ -120,7 +120,7 @@ def _entries(
     return [entry for part in planner.plan_manifest_entries(manifest_files) for entry in part]
 
 
-def _place(table: Table, file: DataFile) -> Any:
+def _partition_of(table: Table, file: DataFile) -> Any:
     """Return a file's partition, or `None` if the file is unpartitioned."""
     if not table.specs()[file.spec_id].fields:
         return None
@@ -145,7 +145,9 @@ def _check_format(table: Table, file: DataFile) -> None:
         )
 
 
-def _applying(entry: ManifestEntry, deletes: Iterable[ManifestEntry]) -> tuple[DeleteFile, ...]:
+def _applicable_deletes(
+    entry: ManifestEntry, deletes: Iterable[ManifestEntry]
+) -> tuple[DeleteFile, ...]:
     """Return the delete files that apply to a data file.
 
     These are all later delete files, plus position deletes with the same sequence number.

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.units import parse_memory_size
-from flowyarn.connectors.iceberg.catalog import TableLoader, translated
+from flowyarn.connectors.iceberg.catalog import TableLoader, translate_errors
 from flowyarn.connectors.iceberg.committer import MAIN, IcebergCommitter
 from flowyarn.connectors.iceberg.sink_builder import SinkBuilder
 from flowyarn.connectors.lake.files import remove_abandoned
@@ -73,7 +73,7 @@ class IcebergSink(Sink):
         overwrites: Mapping[str, Any] | None = None,
         branch: str = MAIN,
     ) -> None:
-        self.loader = loader.travelling()
+        self.loader = loader.resolved()
         self.properties = dict(properties or {})
         self.keys = tuple(keys)
         self.merged_type = merged_type
@@ -112,14 +112,16 @@ class IcebergSink(Sink):
     def create_committer(self) -> Committer:
         return IcebergCommitter(self.loader, self.branch)
 
-    def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
-        from flowyarn.connectors.iceberg.append import committed_id, may_have_forgotten
+    def clean_up(
+        self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
+    ) -> None:
+        from flowyarn.connectors.iceberg.append import committed_id, may_have_evicted_sinks
 
         table = self.loader.load()
         last_id = committed_id(table.metadata, sink_id)
-        if not last_id and may_have_forgotten(table.metadata):
+        if not last_id and may_have_evicted_sinks(table.metadata):
             return  # any file might belong to the table, so delete nothing
-        paths = {file.path for file in known}
+        paths = {file.path for file in checkpointed}
         count = remove_abandoned(data_directory(table), sink_id, last_id, paths, is_later)
         logger.info("Removed abandoned files count=%d table=%s", count, table.name())
 
@@ -134,7 +136,7 @@ def _add_columns(loader: TableLoader, row_type: RowType) -> None:
     table = loader.load()
     from pyiceberg.exceptions import CommitFailedException
 
-    with translated(f"adding columns to {loader}", OutputError):
+    with translate_errors(f"adding columns to {loader}", OutputError):
         for tries_left in reversed(range(NEW_COLUMNS_TRIES)):
             new = missing_columns(row_type, [field.name for field in table.schema().fields])
             try:
@@ -225,7 +227,7 @@ class IcebergLayout(Layout):
         return dict(statistics.to_serialized_dict())
 
 
-def _check_writable(table: Table, loader: TableLoader, given: Mapping[str, str]) -> None:
+def _check_writable(table: Table, loader: TableLoader, properties: Mapping[str, str]) -> None:
     """Check that this sink can write to the table.
 
     Raises:
@@ -235,7 +237,7 @@ def _check_writable(table: Table, loader: TableLoader, given: Mapping[str, str])
     from flowyarn.connectors.iceberg.expiry import Retention
     from flowyarn.connectors.iceberg.untrusted_metadata import check_writable
 
-    check_writable(given)
+    check_writable(properties)
     Retention.of(table.properties, str(loader))
     reason = None
     if loader.catalog.is_directory:
@@ -244,11 +246,11 @@ def _check_writable(table: Table, loader: TableLoader, given: Mapping[str, str])
     elif table.format_version > _FORMAT_MAX:
         reason = f"uses format version {table.format_version}, which pyiceberg cannot write"
         hint = "create it with 'format-version' = '2'"
-    elif given.get("write.format.default", "parquet").lower() != "parquet":
-        reason = f"requires the unsupported file format {given['write.format.default']}"
+    elif properties.get("write.format.default", "parquet").lower() != "parquet":
+        reason = f"requires the unsupported file format {properties['write.format.default']}"
         hint = "'write.format.default' = 'parquet'"
-    elif given.get(_CODEC, _CODECS[0]).lower() not in _CODECS:
-        reason = f"requires the unsupported compression codec {given[_CODEC]!r}"
+    elif properties.get(_CODEC, _CODECS[0]).lower() not in _CODECS:
+        reason = f"requires the unsupported compression codec {properties[_CODEC]!r}"
         hint = f"supported codecs: {', '.join(_CODECS)}"
     elif any(map(_is_floating, table.spec().partition_type(table.schema()).fields)):
         # pyiceberg reads 0.1 as 0.10000000149 from manifests, and would write that back.

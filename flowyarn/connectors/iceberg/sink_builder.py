@@ -141,7 +141,7 @@ class SinkBuilder:
         if not subtasks.isdecimal() or not int(subtasks):
             raise ConfigurationError(f"{_PARALLELISM} must be a positive integer, got {subtasks!r}")
         sink = self._new_sink(self._loader, options, keys, self._merged_type, overwrites, branch)
-        hash_columns = self._hashed(table)
+        hash_columns = self._hash_columns(table)
         key_columns = keys or hash_columns
         added = (keyed(self._stream, key_columns) if key_columns else self._stream).sink_to(sink)
         return added.set_parallelism(int(subtasks)) if _PARALLELISM in options else added
@@ -163,7 +163,7 @@ class SinkBuilder:
             )
         return tuple(map(str, keys))
 
-    def _hashed(self, table: Table) -> list[str]:
+    def _hash_columns(self, table: Table) -> list[str]:
         """Return the columns by which rows are hash-partitioned among the writers.
 
         The distribution affects only the number of files. An unsupported mode in the table's own

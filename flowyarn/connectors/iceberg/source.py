@@ -15,7 +15,7 @@ from flowyarn.connectors.iceberg.history import (
     check_columns,
 )
 from flowyarn.connectors.lake.source import LakeSource, TableHistory
-from flowyarn.connectors.lake.time_column import USUAL_UNIT, TimeColumn
+from flowyarn.connectors.lake.time_column import DEFAULT_UNIT, TimeColumn
 from flowyarn.connectors.lake.types import row_fields
 from flowyarn.errors import ConfigurationError
 from flowyarn.records.data_types import DataTypes, RowType
@@ -52,7 +52,7 @@ class IcebergSource(LakeSource):
         reading: ScanOptions | None = None,
         row_filter: str | None = None,
     ) -> None:
-        self.loader = loader.travelling()
+        self.loader = loader.resolved()
         self.reading = reading or ScanOptions()
         self.row_filter = row_filter
         super().__init__(
@@ -76,7 +76,7 @@ class IcebergSource(LakeSource):
             self._row_filter: str | None = None
             self._streaming = False
             self._time_column: str | None = None
-            self._time_unit = USUAL_UNIT
+            self._time_unit = DEFAULT_UNIT
             self._interval_ms = MONITOR_INTERVAL_MS
             self._reading: dict[str, Any] = {}
 

@@ -30,10 +30,18 @@ from flowyarn.table.table_descriptor import TableDescriptor
 #: Options that name the table and its catalog.
 PLACE: Final = ("catalog-name", "catalog-database", "catalog-table")
 #: Options that select the last snapshot of a batch read.
-_LAST: Final = ("snapshot-id", "as-of-timestamp", "tag", "end-snapshot-id", "end-tag")
-_ON: Final = ("monitor-interval", "starting-strategy", "start-snapshot-timestamp")
-_FIRST: Final = ("start-snapshot-id", "start-tag")
-_READING: Final = ("streaming", "split-size", *TIME_OPTIONS, *_FIRST, *_LAST, *_ON, FILTER)
+_BATCH_OPTIONS: Final = ("snapshot-id", "as-of-timestamp", "tag", "end-snapshot-id", "end-tag")
+_STREAMING_OPTIONS: Final = ("monitor-interval", "starting-strategy", "start-snapshot-timestamp")
+_START_OPTIONS: Final = ("start-snapshot-id", "start-tag")
+_READING: Final = (
+    "streaming",
+    "split-size",
+    *TIME_OPTIONS,
+    *_START_OPTIONS,
+    *_BATCH_OPTIONS,
+    *_STREAMING_OPTIONS,
+    FILTER,
+)
 _MERGE: Final = "merge-schema"
 #: Prefixes of additional options that are stored as table properties.
 _PROPERTIES: Final = ("format-version", "write.", "read.", "commit.", "history.", "gc.", "engine.")
@@ -53,7 +61,7 @@ class IcebergTable(LakeTable):
         """Validate the table's options."""
         super().check(table)
         _catalog(table.options).check()
-        reading(table)
+        scan_options(table)
         choice(table, "distribution-mode", ("none", "hash"))
         if _upserts(table) and not table.schema.primary_key:
             raise SqlError(
@@ -78,14 +86,14 @@ class IcebergTable(LakeTable):
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
         return SinkChangelogMode.UPSERTS if _upserts(table) else SinkChangelogMode.INSERTS
 
-    def gives_typed_values(self, table: TableDescriptor) -> bool:
+    def emits_typed_values(self, table: TableDescriptor) -> bool:
         return True
 
     def source(self, table: TableDescriptor, name: str) -> IcebergSource:
         loader = _loader(table, name)
         create_missing(loader, table)
         fields = DataTypes.ROW(table.schema.physical_fields)
-        return IcebergSource(loader, fields, reading(table), table.options.get(FILTER))
+        return IcebergSource(loader, fields, scan_options(table), table.options.get(FILTER))
 
     def sink_to(
         self,
@@ -135,7 +143,7 @@ def _loader(table: TableDescriptor, name: str) -> TableLoader:
     return TableLoader(_catalog(table.options), database, table.options.get("catalog-table", name))
 
 
-def reading(table: TableDescriptor) -> ScanOptions:
+def scan_options(table: TableDescriptor) -> ScanOptions:
     """Convert a table's options to scan options.
 
     Raises:
@@ -143,13 +151,18 @@ def reading(table: TableDescriptor) -> ScanOptions:
     """
     options = table.options
     is_streaming = is_true(options, "streaming")
-    ignored_keys = [key for key in (_LAST if is_streaming else _ON) if key in options]
+    ignored_keys = [
+        key for key in (_BATCH_OPTIONS if is_streaming else _STREAMING_OPTIONS) if key in options
+    ]
     if ignored_keys:
         raise SqlError(
             f"{ignored_keys[0]} has no effect {'with' if is_streaming else 'without'} 'streaming' "
             "= 'true'"
         )
-    for exclusive_keys in ((*_LAST, "branch"), (*_FIRST, "start-snapshot-timestamp")):
+    for exclusive_keys in (
+        (*_BATCH_OPTIONS, "branch"),
+        (*_START_OPTIONS, "start-snapshot-timestamp"),
+    ):
         chosen = [key for key in exclusive_keys if key in options]
         if len(chosen) > 1:
             raise SqlError(

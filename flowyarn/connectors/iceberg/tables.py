@@ -7,7 +7,12 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.connectors.iceberg import definitions
-from flowyarn.connectors.iceberg.catalog import OPTIONS, CatalogLoader, TableLoader, translated
+from flowyarn.connectors.iceberg.catalog import (
+    OPTIONS,
+    CatalogLoader,
+    TableLoader,
+    translate_errors,
+)
 from flowyarn.errors import InputError, SqlError
 from flowyarn.io import filesystems as fs
 from flowyarn.system.text import nearest
@@ -49,7 +54,7 @@ class IcebergCatalogBackend(WritableCatalogBackend):
         self._loader = CatalogLoader("", catalog_options)
         self._loader.check()
 
-    def called(self, name: str) -> None:
+    def set_catalog_name(self, name: str) -> None:
         self._loader = CatalogLoader(name, self._loader.options)
 
     @cached_property
@@ -65,7 +70,7 @@ class IcebergCatalogBackend(WritableCatalogBackend):
         if self._loader.is_directory:
             names = self._directories()
         else:
-            with translated(f"reading the catalog {self._loader.name!r}", SqlError):
+            with translate_errors(f"reading the catalog {self._loader.name!r}", SqlError):
                 names = [".".join(namespace) for namespace in self._catalog.list_namespaces()]
         return [
             self._default,
@@ -81,7 +86,7 @@ class IcebergCatalogBackend(WritableCatalogBackend):
     def tables(self, database: str) -> list[str]:
         if self._loader.is_directory:
             return self._directories(database)
-        with translated(f"reading the catalog {self._loader.name!r}", SqlError):
+        with translate_errors(f"reading the catalog {self._loader.name!r}", SqlError):
             if not self._catalog.namespace_exists(database):
                 return []
             return sorted([identifier[-1] for identifier in self._catalog.list_tables(database)])
@@ -99,12 +104,12 @@ class IcebergCatalogBackend(WritableCatalogBackend):
             "catalog-database": database,
             "catalog-table": name,
         }
-        return definitions.described(table, table_options)
+        return definitions.describe_table(table, table_options)
 
     # ----------------------------------------------------------------------------------- changes
 
-    def _changing(self, what: str) -> Any:
-        return translated(f"{what} in the catalog {self._loader.name!r}", SqlError)
+    def _changing(self, action: str) -> Any:
+        return translate_errors(f"{action} in the catalog {self._loader.name!r}", SqlError)
 
     def create(self, database: str, name: str, table: TableDescriptor) -> None:
         with self._changing(f"creating {database}.{name}"):

@@ -88,12 +88,12 @@ class JdbcCatalogBackend:
                 hint="'base-url' = 'jdbc:postgresql://host:5432' or 'jdbc:mysql://host:3306', "
                 "without a database",
             )
-        self._engine = cache(self._connected)
+        self._engine = cache(self._create_engine)
 
     def _url(self, database: str) -> str:
         return f"{self._base_url}/{database}"
 
-    def _connected(self, database: str) -> Engine:
+    def _create_engine(self, database: str) -> Engine:
         builder = JdbcConnectionOptions.JdbcConnectionOptionsBuilder()
         builder.with_url(self._url(database)).with_user_name(self._options["username"])
         builder.with_password(self._options["password"])

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.connectors.jdbc.options import JdbcConnectionOptions
 from flowyarn.connectors.jdbc.urls import DRIVERS, parse_url
-from flowyarn.connectors.postgres_errors import refusal_may_pass
+from flowyarn.connectors.postgres_errors import is_transient_connect_error
 from flowyarn.errors import ConfigurationError, FlowyarnError
 from flowyarn.io.retry import Backoff, OutageLog, retry
 from flowyarn.system.read_only import is_read_only
@@ -33,7 +33,7 @@ _PACKAGES: Final = {"mysql": "pymysql", "mariadb": "pymysql", "postgresql": "psy
 
 #: MySQL error codes for transient connection failures: the server is unreachable, starting,
 #: shutting down or at its connection limit. Codes of 2000 and above are client errors.
-_MYSQL_PASSING: Final = (1040, 1053, 1203, 1226, 2002, 2003, 2005, 2006, 2013)
+_MYSQL_TRANSIENT_CODES: Final = (1040, 1053, 1203, 1226, 2002, 2003, 2005, 2006, 2013)
 
 #: The MySQL capability flag that indicates TLS support.
 _MYSQL_CLIENT_SSL: Final = 0x800
@@ -47,7 +47,7 @@ _READ_ONLY_SESSION: Final = {
 }
 
 #: SQLSTATE classes that a retry cannot fix: invalid statements, data or privileges.
-_LASTING_STATES: Final = ("0A", "21", "22", "23", "25", "28", "42")
+_PERMANENT_SQLSTATES: Final = ("0A", "21", "22", "23", "25", "28", "42")
 
 
 class Database:
@@ -144,7 +144,7 @@ class Database:
 
         def attempt() -> Any:
             connection = dialect.connect(*arguments, **keywords)
-            if self.driver.__name__ == "pymysql" and not _says_tls(keywords):
+            if self.driver.__name__ == "pymysql" and not _has_tls_options(keywords):
                 self._learned = _mysql_tls(connection)
             if is_read_only() and self.enforces_read_only:
                 connection.cursor().execute(_READ_ONLY_SESSION[self.kind])
@@ -156,13 +156,13 @@ class Database:
                 attempt,
                 self.driver.Error,
                 Backoff(self._timeout_s),
-                is_transient=self._may_be_back,
+                is_transient=self._is_transient_connect_error,
                 on_retry=lambda error: outage.warn(
                     "Waiting for the %s reason=%s", self.address, reason_of(error)
                 ),
             )
         except self.driver.Error as error:
-            if self._may_be_back(error):
+            if self._is_transient_connect_error(error):
                 message = f"the {self.address} is not responding: {reason_of(error)}"
                 raise self._failure(message) from error
             raise ConfigurationError(
@@ -180,23 +180,23 @@ class Database:
         """The DB-API module of the driver, which defines its exception classes."""
         return self.engine.dialect.dbapi
 
-    def _may_be_back(self, error: Exception) -> bool:
+    def _is_transient_connect_error(self, error: Exception) -> bool:
         """Return whether a connection failure may be transient."""
         number = error.args[0] if error.args else None
         if isinstance(number, int):
-            return number in _MYSQL_PASSING
-        return refusal_may_pass(str(error))
+            return number in _MYSQL_TRANSIENT_CODES
+        return is_transient_connect_error(str(error))
 
-    def may_pass(self, error: Exception) -> bool:
+    def is_retryable(self, error: Exception) -> bool:
         """Return whether a failed statement may succeed on a retry."""
         driver = self.driver
         permanent_errors = (driver.DataError, driver.IntegrityError, driver.ProgrammingError)
         if not isinstance(error, driver.Error) or isinstance(error, permanent_errors):
             return False
-        return (getattr(error, "sqlstate", None) or "")[:2] not in _LASTING_STATES
+        return (getattr(error, "sqlstate", None) or "")[:2] not in _PERMANENT_SQLSTATES
 
 
-def _says_tls(keywords: Mapping[str, Any]) -> bool:
+def _has_tls_options(keywords: Mapping[str, Any]) -> bool:
     return any(name.startswith("ssl") for name in keywords)
 
 
@@ -221,7 +221,7 @@ def reason_of(error: BaseException) -> str:
     return shortened(printable(lines[0]), 400)
 
 
-def closed_quietly(connection: Any) -> None:
+def close_quietly(connection: Any) -> None:
     """Roll back and close a connection that may be broken.
 
     Without the rollback, SQLite would hold the connection's lock for as long as an exception

@@ -8,9 +8,11 @@ from flowyarn.errors import ConfigurationError
 CONNECTION_TIMEOUT_S = 60
 
 
-def _at_least(least: int, value: int, what: str) -> int:
-    if not isinstance(value, int) or isinstance(value, bool) or value < least:
-        raise ConfigurationError(f"{what} must be an integer of at least {least}, got {value!r}")
+def _at_least(minimum: int, value: int, description: str) -> int:
+    if not isinstance(value, int) or isinstance(value, bool) or value < minimum:
+        raise ConfigurationError(
+            f"{description} must be an integer of at least {minimum}, got {value!r}"
+        )
     return value
 
 

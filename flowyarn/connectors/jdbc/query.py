@@ -71,7 +71,7 @@ class JdbcReader(SourceReaderBase[QuerySplit]):
             )
 
     def create_split_reader(self, split: QuerySplit) -> SplitReader[QuerySplit]:
-        return _PartReader(self._query, split)
+        return _QuerySplitReader(self._query, split)
 
     def snapshot_state(self, checkpoint_id: int) -> list[QuerySplit]:
         """Return the splits, with their positions only if the query is ordered."""
@@ -81,7 +81,7 @@ class JdbcReader(SourceReaderBase[QuerySplit]):
         return [replace(split, position=None, skip=0) for split in splits]
 
 
-class _PartReader(SplitReader[QuerySplit]):
+class _QuerySplitReader(SplitReader[QuerySplit]):
     """A blocking reader for one split, which runs on the fetcher thread."""
 
     blocking = True
@@ -110,14 +110,14 @@ class _PartReader(SplitReader[QuerySplit]):
         for retry in range(_RETRIES + 1):
             try:
                 if self._result is None:
-                    self._ask()
+                    self._execute_query()
                 assert self._result is not None
                 return self._result.fetchmany(self._query.fetch_size)
             except DBAPIError as wrapped:
                 error = wrapped.orig
                 assert isinstance(error, Exception)
                 can_resume = self._query.ordered or not self._position
-                if retry == _RETRIES or not (can_resume and database.may_pass(error)):
+                if retry == _RETRIES or not (can_resume and database.is_retryable(error)):
                     raise InputError(
                         f"cannot read from the {database.address}: {reason_of(error)}",
                         detail=f"statement: {self._query.sql}\nparameters: {self._parameters}",
@@ -126,7 +126,7 @@ class _PartReader(SplitReader[QuerySplit]):
                 self.close()
         raise AssertionError("unreachable")
 
-    def _ask(self) -> None:
+    def _execute_query(self) -> None:
         """Execute the query and skip the rows that were already read."""
         engine, fetch_size = self._query.database.engine, self._query.fetch_size
         # `yield_per` fetches rows in batches. Without it, some drivers load the entire result

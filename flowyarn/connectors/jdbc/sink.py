@@ -15,7 +15,7 @@ from flowyarn.common.typeinfo import (
 )
 from flowyarn.connectors.jdbc.database import (
     Database,
-    closed_quietly,
+    close_quietly,
     reason_of,
 )
 from flowyarn.connectors.jdbc.options import (
@@ -186,7 +186,9 @@ class JdbcSink(Sink):
             return None
         return JdbcCommitter(self._database, self._exactly_once.get_max_commit_attempts())
 
-    def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
+    def clean_up(
+        self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
+    ) -> None:
         """Roll back prepared transactions that belong to no checkpoint, to release their locks.
 
         Checkpointed transactions are already committed at this point, so the remaining prepared
@@ -195,7 +197,7 @@ class JdbcSink(Sink):
 
         Args:
             sink_id: The ID of this sink, from `SinkWriterContext`.
-            known: The committables and writer state in the last checkpoint.
+            checkpointed: The committables and writer state in the last checkpoint.
             is_later: A predicate that returns true for the attempt IDs of writers started after
                 this cleanup was requested. Their transactions are not rolled back.
         """
@@ -204,7 +206,7 @@ class JdbcSink(Sink):
             return
         # Restored transactions contain the previous job's sink name. Use it to find that job's
         # other transactions.
-        sinks = {entry.sink if isinstance(entry, Transaction) else entry for entry in known}
+        sinks = {entry.sink if isinstance(entry, Transaction) else entry for entry in checkpointed}
         sinks.add(sink_part(sink_id))
         transactions = transactions_of(self._database)
         try:
@@ -216,7 +218,7 @@ class JdbcSink(Sink):
             for transaction in orphaned:
                 transactions.end(cursor, transaction, commit=False)
                 logger.info("Rolled back a transaction name=%s", transaction)
-            closed_quietly(connection)
+            close_quietly(connection)
         except (OutputError, self._database.driver.Error, TransactionBusyError) as error:
             logger.warning(
                 "Cleanup failed; prepared transactions may still hold locks sinks=%s reason=%s",
@@ -269,5 +271,5 @@ class JdbcCommitter(Committer):
 
     def close(self) -> None:
         if self._connection is not None:
-            closed_quietly(self._connection)
+            close_quietly(self._connection)
         self._connection = None

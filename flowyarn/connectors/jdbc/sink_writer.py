@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, Final
 
-from flowyarn.connectors.jdbc.database import closed_quietly, reason_of
+from flowyarn.connectors.jdbc.database import close_quietly, reason_of
 from flowyarn.connectors.jdbc.options import JdbcExecutionOptions
 from flowyarn.connectors.jdbc.statement import Statement, Values
 from flowyarn.connectors.jdbc.transactions import (
@@ -31,10 +31,10 @@ _LOCKED: Final = (
 )
 
 #: The interval at which a writer checks whether its last transaction is committed, in ms.
-ASK_INTERVAL_MS: Final = 50
+COMMIT_POLL_INTERVAL_MS: Final = 50
 #: The maximum number of batches that a writer buffers while it waits for that commit. At this limit
 #: it resumes writing, and may block on rows that the last transaction has locked.
-HELD_BATCHES_MAX: Final = 20
+MAX_BUFFERED_BATCHES: Final = 20
 
 
 class BatchWriter(SinkWriter):
@@ -84,15 +84,15 @@ class BatchWriter(SinkWriter):
         """Close the connection, if any, and roll back its open transaction."""
         connection, self._connection = self._connection, None
         if connection is not None:
-            closed_quietly(connection)
+            close_quietly(connection)
 
-    def _explained(self, error: Exception, batch: list[Values]) -> FlowyarnError:
+    def _diagnose_error(self, error: Exception, batch: list[Values]) -> FlowyarnError:
         """Roll back and return a user-facing error, with the offending record if it is found."""
         self._disconnect()
         culprit = None
-        if not self._database.may_pass(error):
+        if not self._database.is_retryable(error):
             self._connection = self._database.connect()
-            culprit = self._statement.culprit(self._connection, batch)
+            culprit = self._statement.find_failing_record(self._connection, batch)
             self._disconnect()
         record, reason = culprit or (None, error)
         return self._statement.error(reason, record)
@@ -125,8 +125,8 @@ class JdbcWriter(BatchWriter):
             except Exception as error:  # a driver error or an unwritable value
                 if isinstance(error, FlowyarnError):
                     raise
-                if retry == self._retries or not self._database.may_pass(error):
-                    raise self._explained(error, batch) from error
+                if retry == self._retries or not self._database.is_retryable(error):
+                    raise self._diagnose_error(error, batch) from error
                 logger.warning("Failed to write a batch; retrying reason=%s", reason_of(error))
                 self._disconnect()
             self._sleep(retry)
@@ -189,27 +189,27 @@ class TransactionWriter(BatchWriter):
 
     def _connect(self) -> None:
         self._connection = self._database.connect()
-        with self._telling("begin a transaction"):
+        with self._translating_errors("begin a transaction"):
             self._transactions.open(self._connection.cursor())
 
     @contextmanager
-    def _telling(self, what: str) -> Iterator[None]:
+    def _translating_errors(self, action: str) -> Iterator[None]:
         """Convert driver errors to an `OutputError` that names the failed action."""
         try:
             yield
         except self._database.driver.Error as error:
             raise OutputError(
-                f"the {self._database.address} did not {what}: {reason_of(error)}"
+                f"the {self._database.address} did not {action}: {reason_of(error)}"
             ) from error
 
     def _may_send(self) -> bool:
         if self._open is not None or self._last is None:
             return True
-        if len(self._waiting) < HELD_BATCHES_MAX * self._size:
+        if len(self._waiting) < MAX_BUFFERED_BATCHES * self._size:
             now_ms = self._context.clock.monotonic_ms()
             if now_ms < self._ask_at_ms:
                 return False
-            self._ask_at_ms = now_ms + ASK_INTERVAL_MS
+            self._ask_at_ms = now_ms + COMMIT_POLL_INTERVAL_MS
             if self._is_prepared(self._last):
                 return False
         self._last = None
@@ -218,7 +218,7 @@ class TransactionWriter(BatchWriter):
     def _is_prepared(self, transaction: Transaction) -> bool:
         if self._connection is None:
             self._connect()
-        with self._telling("list its prepared transactions"):
+        with self._translating_errors("list its prepared transactions"):
             prepared = self._transactions.prepared(self._connection.cursor())
             self._connection.rollback()
         return str(transaction) in map(str, prepared)
@@ -229,7 +229,7 @@ class TransactionWriter(BatchWriter):
         try:
             self._statement.execute(self._connection.cursor(), batch)
         except Exception as error:  # a driver error or an unwritable value
-            output_error = self._explained(error, batch)
+            output_error = self._diagnose_error(error, batch)
             if is_lock_timeout(error):
                 output_error.hint = _LOCKED
             raise output_error from error
@@ -241,7 +241,7 @@ class TransactionWriter(BatchWriter):
         context = self._context
         branch = f"{context.attempt_id[:16]}-{context.subtask_index}-{self._count}"
         transaction = Transaction(sink_part(context.sink_id), branch)
-        with self._telling("begin a transaction"):
+        with self._translating_errors("begin a transaction"):
             self._transactions.begin(self._connection.cursor(), transaction)
         self._open = transaction
         self._count += 1
@@ -257,7 +257,7 @@ class TransactionWriter(BatchWriter):
         if self._open is None:
             return []
         transaction = replace(self._open, records=self._records)
-        with self._telling("prepare a transaction"):
+        with self._translating_errors("prepare a transaction"):
             prepared = self._transactions.prepare(self._connection.cursor(), transaction)
         self._disconnect()
         self._open, self._last = None, prepared

@@ -41,7 +41,7 @@ class Statement:
         input_type: TypeInformation | None = None,
     ) -> None:
         self.database = database
-        self._given = sql
+        self._original_sql = sql
         self.sql = with_placeholders(sql, database.engine.dialect.paramstyle)
         if database.kind == "postgresql":
             # psycopg logs warnings about consequences of errors that it raises anyway.
@@ -102,7 +102,7 @@ class Statement:
         subject = (
             "a record" if is_record_error or not isinstance(error, driver.Error) else "a statement"
         )
-        detail = f"statement: {shortened(self._given, 1000)}"
+        detail = f"statement: {shortened(self._original_sql, 1000)}"
         if record is not None:
             detail += f"\nrecord: {short(tuple(record))}"
         return OutputError(
@@ -110,7 +110,9 @@ class Statement:
             detail=detail,
         )
 
-    def culprit(self, connection: Any, batch: Sequence[Values]) -> tuple[Values, Exception] | None:
+    def find_failing_record(
+        self, connection: Any, batch: Sequence[Values]
+    ) -> tuple[Values, Exception] | None:
         """Return the first record that fails individually, and its error. Does not commit."""
         cursor = connection.cursor()
         for values in batch:

@@ -137,7 +137,7 @@ class JdbcTable(Connector):
     ) -> DataStream:
         quote = _quoting(table)
         columns = ", ".join([quote(field.name) for field in table.schema.physical_fields])
-        sql = f"SELECT {columns} FROM {_named(table)}"
+        sql = f"SELECT {columns} FROM {_quoted_table_name(table)}"
         builder = (
             JdbcSource.builder()
             .set_db_url(table.options["url"])
@@ -184,7 +184,8 @@ class JdbcTable(Connector):
             return rows.sink_to(JdbcSink.sink(*arguments))
         quote, names = _quoting(table), type_info.get_field_names()
         keys = [quote(key_name) for key_name in table.schema.primary_key]
-        delete = f"DELETE FROM {_named(table)} WHERE {' AND '.join([f'{key} = ?' for key in keys])}"
+        condition = " AND ".join([f"{key} = ?" for key in keys])
+        delete = f"DELETE FROM {_quoted_table_name(table)} WHERE {condition}"
         positions = [names.index(key_name) for key_name in table.schema.primary_key]
         return rows.sink_to(_ChangesSink(delete, positions, *arguments))
 
@@ -204,9 +205,9 @@ class _Lookup:
         self._retries = retries
         quote, fields = _quoting(table), table.schema.read_fields
         columns = ", ".join([quote(field.name) for field in fields])
-        self._sql = f"SELECT {columns} FROM {_named(table)} WHERE "
-        self._one = f"({' AND '.join([f'{quote(key)} = ?' for key in keys])})"
-        self._places = [[field.name for field in fields].index(key) for key in keys]
+        self._sql = f"SELECT {columns} FROM {_quoted_table_name(table)} WHERE "
+        self._key_condition = f"({' AND '.join([f'{quote(key)} = ?' for key in keys])})"
+        self._key_positions = [[field.name for field in fields].index(key) for key in keys]
         self._database = database
         self._type = record_type([field.data_type for field in fields])
 
@@ -220,18 +221,18 @@ class _Lookup:
 
         for retry in range(self._retries + 1):
             try:
-                return self._found(keys)
+                return self._query_rows(keys)
             except DBAPIError as wrapped:
                 error = wrapped.orig
                 assert isinstance(error, Exception)
-                if retry == self._retries or not self._database.may_pass(error):
+                if retry == self._retries or not self._database.is_retryable(error):
                     raise InputError(
                         f"cannot read from the {self._database.address}: {reason_of(error)}",
-                        detail=f"statement: {self._sql}{self._one}",
+                        detail=f"statement: {self._sql}{self._key_condition}",
                     ) from error
         raise AssertionError("unreachable")
 
-    def _found(
+    def _query_rows(
         self, keys: Sequence[tuple[Any, ...]]
     ) -> dict[tuple[Any, ...], list[tuple[Any, ...]]]:
         rows_by_key: dict[tuple[Any, ...], list[tuple[Any, ...]]] = {}
@@ -239,14 +240,14 @@ class _Lookup:
         with engine.connect() as connection:
             for start in range(0, len(keys), _KEYS_MAX):
                 key_chunk = keys[start : start + _KEYS_MAX]
-                sql = self._sql + " OR ".join([self._one] * len(key_chunk))
+                sql = self._sql + " OR ".join([self._key_condition] * len(key_chunk))
                 parameters = tuple([value for key in key_chunk for value in key])
                 result = connection.exec_driver_sql(
                     with_placeholders(sql, engine.dialect.paramstyle), parameters
                 )
                 query = Query(self._database, sql, self._type, None, 0, False)
                 for row in record_maker(query, list(result.keys()))(result.fetchall()):
-                    key = tuple([row[position] for position in self._places])
+                    key = tuple([row[position] for position in self._key_positions])
                     rows_by_key.setdefault(key, []).append(row)
         return rows_by_key
 
@@ -320,7 +321,7 @@ def _quoting(table: TableDescriptor) -> Callable[[str], str]:
     return lambda name: f"{quote_char}{name.replace(quote_char, quote_char * 2)}{quote_char}"
 
 
-def _named(table: TableDescriptor) -> str:
+def _quoted_table_name(table: TableDescriptor) -> str:
     """Return the quoted table name, which may be schema-qualified."""
     quote = _quoting(table)
     return ".".join([quote(part) for part in table.options["table-name"].split(".")])
@@ -331,7 +332,8 @@ def _statement(table: TableDescriptor, kind: RowTypeInfo) -> str:
     quote = _quoting(table)
     names, keys = kind.get_field_names(), table.schema.primary_key
     columns = ", ".join(map(quote, names))
-    sql = f"INSERT INTO {_named(table)} ({columns}) VALUES ({', '.join('?' * len(names))})"
+    placeholders = ", ".join("?" * len(names))
+    sql = f"INSERT INTO {_quoted_table_name(table)} ({columns}) VALUES ({placeholders})"
     if not keys:
         return sql
     changed = [quote(name) for name in names if name not in keys]

@@ -36,7 +36,7 @@ class DatabaseUrl(NamedTuple):
 Translation = Callable[[str], dict[str, Any]]
 
 
-def _nothing(value: str) -> dict[str, Any]:
+def _ignore_property(value: str) -> dict[str, Any]:
     """Ignore a property that is specific to the Java driver or already in effect."""
     return {}
 
@@ -99,7 +99,7 @@ _MYSQL: Final[dict[str, Translation]] = {
             "useUnicode",
             "zeroDateTimeBehavior",
         ),
-        _nothing,
+        _ignore_property,
     ),
 }
 
@@ -127,7 +127,7 @@ _POSTGRESQL: Final[dict[str, Translation]] = {
             "stringtype",
             "tcpKeepAlive",
         ),
-        _nothing,
+        _ignore_property,
     ),
 }
 

@@ -24,7 +24,7 @@ BUFFER_MESSAGES: Final = 100_000
 _CHUNK: Final = 1_000
 #: The defaults of the positional arguments of `Producer.produce` after the topic: value, key,
 #: partition, callback, on_delivery (`_Reports` receives all reports), timestamp, headers.
-_NOTHING: Final = (None, None, -1, None, None, 0, None)
+_PRODUCE_DEFAULTS: Final = (None, None, -1, None, None, 0, None)
 #: The maximum wait per client call, in seconds. Cancellation cannot interrupt such a call.
 _WAIT_S: Final = 0.05
 #: The timeout for broker responses when a writer starts, in seconds.
@@ -40,7 +40,7 @@ _DEFAULTS: Final = {
 _TIMEOUT_MS: Final = 120_000
 #: Settings that can conflict with idempotence. As in the Java client, idempotence is enabled by
 #: default, but not if the user sets any of these.
-_AGAINST_IDEMPOTENCE: Final = {
+_IDEMPOTENCE_CONFLICTS: Final = {
     "acks",
     "enable.idempotence",
     "max.in.flight",
@@ -65,7 +65,7 @@ class _Reports:
         if error is not None and self.failure is None:
             self.failure = error, message.topic() or ""
 
-    def broken(self, error: KafkaError) -> None:
+    def on_error(self, error: KafkaError) -> None:
         """Handle a connection error or a fatal producer error."""
         self._connection.on_error(error)
         if error.fatal() and self.failure is None:
@@ -84,7 +84,9 @@ class BufferedProducer:
     def __init__(
         self, settings: Mapping[str, Any], waiting: Callable[[], AbstractContextManager[None]]
     ) -> None:
-        idempotent = {} if settings.keys() & _AGAINST_IDEMPOTENCE else {"enable.idempotence": True}
+        idempotent = (
+            {} if settings.keys() & _IDEMPOTENCE_CONFLICTS else {"enable.idempotence": True}
+        )
         kbytes = settings.get("queue.buffering.max.kbytes")
         self._bytes_max = BUFFER_BYTES if kbytes is None else int(kbytes) << 10
         self._messages_max = int(settings.get("queue.buffering.max.messages", BUFFER_MESSAGES))
@@ -94,14 +96,14 @@ class BufferedProducer:
         self._sizes: deque[tuple[int, int]] = deque()
         self._size = 0
         self._count = 0
-        self._unheard = 0  # the number of messages sent since the last `poll`
+        self._sent_since_poll = 0  # the number of messages sent since the last `poll`
         self.topics: set[str] = set()
         self.sent = 0
         timeout_ms = min(_TIMEOUT_MS, int(settings.get("transaction.timeout.ms", _TIMEOUT_MS)))
         timeout = {"message.timeout.ms": timeout_ms}
         config = {**_DEFAULTS, **timeout, **idempotent, **settings, **_LIMITS}
         config |= {"delivery.report.only.error": True}
-        config |= {"on_delivery": self._reports.delivered, "error_cb": self._reports.broken}
+        config |= {"on_delivery": self._reports.delivered, "error_cb": self._reports.on_error}
         self._producer = make_client(Producer, config)
 
     def connect(self, topic: str | None) -> None:
@@ -123,21 +125,21 @@ class BufferedProducer:
         """
         metadata = self.with_retry(lambda: self._producer.list_topics(topic, 5.0)).topics[topic]
         if metadata.error is not None:
-            raise explained(metadata.error, topic)
+            raise to_output_error(metadata.error, topic)
         return sorted(metadata.partitions)
 
-    def with_retry(self, ask: Callable[[], T]) -> T:
+    def with_retry(self, send_request: Callable[[], T]) -> T:
         """Send a request to the brokers, retrying until they respond.
 
         Raises:
             OutputError: If the brokers reject the request or do not respond within a minute.
         """
         try:
-            return request(self._producer, self._connection, ask, START_TIMEOUT_S)
+            return request(self._producer, self._connection, send_request, START_TIMEOUT_S)
         except InputError as error:
             raise OutputError(error.message, detail=error.detail, hint=error.hint) from error
         except KafkaException as error:
-            raise explained(error.args[0], "") from error
+            raise to_output_error(error.args[0], "") from error
 
     def init_transactions(self) -> None:
         """Register this producer under the configured transactional ID.
@@ -172,7 +174,7 @@ class BufferedProducer:
             parts.pop()
         columns = [
             repeat(default) if part is None else part
-            for part, default in zip(parts, _NOTHING, strict=False)
+            for part, default in zip(parts, _PRODUCE_DEFAULTS, strict=False)
         ]
         calls = map(self._producer.produce, repeat(topic), *columns)
         total = 0
@@ -185,10 +187,10 @@ class BufferedProducer:
             try:
                 deque(islice(calls, len(chunk)), maxlen=0)
             except KafkaException as error:
-                raise explained(error.args[0], topic) from error
-        self._unheard += len(values)
+                raise to_output_error(error.args[0], topic) from error
+        self._sent_since_poll += len(values)
         # One `poll` costs as much as sending many messages, so do not poll for every batch.
-        if self._unheard >= _CHUNK:
+        if self._sent_since_poll >= _CHUNK:
             self.poll()
         return total
 
@@ -218,14 +220,14 @@ class BufferedProducer:
         Raises:
             OutputError: If a message could not be written.
         """
-        self._unheard = 0
+        self._sent_since_poll = 0
         self._producer.poll(0)
         self.check()
 
     def check(self) -> None:
         """Raise the first reported error, if any."""
         if self._reports.failure is not None:
-            raise explained(*self._reports.failure)
+            raise to_output_error(*self._reports.failure)
 
     def flush(self) -> None:
         """Block until the brokers have acknowledged all messages.
@@ -247,7 +249,7 @@ class BufferedProducer:
         self._producer.purge()
 
 
-def explained(error: KafkaError, topic: str) -> OutputError:
+def to_output_error(error: KafkaError, topic: str) -> OutputError:
     """Convert a client error to a user-facing error."""
     message = f"Kafka rejected a record for topic {topic}" if topic else "cannot write to Kafka"
     name = error.name()

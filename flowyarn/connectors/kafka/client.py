@@ -97,7 +97,7 @@ class Connection:
 
     def refused(self) -> bool:
         """Return whether authentication or TLS failed, so that a retry cannot succeed."""
-        return self.last is not None and self.last.name() in _REFUSALS
+        return self.last is not None and self.last.name() in _HANDSHAKE_ERRORS
 
     def failure(self, error: KafkaError) -> FlowyarnError:
         """Build the user-facing error for a failed connection to the cluster."""
@@ -123,10 +123,10 @@ class Connection:
         )
 
 
-_REFUSALS: Final = ("_AUTHENTICATION", "SASL_AUTHENTICATION_FAILED", "_SSL")
+_HANDSHAKE_ERRORS: Final = ("_AUTHENTICATION", "SASL_AUTHENTICATION_FAILED", "_SSL")
 
 #: Transient errors, after which a retry may succeed.
-_PASSING: Final = frozenset(
+_TRANSIENT_ERRORS: Final = frozenset(
     {
         "_TRANSPORT",
         "_TIMED_OUT",
@@ -150,20 +150,23 @@ _PASSING: Final = frozenset(
 )
 
 
-def is_passing(error: KafkaError) -> bool:
+def is_transient(error: KafkaError) -> bool:
     """Return whether an error is transient, so that a retry may succeed."""
-    return bool(error.name() in _PASSING or error.retriable())
+    return bool(error.name() in _TRANSIENT_ERRORS or error.retriable())
 
 
 def request(
-    admin: AdminClient, connection: Connection, ask: Callable[[], T], retry_timeout_s: float
+    admin: AdminClient,
+    connection: Connection,
+    send_request: Callable[[], T],
+    retry_timeout_s: float,
 ) -> T:
     """Send a request and return the response, retrying while the cluster is unreachable.
 
     Args:
-        admin: The client that `ask` uses.
+        admin: The client that `send_request` uses.
         connection: The tracker that receives the client's `error_cb` calls.
-        ask: Sends the request and waits for the response.
+        send_request: Sends the request and waits for the response.
         retry_timeout_s: The time limit for retries, in seconds.
 
     Raises:
@@ -175,11 +178,11 @@ def request(
     deadline = time.monotonic() + retry_timeout_s
     while True:
         try:
-            return ask()
+            return send_request()
         except KafkaException as raised:
             error = raised.args[0]
             admin.poll(0)  # runs callbacks, which pass connection errors to `on_error`
-            if not is_passing(error):
+            if not is_transient(error):
                 raise
             if connection.refused() or time.monotonic() > deadline:
                 raise connection.failure(error) from raised

@@ -12,7 +12,7 @@ from flowyarn.connectors.kafka.offsets import (
     KafkaOffsetsInitializer,
 )
 from flowyarn.connectors.kafka.partitions import Subscription
-from flowyarn.connectors.kafka.properties import text_of
+from flowyarn.connectors.kafka.properties import format_property_value
 from flowyarn.connectors.kafka.records import ValueOnly
 from flowyarn.connectors.kafka.source import KafkaSource
 from flowyarn.datastream.source_functions import SourceFunction
@@ -50,7 +50,9 @@ class FlinkKafkaConsumerBase(SourceFunction):
         require_client()
         self._topics = (topics,) if isinstance(topics, str) else tuple(topics)
         self._schema = deserialization_schema
-        self._properties = {name: text_of(value) for name, value in properties.items()}
+        self._properties = {
+            name: format_property_value(value) for name, value in properties.items()
+        }
         reset = self._properties.pop("auto.offset.reset", "latest")
         if reset not in _RESET:
             raise ConfigurationError(
@@ -69,7 +71,9 @@ class FlinkKafkaConsumerBase(SourceFunction):
             commit_on_checkpoints: Whether to commit offsets when a checkpoint completes. Enabled by
                 default.
         """
-        self._properties["commit.offsets.on.checkpoint"] = text_of(commit_on_checkpoints)
+        self._properties["commit.offsets.on.checkpoint"] = format_property_value(
+            commit_on_checkpoints
+        )
         return self
 
     def set_start_from_earliest(self) -> FlinkKafkaConsumerBase:

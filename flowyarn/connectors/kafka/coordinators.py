@@ -63,7 +63,7 @@ def _kafka() -> Any:
 
 
 #: Timeouts for kafka-python. With its defaults (30 s), it is slow to detect a broker restart.
-_TIMES: Final = {
+_TIMEOUTS: Final = {
     "request_timeout_ms": 5_000,
     "bootstrap_timeout_ms": 3_000,
     "reconnect_backoff_max_ms": 500,
@@ -96,7 +96,7 @@ def client_options(settings: Mapping[str, Any]) -> dict[str, Any]:
     Raises:
         ConfigurationError: If a security setting has no equivalent in kafka-python.
     """
-    options: dict[str, Any] = dict(_TIMES)
+    options: dict[str, Any] = dict(_TIMEOUTS)
     for key, value in settings.items():
         if key in _NAMES:
             options[_NAMES[key]] = value
@@ -139,7 +139,7 @@ class KafkaCoordinators:
             producer_epoch=transaction.epoch,
             committed=True,
         )
-        return self._answer(transaction.id, request)
+        return self._send_request(transaction.id, request)
 
     def take(self, transactional_id: str, timeout_ms: int) -> int:
         """Take over a transactional ID, aborting its open transaction and fencing its producer."""
@@ -149,9 +149,9 @@ class KafkaCoordinators:
             producer_id=-1,
             producer_epoch=-1,
         )
-        return self._answer(transactional_id, request)
+        return self._send_request(transactional_id, request)
 
-    def _answer(self, transactional_id: str, request: Any) -> int:
+    def _send_request(self, transactional_id: str, request: Any) -> int:
         coordinator_type = _kafka().protocol.metadata.CoordinatorType.TRANSACTION
 
         async def send(admin: Any) -> Any:

@@ -84,7 +84,7 @@ class Fetcher(threading.Thread):
     Attributes:
         committed: The offsets committed to the group so far, by topic and partition.
         commits_succeeded, commits_failed: The numbers of successful and failed offset commits.
-        ends: The end offset of each partition, updated by `look_at_ends`.
+        ends: The end offset of each partition, updated by `refresh_end_offsets`.
     """
 
     def __init__(self, settings: ReaderSettings, wake: Callable[[], None]) -> None:
@@ -112,7 +112,7 @@ class Fetcher(threading.Thread):
         self.committed: dict[tuple[str, int], int] = {}
         self.ends: dict[tuple[str, int], int] = {}
         self.commits_succeeded = self.commits_failed = 0
-        self._orders: deque[Callable[[], Any]] = deque()
+        self._commands: deque[Callable[[], Any]] = deque()
         #: Whether the thread is using the consumer, and waiting for a message. If not, the task's
         #: thread may use it.
         self._waits = False
@@ -133,22 +133,23 @@ class Fetcher(threading.Thread):
             self._error = error
             self._wake()
         finally:
-            self._obey()
+            self._run_commands()
             self._consumer.close()  # also sends offsets that are still to be committed
 
     def _wait(self) -> None:
         """Wait for one message, running queued commands in the meantime."""
         while not self._stopped:
             message = self._consumer.poll(FETCH_TIMEOUT_S)
-            self._obey()
+            self._run_commands()
             if message is not None:
                 self._awaited = message
                 self._waits = False
                 self._wake()
                 return
 
-    def poll(self, most: int) -> list[Message] | None:
-        """Return up to `most` messages from any partitions, or `None` if none are available.
+    def poll(self, max_messages: int) -> list[Message] | None:
+        """Return up to `max_messages` messages from any partitions, or `None` if none are
+        available.
 
         If the fetcher thread failed, raise its error.
         """
@@ -156,55 +157,55 @@ class Fetcher(threading.Thread):
             raise self._error
         if self._waits:
             return None
-        self._obey()
-        most = min(most, self._count)
+        self._run_commands()
+        max_messages = min(max_messages, self._count)
         awaited, self._awaited = self._awaited, None
         if awaited is not None:
-            return [awaited, *self._take(most - 1)]
-        messages = self._take(most)
+            return [awaited, *self._take(max_messages - 1)]
+        messages = self._take(max_messages)
         if not messages:
             self._waits = True
             self._begin_to_wait.release()
             return None
         return messages
 
-    def _take(self, most: int) -> list[Message]:
+    def _take(self, max_messages: int) -> list[Message]:
         """Return prefetched messages only. With a timeout, the client would wait for a full
         batch.
         """
-        return self._consumer.consume(most, 0) if most else []
+        return self._consumer.consume(max_messages, 0) if max_messages else []
 
-    def _order(self, order: Callable[[], Any]) -> None:
-        self._orders.append(order)
+    def _submit_command(self, command: Callable[[], Any]) -> None:
+        self._commands.append(command)
         if not self._waits:
-            self._obey()
+            self._run_commands()
 
-    def _obey(self) -> None:
+    def _run_commands(self) -> None:
         """Run the queued commands. Only the thread that owns the consumer may call this method."""
-        while self._orders:
-            self._orders.popleft()()
+        while self._commands:
+            self._commands.popleft()()
 
     def assign(self, partitions: Sequence[tuple[str, int, int]]) -> None:
         """Start fetching additional partitions, each specified as (topic, partition, offset)."""
         native_partitions = _native(partitions)
-        self._order(lambda: self._consumer.incremental_assign(native_partitions))
+        self._submit_command(lambda: self._consumer.incremental_assign(native_partitions))
 
     def unassign(self, partition: tuple[str, int]) -> None:
         """Stop fetching a partition."""
         native_partitions = _native([partition])
-        self._order(lambda: self._consumer.incremental_unassign(native_partitions))
+        self._submit_command(lambda: self._consumer.incremental_unassign(native_partitions))
 
     def pause(self, partitions: Sequence[tuple[str, int]], paused: bool) -> None:
         """Pause or resume fetching from partitions."""
         native_partitions = _native(partitions)
         change = self._consumer.pause if paused else self._consumer.resume
-        self._order(lambda: change(native_partitions))
+        self._submit_command(lambda: change(native_partitions))
 
     def commit(self, offsets: Mapping[tuple[str, int], int]) -> None:
         """Commit offsets to the group, if there is one."""
         if self._has_group and offsets:
             native_offsets = _native([(*key, offset) for key, offset in offsets.items()])
-            self._order(lambda: self._commit(native_offsets))
+            self._submit_command(lambda: self._commit(native_offsets))
 
     def _commit(self, offsets: list[TopicPartition]) -> None:
         from confluent_kafka import KafkaException
@@ -227,12 +228,12 @@ class Fetcher(threading.Thread):
             {(partition.topic, partition.partition): partition.offset for partition in partitions}
         )
 
-    def look_at_ends(self, partitions: Sequence[tuple[str, int]]) -> None:
+    def refresh_end_offsets(self, partitions: Sequence[tuple[str, int]]) -> None:
         """Request an update of `ends`, which may happen asynchronously."""
         native_partitions = _native(partitions)
-        self._order(lambda: self._look(native_partitions))
+        self._submit_command(lambda: self._update_end_offsets(native_partitions))
 
-    def _look(self, partitions: list[TopicPartition]) -> None:
+    def _update_end_offsets(self, partitions: list[TopicPartition]) -> None:
         from confluent_kafka import KafkaException
 
         for partition in partitions:

@@ -102,31 +102,33 @@ class Cluster:
             },
         )
 
-    def partitions(self, wanted: Subscription) -> set[KafkaTopicPartition]:
+    def partitions(self, subscription: Subscription) -> set[KafkaTopicPartition]:
         """Return the current partitions of a subscription.
 
         Raises:
             InputError: If a named topic or partition does not exist, or access is denied.
         """
-        if wanted.pattern is not None:
+        if subscription.pattern is not None:
             ask = partial(self._admin.list_topics, timeout=REQUEST_TIMEOUT_S)
-            topics = self._ask("its topics", ask).topics
+            topics = self._request("its topics", ask).topics
             return {
                 KafkaTopicPartition(name, number)
                 for name, topic in topics.items()
-                if wanted.has(name)
+                if subscription.has(name)
                 for number in topic.partitions
             }
-        names = wanted.topics or sorted({partition.topic for partition in wanted.partitions})
+        names = subscription.topics or sorted(
+            {partition.topic for partition in subscription.partitions}
+        )
         partitions = {partition for name in names for partition in self._partitions_of(name)}
-        if wanted.topics:
+        if subscription.topics:
             return partitions
-        if missing := wanted.partitions - partitions:
+        if missing := subscription.partitions - partitions:
             raise InputError(
                 f"cannot find partition {', '.join(map(str, sorted(missing)))} in Kafka at "
                 f"{self._connection.address}"
             )
-        return set(wanted.partitions)
+        return set(subscription.partitions)
 
     def _partitions_of(self, name: str) -> list[KafkaTopicPartition]:
         from confluent_kafka import KafkaException
@@ -137,7 +139,7 @@ class Cluster:
                 raise KafkaException(topic.error)
             return [KafkaTopicPartition(name, number) for number in topic.partitions]
 
-        return self._ask(f"topic {name}", ask)
+        return self._request(f"topic {name}", ask)
 
     # ----------------------------------------------------------------- the offset retriever
 
@@ -175,7 +177,7 @@ class Cluster:
             )
             return list(futures[self._group].result().topic_partitions)
 
-        results = self._ask(f"group {self._group}", ask)
+        results = self._request(f"group {self._group}", ask)
         return {
             KafkaTopicPartition(result.topic, result.partition): result.offset
             for result in results
@@ -202,36 +204,36 @@ class Cluster:
                 for partition, future in futures.items()
             }
 
-        return self._ask(f"offsets of {', '.join(map(str, sorted(partitions)))}", ask)
+        return self._request(f"offsets of {', '.join(map(str, sorted(partitions)))}", ask)
 
-    def _ask(self, what: str, ask: Callable[[], T]) -> T:
+    def _request(self, subject: str, send_request: Callable[[], T]) -> T:
         """Send a request with retries and return the response.
 
         Raises:
-            InputError: If the cluster is unreachable or returns an error. `what` names the
+            InputError: If the cluster is unreachable or returns an error. `subject` names the
                 requested object in the message.
         """
         from confluent_kafka import KafkaException
 
         address = self._connection.address
         try:
-            return request(self._admin, self._connection, ask, self._retry_timeout_s)
+            return request(self._admin, self._connection, send_request, self._retry_timeout_s)
         except KafkaException as raised:
             error = raised.args[0]
             if error.name() == "UNKNOWN_TOPIC_OR_PART":
                 missing = InputError(
-                    f"cannot find {what} in Kafka at {address}",
+                    f"cannot find {subject} in Kafka at {address}",
                     hint="check its name, or create it before the job starts",
                 )
                 missing.persists = True  # brokers that have just started may not know the topic yet
                 raise missing from raised
             if error.name() in _ACLS:
                 raise InputError(
-                    f"Kafka at {address} does not allow this user to read {what}",
+                    f"Kafka at {address} does not allow this user to read {subject}",
                     hint=f"the user needs the ACL: {_ACLS[error.name()]}",
                 ) from raised
             raise InputError(
-                f"Kafka at {address} returned an error for {what}", detail=error.str()
+                f"Kafka at {address} returned an error for {subject}", detail=error.str()
             ) from raised
 
 
@@ -251,14 +253,15 @@ class EnumeratorState(NamedTuple):
     """The checkpointed state of the enumerator.
 
     Attributes:
-        known: All partitions discovered so far, whether assigned to readers or in `waiting`.
+        discovered: All partitions discovered so far, whether assigned to readers or in `waiting`.
         waiting: The splits whose reader has not registered yet.
-        begun: Whether the initial discovery is complete. Partitions discovered later count as new.
+        initial_discovery_done: Whether the initial discovery is complete. Partitions discovered
+            later count as new.
     """
 
-    known: frozenset[KafkaTopicPartition]
+    discovered: frozenset[KafkaTopicPartition]
     waiting: tuple[KafkaPartitionSplit, ...]
-    begun: bool
+    initial_discovery_done: bool
 
 
 class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
@@ -266,7 +269,7 @@ class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
 
     Args:
         connect: Creates the cluster connection. Called on a background thread.
-        wanted: The topics or partitions to read.
+        subscription: The topics or partitions to read.
         starting: The starting offsets of the initial partitions. Partitions discovered later start
             at their earliest offset.
         stopping: The stopping offsets.
@@ -277,7 +280,7 @@ class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
         self,
         context: SplitEnumeratorContext,
         connect: Any,
-        wanted: Subscription,
+        subscription: Subscription,
         starting: KafkaOffsetsInitializer,
         stopping: KafkaOffsetsInitializer | None,
         interval_ms: int | None,
@@ -286,30 +289,36 @@ class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
         self._context = context
         self._connect = connect
         self._cluster: Cluster | None = None
-        self._wanted = wanted
+        self._subscription = subscription
         self._starting = starting
         self._stopping = stopping
         self._interval_ms = interval_ms
         discovered, waiting, initial_discovery_done = restored or EnumeratorState(
             frozenset(), (), False
         )
-        self._known = discovered  # replaced, never changed in place, since another thread reads it
+        self._discovered = (
+            discovered  # replaced, never changed in place, since another thread reads it
+        )
         self._waiting = list(waiting)
-        self._begun = initial_discovery_done
+        self._initial_discovery_done = initial_discovery_done
 
     def start(self) -> None:
-        if not self._begun or self._interval_ms is not None:
-            self._context.call_async(self._look, self._on_found, period_ms=self._interval_ms)
+        if not self._initial_discovery_done or self._interval_ms is not None:
+            self._context.call_async(
+                self._discover_splits, self._on_discovered, period_ms=self._interval_ms
+            )
 
-    def _look(self) -> list[KafkaPartitionSplit]:
+    def _discover_splits(self) -> list[KafkaPartitionSplit]:
         """Return splits for newly discovered partitions. Runs on a background thread."""
         if self._cluster is None:
             self._cluster = self._connect()
         cluster = self._cluster
-        new = sorted(cluster.partitions(self._wanted) - self._known)
+        new = sorted(cluster.partitions(self._subscription) - self._discovered)
         if not new:
             return []
-        starting = KafkaOffsetsInitializer.earliest() if self._begun else self._starting
+        starting = (
+            KafkaOffsetsInitializer.earliest() if self._initial_discovery_done else self._starting
+        )
         stops = {} if self._stopping is None else self._stopping.resolve(new, cluster)
         starts = starting.resolve(new, cluster)
         return [
@@ -319,28 +328,30 @@ class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
             for partition in new
         ]
 
-    def _on_found(self, found: list[KafkaPartitionSplit], error: BaseException | None) -> None:
+    def _on_discovered(
+        self, splits: list[KafkaPartitionSplit], error: BaseException | None
+    ) -> None:
         if error is not None:
-            if not self._begun:
+            if not self._initial_discovery_done:
                 raise error
             # Readers continue with their partitions meanwhile, and wait if the whole cluster is
             # unavailable.
-            logger.warning("Cannot discover new partitions of %s: %s", self._wanted, error)
+            logger.warning("Cannot discover new partitions of %s: %s", self._subscription, error)
             return
-        if not self._begun and not found:
-            logger.warning("No partitions found for %s yet", self._wanted)
-        self._begun = True
-        self._known |= {KafkaTopicPartition(split.topic, split.partition) for split in found}
-        for split in found:
+        if not self._initial_discovery_done and not splits:
+            logger.warning("No partitions found for %s yet", self._subscription)
+        self._initial_discovery_done = True
+        self._discovered |= {KafkaTopicPartition(split.topic, split.partition) for split in splits}
+        for split in splits:
             logger.info("Reading %s from offset %d", split.split_id, split.offset)
         # Skip partitions whose stopping offset is not after their starting offset.
         self._waiting += [
-            split for split in found if split.stop is None or split.offset < split.stop
+            split for split in splits if split.stop is None or split.offset < split.stop
         ]
         for subtask_index in self._context.registered_readers():
-            self._serve(subtask_index)
+            self._assign_pending_splits(subtask_index)
 
-    def _serve(self, subtask_index: int) -> None:
+    def _assign_pending_splits(self, subtask_index: int) -> None:
         """Assign a reader its pending splits, and notify it if no more splits can follow."""
         rest = []
         for split in self._waiting:
@@ -349,11 +360,15 @@ class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
             else:
                 rest.append(split)
         self._waiting = rest
-        if self._begun and self._stopping is not None and self._interval_ms is None:
+        if (
+            self._initial_discovery_done
+            and self._stopping is not None
+            and self._interval_ms is None
+        ):
             self._context.signal_no_more_splits(subtask_index)
 
     def add_reader(self, subtask_index: int) -> None:
-        self._serve(subtask_index)
+        self._assign_pending_splits(subtask_index)
 
     def handle_split_request(self, subtask_index: int) -> None:
         """Raise an error, because Kafka readers receive their splits without requesting them."""
@@ -361,7 +376,7 @@ class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
 
     def snapshot_state(self, checkpoint_id: int) -> EnumeratorState:
         """Return the discovered partitions and the unassigned splits."""
-        return EnumeratorState(self._known, tuple(self._waiting), self._begun)
+        return EnumeratorState(self._discovered, tuple(self._waiting), self._initial_discovery_done)
 
 
 def owner(split: KafkaPartitionSplit, parallelism: int) -> int:

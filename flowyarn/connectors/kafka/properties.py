@@ -27,7 +27,7 @@ _RENAMED: Final = {
 }
 
 #: Properties that are ignored because flowyarn, like Flink, sets them itself.
-_WITHOUT_EFFECT: Final = frozenset(
+_IGNORED_PROPERTIES: Final = frozenset(
     {
         "key.deserializer",
         "value.deserializer",
@@ -41,7 +41,7 @@ _WITHOUT_EFFECT: Final = frozenset(
 _NO_JAVA: Final = "remove the property: it names a Java class, and flowyarn does not use a JVM"
 
 #: Java properties without a librdkafka equivalent -> hint for the user.
-_REFUSED: Final = {
+_UNSUPPORTED_PROPERTIES: Final = {
     "config.providers": _NO_JAVA,
     "interceptor.classes": _NO_JAVA,
     "metric.reporters": _NO_JAVA,
@@ -90,13 +90,15 @@ def client_properties(properties: Mapping[str, Any], *, drop: Iterable[str] = ()
         ConfigurationError: If a property has no equivalent or has an invalid value.
     """
     user_properties = {
-        name: text_of(value) for name, value in properties.items() if name not in {*drop}
+        name: format_property_value(value)
+        for name, value in properties.items()
+        if name not in {*drop}
     }
     settings: dict[str, str] = {}
     for name, value in user_properties.items():
-        if name in _REFUSED:
-            raise _refused(name, _REFUSED[name])
-        if name in _STORES or name == "sasl.jaas.config" or name in _WITHOUT_EFFECT:
+        if name in _UNSUPPORTED_PROPERTIES:
+            raise _unsupported_property_error(name, _UNSUPPORTED_PROPERTIES[name])
+        if name in _STORES or name == "sasl.jaas.config" or name in _IGNORED_PROPERTIES:
             continue
         settings[_RENAMED.get(name, name)] = value
     settings.update(_stores(user_properties))
@@ -120,48 +122,48 @@ def client_properties(properties: Mapping[str, Any], *, drop: Iterable[str] = ()
     return settings
 
 
-def text_of(value: Any) -> str:
+def format_property_value(value: Any) -> str:
     """Format a property value for Kafka clients, for example `True` as `true`."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _refused(name: str, hint: str) -> ConfigurationError:
+def _unsupported_property_error(name: str, hint: str) -> ConfigurationError:
     return ConfigurationError(f"the Kafka property {name} is not supported", hint=hint)
 
 
-def _stores(given: Mapping[str, str]) -> dict[str, str]:
+def _stores(properties: Mapping[str, str]) -> dict[str, str]:
     """Translate truststore (PEM) and keystore (PEM or PKCS12) properties, rejecting JKS."""
     settings = {}
-    truststore_path = given.get("ssl.truststore.location")
+    truststore_path = properties.get("ssl.truststore.location")
     if truststore_path is not None:
-        if _kind(given, "truststore") != "PEM":
-            raise _refused(
+        if _store_type(properties, "truststore") != "PEM":
+            raise _unsupported_property_error(
                 "ssl.truststore.location with a Java key store",
                 _TO_PEM.format(path=truststore_path),
             )
         settings["ssl.ca.location"] = truststore_path
-    keystore_path = given.get("ssl.keystore.location")
+    keystore_path = properties.get("ssl.keystore.location")
     if keystore_path is None:
         return settings
-    store_type = _kind(given, "keystore")
+    store_type = _store_type(properties, "keystore")
     if store_type == "PEM":
         settings["ssl.certificate.location"] = settings["ssl.key.location"] = keystore_path
     elif store_type == "PKCS12":
         settings["ssl.keystore.location"] = keystore_path
-        settings["ssl.keystore.password"] = given.get("ssl.keystore.password", "")
+        settings["ssl.keystore.password"] = properties.get("ssl.keystore.password", "")
     else:
-        raise _refused(
+        raise _unsupported_property_error(
             "ssl.keystore.location with a Java key store", _TO_PKCS12.format(path=keystore_path)
         )
     return settings
 
 
-def _kind(given: Mapping[str, str], store: str) -> str:
+def _store_type(properties: Mapping[str, str], store: str) -> str:
     """Return the configured store type, or infer PEM, PKCS12 or JKS from the file extension."""
-    store_type = given.get(f"ssl.{store}.type")
+    store_type = properties.get(f"ssl.{store}.type")
     if store_type is not None:
         return store_type.upper()
-    extension = given[f"ssl.{store}.location"].rpartition(".")[2].lower()
+    extension = properties[f"ssl.{store}.location"].rpartition(".")[2].lower()
     return {"pem": "PEM", "crt": "PEM", "p12": "PKCS12", "pfx": "PKCS12"}.get(extension, "JKS")
 
 
@@ -177,17 +179,17 @@ def _login(text: str) -> dict[str, str]:
             raise ConfigurationError("sasl.jaas.config must specify both username and password")
         return {"sasl.username": options["username"], "sasl.password": options["password"]}
     if module == "Krb5LoginModule":
-        return _ticket(options)
-    raise _refused(
+        return _kerberos_properties(options)
+    raise _unsupported_property_error(
         f"sasl.jaas.config with {module or 'no login module'}",
         "use PlainLoginModule, ScramLoginModule or Krb5LoginModule",
     )
 
 
-def _ticket(options: Mapping[str, str]) -> dict[str, str]:
+def _kerberos_properties(options: Mapping[str, str]) -> dict[str, str]:
     """Translate the JAAS options of `Krb5LoginModule` to librdkafka properties."""
     if "ticketCache" in options:
-        raise _refused(
+        raise _unsupported_property_error(
             "sasl.jaas.config with ticketCache",
             "remove ticketCache and set KRB5CCNAME in the job's environment, or specify a keyTab",
         )

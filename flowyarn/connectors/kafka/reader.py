@@ -18,7 +18,7 @@ from dataclasses import replace
 from itertools import groupby
 from typing import TYPE_CHECKING, Any
 
-from flowyarn.connectors.kafka.client import is_passing
+from flowyarn.connectors.kafka.client import is_transient
 from flowyarn.connectors.kafka.fetcher import Fetcher, ReaderSettings
 from flowyarn.connectors.kafka.partitions import KafkaPartitionSplit
 from flowyarn.connectors.kafka.records import (
@@ -124,7 +124,7 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
         self._decoder = Decoder(schema, settings.skips_unreadable, context.columns_wanted)
         self._partitions: dict[tuple[str, int], _Partition] = {}
         # Set while the reader has a single partition, so that messages need no grouping.
-        self._only: tuple[str, int] | None = None
+        self._single_partition: tuple[str, int] | None = None
         #: Queue of the partitions that have messages to emit or have ended.
         self._ready: deque[_Partition] = deque()
         self._no_more_splits = False
@@ -147,21 +147,21 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
     def add_splits(self, splits: Sequence[KafkaPartitionSplit]) -> None:
         for split in splits:
             key = split.topic, split.partition
-            self._only = None if self._partitions or self._finished else key
+            self._single_partition = None if self._partitions or self._finished else key
             self._partitions[key] = _Partition(split)
-            self._report(self._partitions[key])
+            self._register_partition_metrics(self._partitions[key])
         self._fetcher.assign([(split.topic, split.partition, split.offset) for split in splits])
 
-    def _report(self, one: _Partition) -> None:
+    def _register_partition_metrics(self, partition_state: _Partition) -> None:
         """Register Flink's offset gauges for a partition."""
-        topic, partition = one.key
+        topic, partition = partition_state.key
         group = self._metrics.add_group("topic", topic).add_group("partition", str(partition))
-        group.gauge("currentOffset", lambda: one.offset - 1)
-        group.gauge("committedOffset", lambda: self._fetcher.committed.get(one.key, -1))
+        group.gauge("currentOffset", lambda: partition_state.offset - 1)
+        group.gauge("committedOffset", lambda: self._fetcher.committed.get(partition_state.key, -1))
 
     def _pending(self) -> int:
         """Return the number of records not yet emitted, based on the last known end offsets."""
-        self._fetcher.look_at_ends(list(self._partitions))
+        self._fetcher.refresh_end_offsets(list(self._partitions))
         count = 0
         for key, partition in self._partitions.items():
             unfetched = self._fetcher.ends.get(key, 0) - partition.fetched
@@ -214,8 +214,8 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
             errors = [entry for entry in messages if entry.error() is not None]
             messages = [entry for entry in messages if entry.error() is None]
         groups: dict[tuple[str, int], list[Message]] = {}
-        if self._only is not None:
-            groups = {self._only: messages} if messages else {}
+        if self._single_partition is not None:
+            groups = {self._single_partition: messages} if messages else {}
         else:
             # Messages of a partition are contiguous. `groupby` finds these runs without executing
             # Python code per message.
@@ -239,15 +239,17 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
                 partition.end_at(message.offset())
                 self._make_ready(partition)
             return
-        if is_passing(error) or error.name() == "GROUP_AUTHORIZATION_FAILED":
+        if is_transient(error) or error.name() == "GROUP_AUTHORIZATION_FAILED":
             # Reading requires no permissions on the group. Only offset commits fail without them.
             logger.warning("Kafka: %s", error.str())
             return
         raise self._failure(error, partition, message)
 
-    def _failure(self, error: KafkaError, one: _Partition | None, message: Message) -> InputError:
-        if error.name() == "_AUTO_OFFSET_RESET" and one is not None:
-            split = one.split
+    def _failure(
+        self, error: KafkaError, partition: _Partition | None, message: Message
+    ) -> InputError:
+        if error.name() == "_AUTO_OFFSET_RESET" and partition is not None:
+            split = partition.split
             first, end = self._fetcher.bounds(split.topic, split.partition)
             lost = f": {first - split.offset:,} records are lost" if first > split.offset else ""
             return InputError(
@@ -269,44 +271,46 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
             f"{place} can no longer be read: {error.str()}", hint=hints.get(error.name())
         )
 
-    def _make_ready(self, one: _Partition) -> None:
-        if one not in self._ready and (one.next < len(one.messages) or one.ended):
-            self._ready.append(one)
+    def _make_ready(self, partition: _Partition) -> None:
+        if partition not in self._ready and (
+            partition.next < len(partition.messages) or partition.ended
+        ):
+            self._ready.append(partition)
 
-    def _take(self, one: _Partition, max_rows: int) -> SplitBatch | InputStatus:
+    def _take(self, partition: _Partition, max_rows: int) -> SplitBatch | InputStatus:
         """Emit the next batch of a partition, marking the split as finished after its last
         message.
         """
-        if one.next == 0 and one.messages:
-            one.columns = self._decoder.columns(one.messages)
-        if one.columns is not None and not self._context.rows_wanted:
-            max_rows = len(one.messages)
-        messages = one.messages[one.next : one.next + max_rows]
+        if partition.next == 0 and partition.messages:
+            partition.columns = self._decoder.columns(partition.messages)
+        if partition.columns is not None and not self._context.rows_wanted:
+            max_rows = len(partition.messages)
+        messages = partition.messages[partition.next : partition.next + max_rows]
         batch = side = None
         if messages:
-            if one.columns is not None:
-                batch = one.columns.slice(one.next, len(messages))
+            if partition.columns is not None:
+                batch = partition.columns.slice(partition.next, len(messages))
             else:
                 batch, unreadable = self._decoder.batch(messages)
                 if unreadable:
-                    side = self._leave_out(unreadable)
-            one.next += len(messages)
-            one.offset = messages[-1].offset() + 1
-        split_id = one.split_id
-        if one.next < len(one.messages):
+                    side = self._skip_failures(unreadable)
+            partition.next += len(messages)
+            partition.offset = messages[-1].offset() + 1
+        split_id = partition.split_id
+        if partition.next < len(partition.messages):
             return SplitBatch(split_id, batch, side=side)
         self._ready.popleft()
-        one.settle()
-        if one.ended:
-            del self._partitions[one.key]
-            self._finished[one.key] = one.offset
-            self._fetcher.unassign(one.key)
+        partition.settle()
+        if partition.ended:
+            del self._partitions[partition.key]
+            self._finished[partition.key] = partition.offset
+            self._fetcher.unassign(partition.key)
             return SplitBatch(split_id, batch, finished=True, side=side)
         if batch is None and side is None:
             return InputStatus.MORE_AVAILABLE
         return SplitBatch(split_id, batch, side=side)
 
-    def _leave_out(
+    def _skip_failures(
         self, unreadable: list[DeserializationFailure]
     ) -> tuple[str, RecordBatch] | None:
         """Count deserialization failures and return their side output batch, if configured."""

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 #: Errors that are not caused by a malformed message.
-_NOT_THE_MESSAGE: Final = (ConfigurationError, ServiceError)
+_NON_DATA_ERRORS: Final = (ConfigurationError, ServiceError)
 
 
 class KafkaRecord(NamedTuple):
@@ -231,7 +231,7 @@ class Decoder:
         unreadable: list[DeserializationFailure] = []
         try:
             rows = self._rows(messages)
-        except _NOT_THE_MESSAGE:
+        except _NON_DATA_ERRORS:
             raise
         except Exception as error:  # a schema may be user code
             if not self._tolerant:
@@ -256,7 +256,7 @@ class Decoder:
         record = record_of(message)
         try:
             return self._schema.deserialize(record)
-        except _NOT_THE_MESSAGE:
+        except _NON_DATA_ERRORS:
             raise
         except Exception as error:
             reason = str(error) if isinstance(error, FlowyarnError) else repr(error)

@@ -43,8 +43,10 @@ class ReducingUpsertSink(Sink):
     def check_job(self, configuration: Mapping[str, str]) -> None:
         self._inner.check_job(configuration)
 
-    def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
-        self._inner.clean_up(sink_id, known, is_later)
+    def clean_up(
+        self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
+    ) -> None:
+        self._inner.clean_up(sink_id, checkpointed, is_later)
 
 
 class _Writer(SinkWriter):
@@ -64,7 +66,7 @@ class _Writer(SinkWriter):
         self._latest: dict[tuple[Any, ...], tuple[Any, int]] = {}
         self._watermark = NO_TIMESTAMP
         self._written_ms = context.clock.now_ms()
-        context.call_later(interval_ms, self._look)
+        context.call_later(interval_ms, self._flush_if_due)
         self.prepare_commit = inner.prepare_commit  # type: ignore[method-assign]
         self.snapshot_state = inner.snapshot_state  # type: ignore[method-assign]
         self.close = inner.close  # type: ignore[method-assign]
@@ -85,14 +87,14 @@ class _Writer(SinkWriter):
             rows = RecordBatch([row for row, _ in latest], None, times)
             self._inner.write_batch(rows, self._watermark)
 
-    def _look(self) -> None:
+    def _flush_if_due(self) -> None:
         """Flush the buffer if the flush interval has elapsed, and schedule the next check."""
         due_ms = self._written_ms + self._interval_ms
         now_ms = self._context.clock.now_ms()
         if due_ms <= now_ms:
             self._write()
             due_ms = now_ms + self._interval_ms
-        self._context.call_later(due_ms - now_ms, self._look)
+        self._context.call_later(due_ms - now_ms, self._flush_if_due)
 
     def write_watermark(self, timestamp_ms: int) -> None:
         self._inner.write_watermark(timestamp_ms)

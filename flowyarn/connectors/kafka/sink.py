@@ -160,7 +160,9 @@ class KafkaSink(Sink, SupportsPreprocessing):
         """Return a transaction committer, or None if the sink is not exactly-once."""
         return KafkaCommitter(self._client(), self._ignore_lost) if self.two_phase else None
 
-    def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
+    def clean_up(
+        self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
+    ) -> None:
         """Abort transactions that belong to no checkpoint, because they would block consumers.
 
         Checkpointed transactions have already been committed, so the open transactions are
@@ -169,7 +171,7 @@ class KafkaSink(Sink, SupportsPreprocessing):
 
         Args:
             sink_id: The ID of this sink, as in `SinkWriterContext`.
-            known: The committables and writer state of the last checkpoint. Not used.
+            checkpointed: The committables and writer state of the last checkpoint. Not used.
             is_later: A callable that returns true for the ID of an attempt that started after this
                 cleanup was requested. Transactions of such attempts are not aborted.
         """

@@ -31,7 +31,7 @@ from flowyarn.io.base import SinkWriter, SinkWriterContext
 from flowyarn.records.batch import RecordBatch
 
 #: The interval at which the writer checks for errors, even when idle, in milliseconds.
-LOOK_INTERVAL_MS: Final = 1_000
+ERROR_CHECK_INTERVAL_MS: Final = 1_000
 #: The maximum age of a cached partition list in milliseconds (Java's `metadata.max.age.ms`).
 PARTITIONS_AGE_MS: Final = 300_000
 #: The flush timeout in seconds when a job without checkpointing is canceled.
@@ -51,7 +51,7 @@ class _Sender:
         self._schema = schema
         self._partitioner = schema.partitioner
         self._clock = context.clock
-        self._known: dict[str, tuple[int, list[int]]] = {}
+        self._partition_cache: dict[str, tuple[int, list[int]]] = {}
         self._records = context.metric_group.counter("numRecordsSend")
         self._bytes = context.metric_group.counter("numBytesSend")
         schema.open()
@@ -62,24 +62,24 @@ class _Sender:
         """Serialize a batch to Kafka messages, grouped by topic."""
         return self._schema.messages(batch.rows(), batch.timestamps)
 
-    def send(self, outlet: BufferedProducer, all_messages: Sequence[Messages]) -> None:
+    def send(self, producer: BufferedProducer, all_messages: Sequence[Messages]) -> None:
         """Send messages, in order."""
         for messages in all_messages:
             target_partitions = None
             if self._partitioner is not None:
-                target_partitions = self._choose(self._partitioner, outlet, messages)
-            self._bytes.inc(outlet.send(messages, target_partitions))
+                target_partitions = self._select_partitions(self._partitioner, producer, messages)
+            self._bytes.inc(producer.send(messages, target_partitions))
             self._records.inc(len(messages.values))
 
-    def _choose(
-        self, partitioner: KafkaPartitioner, outlet: BufferedProducer, messages: Messages
+    def _select_partitions(
+        self, partitioner: KafkaPartitioner, producer: BufferedProducer, messages: Messages
     ) -> list[int]:
         """Return the partition that the partitioner selects for each message."""
         topic, now_ms = messages.topic, self._clock.now_ms()
-        fetched_at_ms, partitions = self._known.get(topic, (0, []))
+        fetched_at_ms, partitions = self._partition_cache.get(topic, (0, []))
         if not partitions or now_ms - fetched_at_ms > PARTITIONS_AGE_MS:
-            partitions = outlet.partitions(topic)
-            self._known[topic] = now_ms, partitions
+            partitions = producer.partitions(topic)
+            self._partition_cache[topic] = now_ms, partitions
         target_partitions = [
             partitioner.partition(row, _as_bytes(key), _as_bytes(value) or b"", topic, partitions)
             for row, key, value in zip(
@@ -113,27 +113,27 @@ class KafkaWriter(SinkWriter):
         self._context = context
         self._flushes = flushes
         self._sender = _Sender(schema, context)
-        self._outlet = BufferedProducer(settings, context.user_code)
-        self._outlet.connect(schema.topic)
-        context.call_later(LOOK_INTERVAL_MS, self._look)
+        self._producer = BufferedProducer(settings, context.user_code)
+        self._producer.connect(schema.topic)
+        context.call_later(ERROR_CHECK_INTERVAL_MS, self._check_for_errors)
 
-    def _look(self) -> None:
-        self._outlet.poll()
-        self._context.call_later(LOOK_INTERVAL_MS, self._look)
+    def _check_for_errors(self) -> None:
+        self._producer.poll()
+        self._context.call_later(ERROR_CHECK_INTERVAL_MS, self._check_for_errors)
 
     def write_batch(self, batch: RecordBatch, watermark: int) -> None:
-        self._sender.send(self._outlet, self._sender.messages(batch))
+        self._sender.send(self._producer, self._sender.messages(batch))
 
     def flush(self, end_of_input: bool) -> None:
         """Wait for all records to be delivered, if the guarantee or the end of input requires
         it.
         """
         if self._flushes or end_of_input:
-            self._outlet.flush()
+            self._producer.flush()
 
     def close(self) -> None:
         """Discard in-flight records, after a brief flush if checkpointing is disabled."""
-        self._outlet.close(0.0 if self._context.checkpointed else LAST_FLUSH_S)
+        self._producer.close(0.0 if self._context.checkpointed else LAST_FLUSH_S)
 
 
 @dataclass(frozen=True)
@@ -142,7 +142,7 @@ class InitializedProducer:
 
     id: str
     generation: int
-    outlet: BufferedProducer
+    producer: BufferedProducer
 
 
 class ProducerFactory:
@@ -175,14 +175,14 @@ class ProducerFactory:
         self._make = make
         self._client = client
         self._timeout_ms = timeout_ms
-        self._made = 0
+        self._id_count = 0
         self._used: deque[str] = deque()
-        self._choosing = threading.Lock()  # guards the selection of a transactional ID
-        self._coming = [self._begin()]
+        self._id_lock = threading.Lock()  # guards the selection of a transactional ID
+        self._pending_producers = [self._begin()]
         self._ahead = 0
         self._late = False
 
-    def use_again(self, transactional_id: str) -> None:
+    def recycle_id(self, transactional_id: str) -> None:
         """Mark a transactional ID for reuse once its transaction is committed."""
         self._used.append(transactional_id)
 
@@ -193,32 +193,32 @@ class ProducerFactory:
             FlowyarnError: If the producer could not be created.
         """
         self._late = self._late or not self.is_ready()
-        done, _ = wait(self._coming, timeout_s, FIRST_COMPLETED)
+        done, _ = wait(self._pending_producers, timeout_s, FIRST_COMPLETED)
         if not done:
             return None
         ready = done.pop()
-        self._coming.remove(ready)
+        self._pending_producers.remove(ready)
         # Create one more producer in advance after each miss. The first producer is always late, so
         # the minimum is one.
         self._ahead = min(max(self._ahead + self._late, 1), AHEAD_MAX)
         self._late = False
-        while len(self._coming) < self._ahead:
-            self._coming.append(self._begin())
+        while len(self._pending_producers) < self._ahead:
+            self._pending_producers.append(self._begin())
         return ready.result()
 
     def is_ready(self) -> bool:
         """Return whether `take` would return without blocking."""
-        return any(future.done() for future in self._coming)
+        return any(future.done() for future in self._pending_producers)
 
     def check(self) -> None:
         """Raise any error from producer creation, so that an idle writer also fails."""
-        for future in self._coming:
+        for future in self._pending_producers:
             if future.done():
                 future.result()
 
     def close(self) -> None:
         """Close the client as each pending producer creation finishes."""
-        for future in self._coming:
+        for future in self._pending_producers:
             future.add_done_callback(lambda _: self._client.close())
 
     def _begin(self) -> Future[InitializedProducer]:
@@ -234,7 +234,7 @@ class ProducerFactory:
         return future
 
     def _next(self) -> InitializedProducer:
-        with self._choosing:
+        with self._id_lock:
             name, generation = self._free_id()
         producer = self._make(name, timeout_of(generation, self._timeout_ms))
         return InitializedProducer(name, generation, producer)
@@ -246,12 +246,12 @@ class ProducerFactory:
             if state is not None and state.committed:
                 return self._used.popleft(), (state.generation + 1) % GENERATIONS
             self._used.rotate(-1)  # this ID may never be free, so try another one next time
-        name = self._name(self._made)
-        if self._made == 1:
+        name = self._name(self._id_count)
+        if self._id_count == 1:
             # The first request loads kafka-python, which is slow. Send it now, while no record is
             # waiting.
             self._client.describe(name)
-        self._made += 1
+        self._id_count += 1
         return name, 0
 
 
@@ -280,19 +280,19 @@ class TransactionWriter(SinkWriter):
         def name(number: int) -> str:
             return name_of(prefix, operator, attempt, context.subtask_index, number)
 
-        self._maker = ProducerFactory(name, make, client, timeout_ms)
+        self._producer_factory = ProducerFactory(name, make, client, timeout_ms)
         self._open: InitializedProducer | None = None
         #: Messages buffered until the next producer is ready, and their size in bytes.
         self._early: list[Messages] = []
         self._early_bytes = 0
         self._flushed: list[Transaction] = []
-        context.call_later(LOOK_INTERVAL_MS, self._look)
+        context.call_later(ERROR_CHECK_INTERVAL_MS, self._check_for_errors)
 
-    def _look(self) -> None:
+    def _check_for_errors(self) -> None:
         if self._open is not None:
-            self._open.outlet.poll()
-        self._maker.check()
-        self._context.call_later(LOOK_INTERVAL_MS, self._look)
+            self._open.producer.poll()
+        self._producer_factory.check()
+        self._context.call_later(ERROR_CHECK_INTERVAL_MS, self._check_for_errors)
 
     def write_batch(self, batch: RecordBatch, watermark: int) -> None:
         """Send the records in the open transaction or in a new transaction.
@@ -304,26 +304,26 @@ class TransactionWriter(SinkWriter):
             return  # Kafka does not commit empty transactions
         messages = self._sender.messages(batch)
         if self._open is not None:
-            self._sender.send(self._open.outlet, messages)
+            self._sender.send(self._open.producer, messages)
             return
         self._early += messages
         self._early_bytes += sum(
             len(value or b"") for message in messages for value in message.values
         )
-        if self._maker.is_ready() or self._early_bytes > EARLY_BYTES_MAX:
+        if self._producer_factory.is_ready() or self._early_bytes > EARLY_BYTES_MAX:
             self._begin()
 
     def _begin(self) -> None:
         """Begin a transaction and send the buffered messages."""
         self._open = self._wait_for_next()
-        self._open.outlet.begin_transaction()
+        self._open.producer.begin_transaction()
         early, self._early, self._early_bytes = self._early, [], 0
-        self._sender.send(self._open.outlet, early)
+        self._sender.send(self._open.producer, early)
 
     def _wait_for_next(self) -> InitializedProducer:
         while True:
             with self._context.user_code():
-                prepared = self._maker.take(WAIT_S)
+                prepared = self._producer_factory.take(WAIT_S)
             if prepared is not None:
                 return prepared
 
@@ -334,14 +334,14 @@ class TransactionWriter(SinkWriter):
         if self._open is None:
             return
         written = self._open
-        written.outlet.flush()
+        written.producer.flush()
         # The committer now owns the transaction. The producer must neither write to it nor end it.
         self._flushed.append(self._identity(written))
         self._open = None
-        self._maker.use_again(written.id)
+        self._producer_factory.recycle_id(written.id)
 
     def _identity(self, written: InitializedProducer) -> Transaction:
-        topics = tuple(sorted(written.outlet.topics))
+        topics = tuple(sorted(written.producer.topics))
         try:
             with self._context.user_code():
                 state = self._client.describe(written.id)
@@ -363,7 +363,7 @@ class TransactionWriter(SinkWriter):
             epoch=state.epoch,
             generation=written.generation,
             topics=topics,
-            records=written.outlet.sent,
+            records=written.producer.sent,
         )
 
     def prepare_commit(self) -> list[Any]:
@@ -373,5 +373,5 @@ class TransactionWriter(SinkWriter):
     def close(self) -> None:
         """Close the producer. `Sink.clean_up` aborts a transaction that is still open."""
         if self._open is not None:
-            self._open.outlet.close()
-        self._maker.close()
+            self._open.producer.close()
+        self._producer_factory.close()

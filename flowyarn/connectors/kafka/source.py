@@ -24,7 +24,7 @@ from flowyarn.connectors.kafka.partitions import (
     KafkaPartitionSplit,
     Subscription,
 )
-from flowyarn.connectors.kafka.properties import client_properties, text_of
+from flowyarn.connectors.kafka.properties import client_properties, format_property_value
 from flowyarn.connectors.kafka.reader import KafkaReader
 from flowyarn.connectors.kafka.records import (
     KafkaRecordDeserializationSchema,
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
 
 #: Properties that the source handles itself, with the defaults of Flink or the Java client.
-_OWN: Final = {
+_SOURCE_PROPERTY_DEFAULTS: Final = {
     "auto.commit.interval.ms": "5000",
     "auto.offset.reset": "",  # determined by the offsets initializer
     "client.id.prefix": "",
@@ -112,7 +112,9 @@ class KafkaSource(Source):
         skips_unreadable: bool = False,
         unreadable_tag: str | None = None,
     ) -> None:
-        source_properties = {name: properties.get(name, value) for name, value in _OWN.items()}
+        source_properties = {
+            name: properties.get(name, value) for name, value in _SOURCE_PROPERTY_DEFAULTS.items()
+        }
         self.boundedness = boundedness
         self._subscription = subscription
         self._schema = schema
@@ -121,7 +123,7 @@ class KafkaSource(Source):
         self._stops: Mapping[str, int] = {}  # split ID -> stopping offset
         self._skips_unreadable = skips_unreadable
         self._unreadable_tag = unreadable_tag
-        self._properties = client_properties(properties, drop=_OWN)
+        self._properties = client_properties(properties, drop=_SOURCE_PROPERTY_DEFAULTS)
         # This is librdkafka's default, whereas the Java client uses read_uncommitted. See
         # differences.md.
         self._properties.setdefault("isolation.level", "read_committed")
@@ -227,9 +229,12 @@ class KafkaSource(Source):
             replace(split, stop=self._stops.get(split.split_id, split.stop)) for split in splits
         ]
 
-    def _client_properties(self, who: str) -> dict[str, str]:
+    def _client_properties(self, client_id_suffix: str) -> dict[str, str]:
         prefix = self._client_id_prefix
-        return {**self._properties, **({"client.id": f"{prefix}-{who}"} if prefix else {})}
+        return {
+            **self._properties,
+            **({"client.id": f"{prefix}-{client_id_suffix}"} if prefix else {}),
+        }
 
     def get_produced_type(self) -> TypeInformation:
         return self._schema.get_produced_type()
@@ -476,7 +481,7 @@ class KafkaSourceBuilder:
             key: The property name of the Java client or of librdkafka.
             value: The property value.
         """
-        self._properties[key] = text_of(value)
+        self._properties[key] = format_property_value(value)
         return self
 
     def set_properties(self, props: Mapping[str, Any]) -> KafkaSourceBuilder:
@@ -521,5 +526,5 @@ class KafkaSourceBuilder:
         )
 
 
-def _missing(what: str, call: str) -> ConfigurationError:
-    return ConfigurationError(f"a Kafka source has no {what}", hint=f"call {call}")
+def _missing(setting: str, call: str) -> ConfigurationError:
+    return ConfigurationError(f"a Kafka source has no {setting}", hint=f"call {call}")

@@ -58,7 +58,7 @@ _GUARANTEES: Final = {
     "at-least-once": DeliveryGuarantee.AT_LEAST_ONCE,
     "exactly-once": DeliveryGuarantee.EXACTLY_ONCE,
 }
-_OF_BOTH: Final = (
+_COMMON_OPTIONS: Final = (
     "topic",
     "properties.",
     "key.format",
@@ -82,7 +82,7 @@ class KafkaTable(Connector):
     name = "kafka"
     side_effect_free = True
     options: Collection[str] = (
-        *_OF_BOTH,
+        *_COMMON_OPTIONS,
         "topic-pattern",
         "format",
         "key.fields",
@@ -141,22 +141,22 @@ class KafkaTable(Connector):
     def _value_format(self, table: TableDescriptor) -> FormatDescriptor:
         return table.format_of(self._value_option(table))
 
-    def _tells_changes(self, table: TableDescriptor) -> bool:
-        return formats.message_format(self._value_format(table)).tells_changes
+    def _has_changelog_format(self, table: TableDescriptor) -> bool:
+        return formats.message_format(self._value_format(table)).is_changelog
 
-    def gives_changes(self, table: TableDescriptor) -> bool:
-        return self._tells_changes(table)
+    def emits_changes(self, table: TableDescriptor) -> bool:
+        return self._has_changelog_format(table)
 
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
         """Accept all row kinds with a changelog format, otherwise only inserts."""
         return (
-            SinkChangelogMode.REPLACED if self.gives_changes(table) else SinkChangelogMode.INSERTS
+            SinkChangelogMode.REPLACED if self.emits_changes(table) else SinkChangelogMode.INSERTS
         )
 
-    def between_times(self, table: TableDescriptor) -> str | None:
+    def date_time_separator(self, table: TableDescriptor) -> str | None:
         """Return the value format's separator between date and time, if it has one."""
         form = self._value_format(table)
-        return formats.message_format(form).between_times(form.options)
+        return formats.message_format(form).date_time_separator(form.options)
 
     # ------------------------------------------------------------------------------------ keys
 
@@ -213,7 +213,7 @@ class KafkaTable(Connector):
     def _deserialized(self, builder: Any, table: TableDescriptor) -> Any:
         form = self._value_format(table)
         keys = self._key_fields(table)
-        if self._tells_changes(table) and (keys or table.schema.metadata):
+        if self._has_changelog_format(table) and (keys or table.schema.metadata):
             raise SqlError(f"format {form.format} does not support key fields or metadata columns")
         values = self._value_fields(table, keys)
         schema = _reading(form, values)
@@ -224,7 +224,7 @@ class KafkaTable(Connector):
             columns = self._key_columns(table, keys)
             key_schema = _reading(table.format_of("key.format"), columns)
         return builder.set_deserializer(
-            _WholeMessage(table, key_schema, keys, schema, [field.name for field in values])
+            _RecordDeserializer(table, key_schema, keys, schema, [field.name for field in values])
         )
 
     def _start(self, table: TableDescriptor) -> KafkaOffsetsInitializer:
@@ -268,7 +268,7 @@ class KafkaTable(Connector):
                 "sink.partitioner = 'round-robin' requires messages without keys",
                 hint="remove the option to write messages with the same key to the same partition",
             )
-        if partitioner_name == "round-robin" and self.gives_changes(table):
+        if partitioner_name == "round-robin" and self.emits_changes(table):
             raise SqlError("sink.partitioner = 'round-robin' would reorder the changes of a row")
         return (
             FixedPartitioner()
@@ -280,13 +280,13 @@ class KafkaTable(Connector):
         """Return whether this is a keyless changelog, which needs a fixed partition for
         ordering.
         """
-        return self.gives_changes(table) and not self._key_fields(table)
+        return self.emits_changes(table) and not self._key_fields(table)
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         if "topic" not in table.options:
             raise SqlError(f"table {name!r} is read-only because it has no 'topic' option")
         keys = self._key_fields(table)
-        if keys and self.gives_changes(table):
+        if keys and self.emits_changes(table):
             raise SqlError(f"format {self._value_format(table).format} does not support key fields")
         if any(not column.virtual for column in table.schema.metadata):
             raise SqlError(
@@ -320,15 +320,21 @@ class KafkaTable(Connector):
         topic = table.options["topic"]
         columns = self._value_fields(table, keys)
         value_names = [column.name for column in columns]
-        value_schema = _Chosen(
+        value_schema = _ProjectingSerializer(
             kind, value_names, columns, self._value_format(table), f"{topic}-value"
         )
         key_schema = None
         if keys:
             columns = self._key_columns(table, keys)
-            key_schema = _Chosen(kind, keys, columns, table.format_of("key.format"), f"{topic}-key")
+            key_schema = _ProjectingSerializer(
+                kind, keys, columns, table.format_of("key.format"), f"{topic}-key"
+            )
         partitioner = self._partitioner(table)
-        schema = KafkaRecordSerializationSchema if self._tells_changes(table) else _Written
+        schema = (
+            KafkaRecordSerializationSchema
+            if self._has_changelog_format(table)
+            else _TombstoneSerializer
+        )
         return schema(value_schema, topic, key_schema=key_schema, partitioner=partitioner)
 
 
@@ -336,9 +342,9 @@ class UpsertKafkaTable(KafkaTable):
     """The `upsert-kafka` connector. A message upserts its key's row, and a tombstone deletes it."""
 
     name = "upsert-kafka"
-    options = (*_OF_BOTH, *_BOUNDED, _MAX_ROWS, _INTERVAL)
+    options = (*_COMMON_OPTIONS, *_BOUNDED, _MAX_ROWS, _INTERVAL)
     required = ("topic", "properties.bootstrap.servers", "key.format", "value.format")
-    gives_latest_rows = True
+    emits_upserts = True
     _changes = False
 
     def check(self, table: TableDescriptor) -> None:
@@ -358,7 +364,7 @@ class UpsertKafkaTable(KafkaTable):
             raise SqlError(f"{_MAX_ROWS} and {_INTERVAL} must both be greater than 0, or both be 0")
         return max_rows, interval_ms
 
-    def gives_changes(self, table: TableDescriptor) -> bool:
+    def emits_changes(self, table: TableDescriptor) -> bool:
         return True
 
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
@@ -420,7 +426,7 @@ def _reading(form: FormatDescriptor, fields: Sequence[RowField]) -> Deserializat
     return formats.message_format(form).reading(form.options, fields)
 
 
-class _WholeMessage(KafkaRecordDeserializationSchema):
+class _RecordDeserializer(KafkaRecordDeserializationSchema):
     """Deserializer that builds a row from a message's value, key and metadata."""
 
     def __init__(
@@ -472,12 +478,12 @@ class _WholeMessage(KafkaRecordDeserializationSchema):
         return self._type
 
 
-class _Chosen(SerializationSchema):
+class _ProjectingSerializer(SerializationSchema):
     """Serializer that writes a subset of a row's fields in a given format.
 
     Args:
         kind: The type of the input rows.
-        chosen: The names of the input fields to serialize.
+        field_names: The names of the input fields to serialize.
         columns: The names and types of those fields in the message.
         form: The message format.
         subject: The default schema registry subject.
@@ -486,13 +492,13 @@ class _Chosen(SerializationSchema):
     def __init__(
         self,
         kind: RowTypeInfo,
-        chosen: Sequence[str],
+        field_names: Sequence[str],
         columns: Sequence[RowField],
         form: FormatDescriptor,
         subject: str,
     ) -> None:
         names, types = kind.get_field_names(), kind.get_field_types()
-        self._places = [names.index(name) for name in chosen]
+        self._places = [names.index(name) for name in field_names]
         written = [column.name for column in columns]
         row = Types.ROW_NAMED(written, [types[place] for place in self._places])
         self._schema = formats.message_format(form).writing(form.options, columns, row, subject)
@@ -526,7 +532,7 @@ class FixedPartitioner(KafkaPartitioner):
         return partitions[self._index % len(partitions)]
 
 
-class _Written(KafkaRecordSerializationSchema):
+class _TombstoneSerializer(KafkaRecordSerializationSchema):
     """Record serializer that writes DELETE and UPDATE_BEFORE rows as tombstones."""
 
     def _messages(

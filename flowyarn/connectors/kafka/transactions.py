@@ -50,7 +50,7 @@ DONE: Final = 0
 #: Error code: the ID's previous transaction is still completing.
 _BUSY: Final = 51
 #: Error codes: the transaction coordinator is starting or has moved to another broker.
-_ELSEWHERE: Final = (14, 15, 16)
+_COORDINATOR_ERRORS: Final = (14, 15, 16)
 #: Error codes that mean that no such transaction is open: INVALID_PRODUCER_EPOCH,
 #: INVALID_TXN_STATE, INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED, TRANSACTION_ABORTABLE.
 _NOT_OPEN: Final = (47, 48, 49, 90, 120)
@@ -169,14 +169,14 @@ class TransactionClient:
             OutputError: If the transaction was aborted and its records are lost, or if an ACL is
                 missing.
         """
-        answer = self._ask(lambda: self._coordinators.end(transaction))
+        answer = self._send_with_retry(lambda: self._coordinators.end(transaction))
         if answer == DONE:
             return
         if answer not in _NOT_OPEN:
-            raise _refused(answer, transaction.id)
+            raise _request_error(answer, transaction.id)
         state = self.describe(transaction.id)
         if state is None or (state.generation == transaction.generation and not state.committed):
-            raise _lost(transaction, answer, state)
+            raise _lost_transaction_error(transaction, answer, state)
         logger.info("Transaction was already committed id=%s", transaction.id)
 
     def describe(self, transactional_id: str) -> TransactionState | None:
@@ -211,22 +211,22 @@ class TransactionClient:
         return count
 
     def _clear(self, name: str, timeout_ms: int) -> None:
-        answer = self._ask(lambda: self._coordinators.take(name, timeout_ms))
+        answer = self._send_with_retry(lambda: self._coordinators.take(name, timeout_ms))
         if answer != DONE:
-            raise _refused(answer, name)
+            raise _request_error(answer, name)
 
     def close(self) -> None:
         """Close the connections."""
         self._coordinators.close()
 
-    def _ask(self, request: Callable[[], int]) -> int:
+    def _send_with_retry(self, request: Callable[[], int]) -> int:
         """Send a request, retrying on transient errors, and return Kafka's error code."""
 
         def ask() -> int:
             answer = request()
-            if answer in _ELSEWHERE:
+            if answer in _COORDINATOR_ERRORS:
                 self._coordinators.close()
-            if answer == _BUSY or answer in _ELSEWHERE:
+            if answer == _BUSY or answer in _COORDINATOR_ERRORS:
                 raise Unavailable(f"Kafka returned error code {answer}")
             return answer
 
@@ -237,7 +237,7 @@ class TransactionClient:
         return retry(call, Unavailable, backoff, sleep=self._sleep, now=self._now)
 
 
-def _refused(answer: int, name: str) -> OutputError:
+def _request_error(answer: int, name: str) -> OutputError:
     if answer == _NOT_AUTHORIZED:
         return OutputError(
             f"not authorized to end Kafka transaction {name}",
@@ -247,7 +247,9 @@ def _refused(answer: int, name: str) -> OutputError:
     return OutputError(f"cannot end transaction {name}: Kafka returned error code {answer}")
 
 
-def _lost(transaction: Transaction, answer: int, state: TransactionState | None) -> OutputError:
+def _lost_transaction_error(
+    transaction: Transaction, answer: int, state: TransactionState | None
+) -> OutputError:
     state_description = (
         "the transactional id is unknown"
         if state is None

@@ -69,17 +69,17 @@ def commits_of(files: Sequence[DataFile]) -> list[Sequence[DataFile]]:
     ]
 
 
-def not_committed(files: Sequence[DataFile], known: Collection[str]) -> list[DataFile]:
+def not_committed(files: Sequence[DataFile], table_paths: Collection[str]) -> list[DataFile]:
     """Return the uncommitted files when the table may have lost the sink's commit progress.
 
     Args:
         files: The sink's pending files.
-        known: The paths of the files currently in the table.
+        table_paths: The paths of the files currently in the table.
     """
     uncommitted: list[DataFile] = []
     written = [file for file in files if not isinstance(file, Replacement)]
     for file in written:
-        if file.path in known:
+        if file.path in table_paths:
             continue
         if fs.exists(file.path):
             uncommitted.append(file)
@@ -105,7 +105,7 @@ def remove_abandoned(
     table_directory: str,
     sink_id: str,
     committed_id: int,
-    known: Collection[str],
+    pending_paths: Collection[str],
     is_later: Callable[[str], bool],
 ) -> int:
     """Delete a sink's orphan files and return the number of files deleted.
@@ -114,7 +114,7 @@ def remove_abandoned(
         table_directory: The parent of the sink directories.
         sink_id: The ID of the sink.
         committed_id: The sink's last checkpoint committed to the table, or 0 if there is none.
-        known: The paths of files that may still be committed.
+        pending_paths: The paths of files that may still be committed.
         is_later: A predicate that is true for newer attempts, which are skipped (see
             `Sink.clean_up`).
     """
@@ -124,7 +124,7 @@ def remove_abandoned(
             continue
         for name in fs.names(fs.join(directory, attempt)):
             path = fs.join(directory, attempt, name)
-            if int(name.partition("-")[0]) >= committed_id and path not in known:
+            if int(name.partition("-")[0]) >= committed_id and path not in pending_paths:
                 fs.remove(path)
                 removed += 1
     return removed

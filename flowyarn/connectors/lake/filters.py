@@ -18,8 +18,8 @@ from flowyarn.table.table_descriptor import TableDescriptor
 #: The table option that contains the predicate string.
 FILTER: Final = "row-filter"
 _MIRRORED: Final = {"=": "=", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
-_WHOLE: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
-_TEXTS: Final = ("CHAR", "VARCHAR")
+_INTEGER_TYPES: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
+_STRING_TYPES: Final = ("CHAR", "VARCHAR")
 
 
 def narrowed(table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
@@ -38,15 +38,17 @@ def predicate(conditions: Iterable[Expression], fields: Sequence[RowField]) -> s
         conditions: The conditions that a row must all satisfy.
         fields: The columns that the conditions refer to.
     """
-    return " AND ".join([text for condition in conditions if (text := _text(condition, fields))])
+    return " AND ".join(
+        [text for condition in conditions if (text := _format_condition(condition, fields))]
+    )
 
 
-def _text(condition: Expression, fields: Sequence[RowField]) -> str:
+def _format_condition(condition: Expression, fields: Sequence[RowField]) -> str:
     if not isinstance(condition, Apply):
         return ""
     function, arguments = condition.function, condition.arguments
     if function in ("AND", "OR"):
-        parts = [_text(operand, fields) for operand in arguments]
+        parts = [_format_condition(operand, fields) for operand in arguments]
         if function == "OR" and not all(parts):
             return ""
         inner = f" {function} ".join([operand for operand in parts if operand])
@@ -77,9 +79,14 @@ def _comparison(
 def _literal(constant: Constant, field: RowField) -> str | None:
     """Format a constant as a literal, or return None if unsupported for the column's type."""
     value, name = constant.value, field.data_type.name
-    if name in _WHOLE and type(value) is int:
+    if name in _INTEGER_TYPES and type(value) is int:
         return str(value)
-    if name in _TEXTS and isinstance(value, str) and value.isprintable() and "\\" not in value:
+    if (
+        name in _STRING_TYPES
+        and isinstance(value, str)
+        and value.isprintable()
+        and "\\" not in value
+    ):
         return "'{}'".format(value.replace("'", "''"))
     if name == "DATE" and type(value) is datetime.date:
         return f"'{value.isoformat()}'"

@@ -35,8 +35,8 @@ class LakeSplit(FileSplit):
             file.
         columns: The name in the file or the Iceberg field ID of each column that the file
             identifies differently.
-        kept: The mask of rows that are not deleted, encoded by `packed`. Empty if no rows are
-            deleted.
+        live_bitmap: The mask of rows that are not deleted, encoded by `packed`. Empty if no rows
+            are deleted.
         earliest_ms: The lower bound of the table's `TimeColumn` in this file, or NO_TIMESTAMP if
             unknown.
         begins_commit: Whether this is the first split of a table commit.
@@ -44,13 +44,13 @@ class LakeSplit(FileSplit):
 
     constants: Mapping[str, Any] = field(default_factory=dict)
     columns: Mapping[str, str | int] = field(default_factory=dict)
-    kept: bytes = b""
+    live_bitmap: bytes = b""
     earliest_ms: int = NO_TIMESTAMP
     begins_commit: bool = False
 
     def deletions(self, schema: pa.Schema) -> Deletions | None:
         """Return the delete filter for a file with this schema, or None if no rows are deleted."""
-        return _Kept(self.kept) if self.kept else None
+        return _BitmapDeletions(self.live_bitmap) if self.live_bitmap else None
 
 
 class Deletions(ABC):
@@ -63,26 +63,26 @@ class Deletions(ABC):
     columns: Sequence[str] = ()
 
     @abstractmethod
-    def kept(self, batch: pa.RecordBatch, first: int) -> np.ndarray:
+    def keep_mask(self, batch: pa.RecordBatch, first: int) -> np.ndarray:
         """Return a mask of the rows not deleted. `first` is the batch's row offset in the file."""
 
 
-def packed(kept: np.ndarray) -> bytes:
+def packed(live_mask: np.ndarray) -> bytes:
     """Encode a boolean mask with one entry per row as a compressed bitmap for a split."""
     import numpy as np
 
-    return zlib.compress(np.packbits(kept).tobytes(), 1)
+    return zlib.compress(np.packbits(live_mask).tobytes(), 1)
 
 
-class _Kept(Deletions):
-    def __init__(self, kept: bytes) -> None:
+class _BitmapDeletions(Deletions):
+    def __init__(self, bitmap: bytes) -> None:
         import numpy as np
 
-        bits = np.frombuffer(zlib.decompress(kept), np.uint8)
-        self._kept = np.unpackbits(bits).astype(bool)
+        bits = np.frombuffer(zlib.decompress(bitmap), np.uint8)
+        self._live_mask = np.unpackbits(bits).astype(bool)
 
-    def kept(self, batch: pa.RecordBatch, first: int) -> np.ndarray:
-        return self._kept[first : first + batch.num_rows]
+    def keep_mask(self, batch: pa.RecordBatch, first: int) -> np.ndarray:
+        return self._live_mask[first : first + batch.num_rows]
 
 
 #: The Parquet field metadata key that contains the Iceberg field ID.
@@ -170,5 +170,5 @@ class _FileReader(ParquetReader):
         first = sum([file.metadata.row_group(before).num_rows for before in range(group)])
         read_columns = [*names, *[name for name in deletions.columns if name not in names]]
         for batch in super().batches(file, group, rows, read_columns):
-            yield batch.filter(pa.array(deletions.kept(batch, first)))
+            yield batch.filter(pa.array(deletions.keep_mask(batch, first)))
             first += batch.num_rows

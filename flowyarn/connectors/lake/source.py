@@ -155,22 +155,26 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         state = _State(*(restored or ()))
         self._seen = state.seen
         self._complete = state.is_complete
-        self._left = deque(state.left)
+        self._pending_splits = deque(state.left)
         #: The watermark reached by the files already read, and that value capped by the remaining
         #: files.
         self._reached_ms = state.reached_ms
         self._watermark_ms = NO_TIMESTAMP
         #: Readers waiting for a split, in request order -> the last watermark sent to each.
-        self._asking: dict[int, int] = {}
+        self._waiting_readers: dict[int, int] = {}
 
     def start(self) -> None:
         if not self._complete:
-            self._context.call_async(self._look, self._looked, period_ms=self._interval_ms)
+            self._context.call_async(
+                self._scan, self._handle_scan_result, period_ms=self._interval_ms
+            )
 
-    def _look(self) -> IncrementalScanResult:
+    def _scan(self) -> IncrementalScanResult:
         return self._history.since(self._seen)
 
-    def _looked(self, growth: IncrementalScanResult | None, error: BaseException | None) -> None:
+    def _handle_scan_result(
+        self, growth: IncrementalScanResult | None, error: BaseException | None
+    ) -> None:
         if error is not None:
             raise error
         assert growth is not None
@@ -181,9 +185,11 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         part_bytes = self._part_bytes or self._shared_bytes(growth)
         for commit in filter(None, commits):
             first, *others = [part for split in commit for part in _parts(split, part_bytes)]
-            self._left += [replace(first, begins_commit=True), *others]
+            self._pending_splits += [replace(first, begins_commit=True), *others]
         if self._by_time and any(commits):
-            self._left = deque(sorted(self._left, key=lambda split: split.earliest_ms))
+            self._pending_splits = deque(
+                sorted(self._pending_splits, key=lambda split: split.earliest_ms)
+            )
         self._complete = self._interval_ms is None
         self._serve()
 
@@ -195,15 +201,15 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         return split_bytes(sum([split.end for files in growth.commits for split in files]), readers)
 
     def _serve(self) -> None:
-        for reader in list(self._asking):
-            if self._advance() > self._asking[reader]:
-                self._asking[reader] = self._watermark_ms
+        for reader in list(self._waiting_readers):
+            if self._advance() > self._waiting_readers[reader]:
+                self._waiting_readers[reader] = self._watermark_ms
                 self._context.send_watermark(reader, self._watermark_ms)
-            if self._left:
-                del self._asking[reader]
-                self._context.assign_split(self._left.popleft(), reader)
+            if self._pending_splits:
+                del self._waiting_readers[reader]
+                self._context.assign_split(self._pending_splits.popleft(), reader)
             elif self._complete:
-                del self._asking[reader]
+                del self._waiting_readers[reader]
                 self._context.signal_no_more_splits(reader)
 
     def _advance(self) -> int:
@@ -211,17 +217,17 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         if self._context.batch:
             return NO_TIMESTAMP
         limit_ms = MAX_WATERMARK
-        if self._left and self._by_time:
-            limit_ms = self._left[0].earliest_ms - 1
+        if self._pending_splits and self._by_time:
+            limit_ms = self._pending_splits[0].earliest_ms - 1
             if not self._context.makes_watermarks:  # use only the files' time bounds, as Flink does
                 self._reached_ms = max(self._reached_ms, limit_ms)
-        elif self._left and not self._left[0].begins_commit:
+        elif self._pending_splits and not self._pending_splits[0].begins_commit:
             limit_ms = NO_TIMESTAMP
         self._watermark_ms = max(self._watermark_ms, min(self._reached_ms, limit_ms))
         return self._watermark_ms
 
     def handle_split_request(self, subtask_index: int) -> None:
-        self._asking[subtask_index] = NO_TIMESTAMP
+        self._waiting_readers[subtask_index] = NO_TIMESTAMP
         self._serve()
 
     def handle_split_watermark(self, timestamp_ms: int) -> None:
@@ -229,7 +235,9 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         self._serve()
 
     def snapshot_state(self, checkpoint_id: int) -> Any:
-        return tuple(_State(list(self._left), self._seen, self._complete, self._reached_ms))
+        return tuple(
+            _State(list(self._pending_splits), self._seen, self._complete, self._reached_ms)
+        )
 
 
 def _parts(split: LakeSplit, part_bytes: int | None) -> list[LakeSplit]:

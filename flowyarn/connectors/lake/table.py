@@ -9,7 +9,7 @@ from typing import Any, Final
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.connectors.lake.filters import narrowed
 from flowyarn.connectors.lake.source import LakeSource
-from flowyarn.connectors.lake.time_column import USUAL_UNIT, TimeColumn
+from flowyarn.connectors.lake.time_column import DEFAULT_UNIT, TimeColumn
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import ConfigurationError
 from flowyarn.table.connectors.base import Connector
@@ -88,7 +88,7 @@ def time_column(table: TableDescriptor) -> TimeColumn | None:
     name, unit = map(table.options.get, TIME_OPTIONS)
     if name is None and unit is not None:
         raise ConfigurationError(f"{TIME_OPTIONS[1]} has no effect without {TIME_OPTIONS[0]}")
-    option_column = None if name is None else TimeColumn(name, (unit or USUAL_UNIT).upper())
+    option_column = None if name is None else TimeColumn(name, (unit or DEFAULT_UNIT).upper())
     watermark = table.schema.watermark
     if watermark is None:
         return option_column

@@ -18,7 +18,7 @@ _UNITS: Final = {
     "DAYS": 86_400 * 10**9,
 }
 #: Flink's default.
-USUAL_UNIT: Final = "MICROSECONDS"
+DEFAULT_UNIT: Final = "MICROSECONDS"
 
 
 @dataclass(frozen=True)
@@ -34,7 +34,7 @@ class TimeColumn:
     """
 
     name: str
-    unit: str = USUAL_UNIT
+    unit: str = DEFAULT_UNIT
 
     def __post_init__(self) -> None:
         if self.unit not in _UNITS:

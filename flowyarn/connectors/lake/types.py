@@ -46,11 +46,11 @@ def arrow_schema(fields: Iterable[RowField]) -> pa.Schema:
     return pa.schema([_arrow_field(field.name, field.data_type) for field in fields])
 
 
-def missing_columns(row_type: RowType, there: Collection[str]) -> pa.Schema:
+def missing_columns(row_type: RowType, existing_names: Collection[str]) -> pa.Schema:
     """Return the columns missing from a table, as nullable because existing rows lack them."""
     import pyarrow as pa
 
-    new = arrow_schema([field for field in row_type.fields if field.name not in there])
+    new = arrow_schema([field for field in row_type.fields if field.name not in existing_names])
     return pa.schema([field.with_nullable(True) for field in new])
 
 
@@ -109,8 +109,8 @@ def data_type(kind: Any, field: pa.Field) -> DataType:
     """
     import pyarrow as pa
 
-    def inner(one: pa.Field) -> DataType:
-        return data_type(one.type, one)
+    def inner(child: pa.Field) -> DataType:
+        return data_type(child.type, child)
 
     sql_type: DataType | None = _FROM_ARROW.get(str(kind))
     if sql_type is None and pa.types.is_decimal(kind):

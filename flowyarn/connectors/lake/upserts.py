@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     import numpy as np
     import pyarrow as pa
 
-_GONE: Final = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
+_RETRACTION_KINDS: Final = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
 #: Number of buffered rows at which the buffer is deduplicated by key.
 _ROWS_MAX: Final = 1 << 16
 
@@ -49,8 +49,8 @@ class UpsertWriter(LakeWriter):
         deleted = np.zeros(len(batch), bool)
         if batch.has_rows:
             rows = batch.rows()
-            deleted[:] = [row.get_row_kind() in _GONE for row in rows]
-            batch = RecordBatch.from_rows(list(map(_as_new, rows)), type_info=batch.type_info)
+            deleted[:] = [row.get_row_kind() in _RETRACTION_KINDS for row in rows]
+            batch = RecordBatch.from_rows(list(map(_as_insert, rows)), type_info=batch.type_info)
         self._waiting.append((self.as_declared(batch, deleted), deleted))
         self._rows += len(batch)
         if self._rows >= self._limit:
@@ -88,7 +88,7 @@ def keyed(stream: Any, keys: Sequence[str]) -> Any:
     return stream.key_by(*[names.index(key) for key in keys])._plain()
 
 
-def _as_new(row: Row) -> Row:
+def _as_insert(row: Row) -> Row:
     """Return the row with row kind INSERT, because columnar batches cannot represent row kinds."""
     if row.get_row_kind() is RowKind.INSERT:
         return row

@@ -118,7 +118,7 @@ class _OpenFile:
         fs.remove(self.path)
 
 
-class _Kind(NamedTuple):
+class _FileKey(NamedTuple):
     """The partition and delete key columns shared by a file's rows (see `DataFile`)."""
 
     partition: tuple[Any, ...]
@@ -149,8 +149,8 @@ class LakeWriter(SinkWriter):
         #: next checkpoint.
         self._after = context.restored_checkpoint_id or 0
         self._count = 0
-        self._open: dict[_Kind, _OpenFile] = {}
-        self._closed: list[tuple[_Kind, _OpenFile, Any]] = []
+        self._open: dict[_FileKey, _OpenFile] = {}
+        self._closed: list[tuple[_FileKey, _OpenFile, Any]] = []
         check_columns(layout, self._type.get_field_names())
 
     def write_batch(self, batch: RecordBatch, watermark: int) -> None:
@@ -167,8 +167,8 @@ class LakeWriter(SinkWriter):
             stored: The columns to store in the files.
             keys: The key column IDs when writing equality deletes, otherwise empty.
         """
-        for partition, part in self._divided(rows, stored):
-            kind = _Kind(partition, keys)
+        for partition, part in self._split_by_partition(rows, stored):
+            kind = _FileKey(partition, keys)
             file = self._open.get(kind)
             if file is None:
                 path = fs.join(self._directory, file_name(self._after, self._count))
@@ -178,12 +178,12 @@ class LakeWriter(SinkWriter):
             if file.size >= self._layout.target_bytes:
                 self._finish(kind)
 
-    def as_declared(self, batch: RecordBatch, gone: np.ndarray | None = None) -> pa.RecordBatch:
+    def as_declared(self, batch: RecordBatch, deleted: np.ndarray | None = None) -> pa.RecordBatch:
         """Convert records to the table's schema.
 
         Args:
             batch: The records to convert.
-            gone: A mask of deletions. These rows may contain only a key and are exempt from NOT
+            deleted: A mask of deletions. These rows may contain only a key and are exempt from NOT
                 NULL checks.
 
         Raises:
@@ -202,8 +202,8 @@ class LakeWriter(SinkWriter):
             else:
                 array = pa.nulls(len(records), field.type)
             missing = not field.nullable and array.null_count and array.is_null()
-            if missing and gone is not None:
-                missing = pc.and_not(missing, pa.array(gone))
+            if missing and deleted is not None:
+                missing = pc.and_not(missing, pa.array(deleted))
             if missing and missing.true_count:
                 place = missing.index(True).as_py()
                 row = ", ".join(
@@ -216,7 +216,7 @@ class LakeWriter(SinkWriter):
             arrays.append(array)
         return pa.RecordBatch.from_arrays(arrays, schema=self._layout.schema)
 
-    def _divided(
+    def _split_by_partition(
         self, rows: pa.RecordBatch, schema: pa.Schema
     ) -> Iterator[tuple[tuple[Any, ...], pa.RecordBatch]]:
         """Yield each partition with its rows, preserving row order."""
@@ -234,7 +234,7 @@ class LakeWriter(SinkWriter):
             is_all = len(firsts) == 1
             yield partition, stored if is_all else stored.take(np.flatnonzero(numbers == number))
 
-    def _finish(self, kind: _Kind) -> None:
+    def _finish(self, kind: _FileKey) -> None:
         file = self._open.pop(kind)
         self._closed.append((kind, file, file.finish(self._context.checkpointed)))
 

@@ -95,7 +95,7 @@ class RedisWriter(SinkWriter):
                 attempt,
                 exceptions.RedisError,
                 Backoff(retry_timeout_s),
-                is_transient=_is_passing,
+                is_transient=_is_transient,
                 is_progress=lambda _: accepted > 0,
                 on_retry=lambda error: self._outages.warn(
                     "Cannot write to Redis at %s; retrying %d commands reason=%s",
@@ -105,7 +105,7 @@ class RedisWriter(SinkWriter):
                 ),
             )
         except exceptions.RedisError as error:
-            raise self._explained(error, commands[0]) from error
+            raise self._to_output_error(error, commands[0]) from error
 
     def _try(self, commands: Sequence[Command]) -> tuple[int, exceptions.RedisError | None]:
         """Send one pipeline and return the success count before the first error, and that error."""
@@ -122,7 +122,7 @@ class RedisWriter(SinkWriter):
                 return index, reply
         return len(commands), None
 
-    def _explained(self, error: exceptions.RedisError, command: Command) -> OutputError:
+    def _to_output_error(self, error: exceptions.RedisError, command: Command) -> OutputError:
         """Convert a Redis error to a user-facing `OutputError`."""
         if isinstance(error, exceptions.AuthenticationError):
             login = f"user {self._user}" if self._user else "the default user"
@@ -163,21 +163,21 @@ def _client(config: FlinkJedisPoolConfig) -> Redis:
     )
 
 
-def _argument(value: Any, what: str, record: Any) -> str | bytes:
+def _argument(value: Any, role: str, record: Any) -> str | bytes:
     """Convert a key or value to a command argument."""
     if isinstance(value, str | bytes):
         return value
     if isinstance(value, Real | Decimal) and not isinstance(value, bool):
         return str(value)
     raise OutputError(
-        f"Redis {what} must be a string, bytes or a number, got {value!r:.200}",
+        f"Redis {role} must be a string, bytes or a number, got {value!r:.200}",
         detail=f"record: {record!r:.200}",
-        hint=f"check the mapper's get_{what}_from_data()",
+        hint=f"check the mapper's get_{role}_from_data()",
     )
 
 
 #: Transient errors. The command can succeed once the server is available or has free memory.
-_PASSING: Final = (
+_TRANSIENT_ERRORS: Final = (
     exceptions.ConnectionError,
     exceptions.TimeoutError,
     exceptions.OutOfMemoryError,
@@ -185,11 +185,11 @@ _PASSING: Final = (
     exceptions.MasterDownError,
 )
 #: Message prefixes of transient errors for which the client has no exception class.
-_PASSING_CODES: Final = ("MISCONF ", "NOREPLICAS ", "BUSY ")
+_TRANSIENT_ERROR_PREFIXES: Final = ("MISCONF ", "NOREPLICAS ", "BUSY ")
 
 
-def _is_passing(error: exceptions.RedisError) -> bool:
+def _is_transient(error: exceptions.RedisError) -> bool:
     auth_errors = exceptions.AuthenticationError | exceptions.AuthorizationError
     if isinstance(error, auth_errors):
         return False
-    return isinstance(error, _PASSING) or str(error).startswith(_PASSING_CODES)
+    return isinstance(error, _TRANSIENT_ERRORS) or str(error).startswith(_TRANSIENT_ERROR_PREFIXES)

@@ -11,7 +11,7 @@ from flowyarn.client.program import Program
 from flowyarn.config import options
 from flowyarn.deployment.kubernetes.cluster import KubernetesCluster
 from flowyarn.deployment.kubernetes.executor import shared_store
-from flowyarn.deployment.program.application import kept_packages, package_program
+from flowyarn.deployment.program.application import package_program, upload_packages
 from flowyarn.errors import UsageError
 from flowyarn.kubernetes.layout import APPLICATION
 
@@ -39,7 +39,7 @@ def run_application(
                 hint=f"set {options.KUBERNETES_UPLOAD_TARGET.key} to a directory that the pods "
                 "can also access, or include the dependencies in the image",
             )
-        context = {**context, **kept_packages(context, store)}
+        context = {**context, **upload_packages(context, store)}
     cluster = KubernetesCluster(configuration)
     with tempfile.TemporaryDirectory(prefix="flowyarn-program-") as directory:
         path = Path(directory, "program.zip")

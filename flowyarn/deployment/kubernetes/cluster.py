@@ -22,7 +22,7 @@ from flowyarn.deployment.kubernetes.pods import job_manager_pod, task_manager_po
 from flowyarn.deployment.status_line import StatusLine
 from flowyarn.errors import ClusterError, ClusterUnreachableError, ConfigurationError
 from flowyarn.hadoop.application_directory import APPLICATION_FILE, CONFIGURATION_FILE, SECRET_FILE
-from flowyarn.io.filesystems import copy_all, join, write_anew
+from flowyarn.io.filesystems import copy_all, join, write_durably
 from flowyarn.kubernetes.api import KubernetesApi, KubernetesError
 from flowyarn.kubernetes.layout import (
     OWNER_PORT,
@@ -37,7 +37,7 @@ from flowyarn.kubernetes.layout import (
     selector_of,
 )
 from flowyarn.kubernetes.pods import end_reason, is_ready, waiting_reason
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn_engine.rpc.auth import new_secret, page_token
 
 #: Pattern for valid cluster IDs. The ID prefixes the names of all the cluster's objects.
@@ -115,7 +115,7 @@ class KubernetesCluster:
             self._wait(line, created["metadata"]["creationTimestamp"])
         except BaseException:  # includes Ctrl-C, which must not leave orphaned objects
             line.clear()
-            self._take_back()
+            self._roll_back()
             raise
         line.clear()
 
@@ -131,12 +131,12 @@ class KubernetesCluster:
             time.sleep(_POLL_S)
         self._api.create(kind, body)
 
-    def _take_back(self) -> None:
+    def _roll_back(self) -> None:
         try:
             self._api.delete("deployment", self.id)
         except ClusterError as error:
-            say(f"warning: the cluster may still exist: {error.message}")
-            say(
+            print_to_stderr(f"warning: the cluster may still exist: {error.message}")
+            print_to_stderr(
                 f"to delete the cluster, run `kubectl delete deployment -n {self.namespace} "
                 f"{self.id}`"
             )
@@ -206,10 +206,10 @@ class KubernetesCluster:
             if len(packed) + sum(map(len, files.values())) < _SECRET_BYTES_MAX:
                 files[PROGRAM_FILE] = packed
             else:
-                files[PROGRAM_URL_FILE] = self._uploaded(packed).encode()
+                files[PROGRAM_URL_FILE] = self._upload_program(packed).encode()
         return {name: base64.b64encode(content).decode() for name, content in files.items()}
 
-    def _uploaded(self, packed: bytes) -> str:
+    def _upload_program(self, packed: bytes) -> str:
         """Upload a program that is too large for a Secret and return its location."""
         directory = self._configuration.get(options.KUBERNETES_UPLOAD_TARGET)
         if directory is None:
@@ -221,7 +221,7 @@ class KubernetesCluster:
                 "specify it as local:///path/job.py",
             )
         path = join(directory, f"{self.id}-{uuid.uuid4().hex}-{PROGRAM_FILE}")
-        write_anew(path, lambda file: copy_all(BytesIO(packed), file))
+        write_durably(path, lambda file: copy_all(BytesIO(packed), file))
         return path
 
     def _deployment(self, configuration: Configuration) -> dict[str, Any]:

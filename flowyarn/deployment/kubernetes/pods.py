@@ -78,7 +78,7 @@ def _job_manager(configuration: Configuration) -> _Role:
         labels=get(options.KUBERNETES_JOBMANAGER_LABELS),
         annotations=get(options.KUBERNETES_JOBMANAGER_ANNOTATIONS),
         nodes=get(options.KUBERNETES_JOBMANAGER_NODES),
-        tolerations=_objects(
+        tolerations=_parse_entries(
             options.KUBERNETES_JOBMANAGER_TOLERATIONS,
             get(options.KUBERNETES_JOBMANAGER_TOLERATIONS),
         ),
@@ -98,7 +98,7 @@ def _task_manager(configuration: Configuration) -> _Role:
         labels=get(options.KUBERNETES_TASKMANAGER_LABELS),
         annotations=get(options.KUBERNETES_TASKMANAGER_ANNOTATIONS),
         nodes=get(options.KUBERNETES_TASKMANAGER_NODES),
-        tolerations=_objects(
+        tolerations=_parse_entries(
             options.KUBERNETES_TASKMANAGER_TOLERATIONS,
             get(options.KUBERNETES_TASKMANAGER_TOLERATIONS),
         ),
@@ -229,7 +229,7 @@ def _environ(role: _Role, configuration: Configuration) -> list[Object]:
         return {"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}}
 
     option = options.KUBERNETES_ENV_SECRETS
-    secrets = _objects(option, configuration.get(options.KUBERNETES_ENV_SECRETS))
+    secrets = _parse_entries(option, configuration.get(options.KUBERNETES_ENV_SECRETS))
     try:
         secret_variables = [
             {
@@ -261,10 +261,10 @@ def _environ(role: _Role, configuration: Configuration) -> list[Object]:
     ]
 
 
-def _objects(option: ConfigOption[Any], texts: list[str] | None) -> list[dict[str, str]]:
+def _parse_entries(option: ConfigOption[Any], entries: list[str] | None) -> list[dict[str, str]]:
     """Parse each `key:value,key:value` entry of an option into a dict."""
     objects = []
-    for text in texts or ():
+    for text in entries or ():
         pairs = [part.partition(":") for part in text.split(",")]
         if not all(separator for _, separator, _ in pairs):
             raise ConfigurationError(

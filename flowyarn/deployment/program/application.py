@@ -19,7 +19,7 @@ from flowyarn.client.packaging.package import is_url, keep_archive
 from flowyarn.client.packaging.requirements import (
     PACKED_SUFFIX,
     install_requirements,
-    keep_requirements,
+    upload_requirements,
 )
 from flowyarn.client.program import Program
 from flowyarn.errors import ProgramError
@@ -38,8 +38,8 @@ class _Archive:
 
     files: dict[str, Path] = field(default_factory=dict)
 
-    def add(self, source: str, below: str) -> str:
-        """Add a file or directory under `below` and return its path in the container."""
+    def add(self, source: str, subdirectory: str) -> str:
+        """Add a file or directory under `subdirectory` and return its path in the container."""
         path = Path(source.removeprefix("file://")).expanduser().absolute()
         if not path.exists():
             raise ProgramError(
@@ -48,10 +48,10 @@ class _Archive:
         if path.is_dir():
             for file in sorted(path.rglob("*")):
                 if file.is_file() and "__pycache__" not in file.parts:
-                    self.files[f"{below}/{path.name}/{file.relative_to(path)}"] = file
+                    self.files[f"{subdirectory}/{path.name}/{file.relative_to(path)}"] = file
         else:
-            self.files[f"{below}/{path.name}"] = path
-        return f"{DIRECTORY}/{below}/{path.name}"
+            self.files[f"{subdirectory}/{path.name}"] = path
+        return f"{DIRECTORY}/{subdirectory}/{path.name}"
 
     def write(self, path: Path) -> None:
         """Write the archive as a ZIP file."""
@@ -85,17 +85,22 @@ def package_program(
         ProgramError: If a referenced file or directory does not exist.
     """
     archive = _Archive()
-    target, search = program.target, [_moved(archive, entry) for entry in program.search_paths]
+    target, search = (
+        program.target,
+        [_add_search_path(archive, entry) for entry in program.search_paths],
+    )
     if "://" in program.target:  # a "local:///path" program is already in the image
         target = program.target.partition("://")[2]
     elif program.kind in ("file", "directory"):
         target = archive.add(program.target, "main")
-        for entry in neighbours(Path(program.target)) if program.kind == "file" else ():
+        for entry in imported_siblings(Path(program.target)) if program.kind == "file" else ():
             archive.add(str(entry), "main")
-    import_paths = [_importable(archive, entry, number) for number, entry in enumerate(imports)]
+    import_paths = [_add_import(archive, entry, number) for number, entry in enumerate(imports)]
     cluster_context = {
         **context,
-        "python_files": [_shipped(archive, entry) for entry in context.get("python_files") or ()],
+        "python_files": [
+            _add_task_file(archive, entry) for entry in context.get("python_files") or ()
+        ],
     }
     archive.write(path)
     cluster_program = replace(
@@ -114,7 +119,7 @@ def package_program(
     }
 
 
-def _moved(archive: _Archive, search_path: str) -> str:
+def _add_search_path(archive: _Archive, search_path: str) -> str:
     """Add the modules of a `sys.path` entry to the archive and return the container path."""
     path = Path(search_path)
     if path.is_file():
@@ -125,7 +130,7 @@ def _moved(archive: _Archive, search_path: str) -> str:
     return f"{DIRECTORY}/main"
 
 
-def _importable(archive: _Archive, source: str, number: int) -> str:
+def _add_import(archive: _Archive, source: str, number: int) -> str:
     """Add a `-pyfs` path to the archive and return the `sys.path` entry that main() needs."""
     subdirectory = f"imports/{number}"
     container_path = archive.add(source, subdirectory)
@@ -134,19 +139,19 @@ def _importable(archive: _Archive, source: str, number: int) -> str:
     return f"{DIRECTORY}/{subdirectory}" if module else container_path
 
 
-def _shipped(archive: _Archive, source: str) -> str:
+def _add_task_file(archive: _Archive, source: str) -> str:
     """Add a task dependency to the archive and return its container path. URLs are unchanged."""
     return source if "://" in source else archive.add(source, "files")
 
 
-def neighbours(script: Path) -> list[Path]:
+def imported_siblings(script: Path) -> list[Path]:
     """Return the sibling modules and packages that a script imports, directly or transitively.
 
     The import statements are analyzed without running the script.
     """
     directory, siblings, todo = script.parent, dict[str, Path](), [script]
     while todo:
-        for name in _imported(todo.pop()):
+        for name in _imported_names(todo.pop()):
             module, package = directory / f"{name}.py", directory / name
             path = module if module.exists() and not (package / "__init__.py").exists() else package
             if name in siblings or not path.exists() or path == script:
@@ -156,7 +161,7 @@ def neighbours(script: Path) -> list[Path]:
     return [siblings[name] for name in sorted(siblings)]
 
 
-def _imported(path: Path) -> list[str]:
+def _imported_names(path: Path) -> list[str]:
     """Return the top-level module names of a file's absolute imports."""
     try:
         tree = ast.parse(path.read_bytes())
@@ -171,7 +176,7 @@ def _imported(path: Path) -> list[str]:
     return sorted(names)
 
 
-def kept_packages(context: Mapping[str, Any], store: FileStore) -> dict[str, Any]:
+def upload_packages(context: Mapping[str, Any], store: FileStore) -> dict[str, Any]:
     """Upload a program's archives and requirements and return the updated context fields.
 
     Requirements are installed on the client, because cluster nodes may lack pip or access to a
@@ -186,6 +191,6 @@ def kept_packages(context: Mapping[str, Any], store: FileStore) -> dict[str, Any
         ]
     }
     if requirements := context.get("python_requirements"):
-        digest = keep_requirements(install_requirements(*requirements), store)
+        digest = upload_requirements(install_requirements(*requirements), store)
         fields["python_requirements"] = (store.url(digest, PACKED_SUFFIX), None)
     return fields

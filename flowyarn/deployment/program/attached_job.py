@@ -61,7 +61,7 @@ class ReportedJobClient(JobClient):
             return
         self.over = True
         if self._line is not None:
-            self._line.last_look(always=self.embedded)
+            self._line.final_poll(always=self.embedded)
         self.close()
         if result is not None and self._attached:
             print(printable(str(result), lines=True), flush=True)

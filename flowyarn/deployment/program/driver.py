@@ -24,11 +24,11 @@ from flowyarn.deployment.program.runner import (
     start_program,
 )
 from flowyarn.errors import FlowyarnError, JobError, ProgramError
-from flowyarn.system.error_text import describe, place_in_program, program_traceback
+from flowyarn.system.error_text import add_program_location, describe, program_traceback
 from flowyarn.system.read_only import enter_read_only_mode_if_requested, warn_about_blocked_effects
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.system.termination import Terminated
-from flowyarn.system.uncaught import reader_left
+from flowyarn.system.uncaught import is_broken_stdout_pipe
 
 #: The target that starts a new cluster for the job.
 PER_JOB = "yarn-per-job"
@@ -58,7 +58,7 @@ def main() -> int:
     except PlanCaptured as captured:
         return captured.exit_code
     except Terminated:
-        run.interrupted(wished=False)
+        run.interrupted(by_user=False)
         return EXIT_INTERRUPTED
     except KeyboardInterrupt:
         run.interrupted()
@@ -71,14 +71,14 @@ def main() -> int:
     except FlowyarnError as error:
         reported = error
         if not isinstance(error, JobError):
-            place_in_program(error)
-        if not reader_left(error):
-            say(describe(error, verbose=run.verbose))
+            add_program_location(error)
+        if not is_broken_stdout_pipe(error):
+            print_to_stderr(describe(error, verbose=run.verbose))
         return error.exit_code
     # A program may raise anything; it is shown as the program's own error.
     except BaseException as error:
-        if not reader_left(error):
-            say(program_traceback(error))
+        if not is_broken_stdout_pipe(error):
+            print_to_stderr(program_traceback(error))
         return 1
     finally:
         run.close()
@@ -87,7 +87,7 @@ def main() -> int:
         if per_job:
             _abandon()
     if not (run.job_ids or run.has_built):
-        say(describe(_no_job(run)))
+        print_to_stderr(describe(_no_job(run)))
         return 1
     return 0
 
@@ -112,7 +112,7 @@ def _exit_code(end: SystemExit) -> int:
     """Convert the argument of `sys.exit` to an exit code, as the interpreter does."""
     if isinstance(end.code, int):
         return end.code
-    say(str(end.code))
+    print_to_stderr(str(end.code))
     return 1
 
 

@@ -110,10 +110,10 @@ def _contents(path: str) -> str:
     return f"{path}, which contains the modules: {', '.join(modules)}" if modules else path
 
 
-def _no_attribute(name: str, module: types.ModuleType, part: str, where: Any) -> ProgramError:
+def _no_attribute(name: str, module: types.ModuleType, part: str, owner: Any) -> ProgramError:
     names = sorted(
         attribute
-        for attribute, value in vars(where).items()
+        for attribute, value in vars(owner).items()
         if not attribute.startswith("_")
         and callable(value)
         and getattr(value, "__module__", None) == module.__name__

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from types import FrameType
 from typing import Final
 
-from flowyarn.system.termination import interrupt, let_go_of_terminal
+from flowyarn.system.termination import detach_from_terminal, interrupt
 
 #: Signals within this many seconds count as one. `timeout`, shells and `flow run` signal both a
 #: process and its parent, and the parent forwards the signal.
@@ -22,7 +22,7 @@ IMPORT_TRIES: Final = 500
 _IMPORT_MACHINERY: Final = "<frozen importlib._bootstrap>"
 
 
-def ending_signals() -> tuple[signal.Signals, ...]:
+def termination_signals() -> tuple[signal.Signals, ...]:
     """Return the signals that terminate a command: SIGINT, SIGTERM and SIGHUP.
 
     SIGHUP is omitted if it is ignored, as under `nohup`.
@@ -32,19 +32,19 @@ def ending_signals() -> tuple[signal.Signals, ...]:
 
 
 class Interrupts:
-    """A signal handler that turns a burst of `ending_signals` into one KeyboardInterrupt."""
+    """A signal handler that turns a burst of `termination_signals` into one KeyboardInterrupt."""
 
     def __init__(self) -> None:
         self._last_s = -INTERRUPT_PAUSE_S
         self._import_tries = 0
 
     def install(self) -> None:
-        """Install this handler for all `ending_signals`."""
-        for signum in ending_signals():
+        """Install this handler for all `termination_signals`."""
+        for signum in termination_signals():
             signal.signal(signum, self._handle)
 
     def _handle(self, signum: int, frame: FrameType | None) -> None:
-        let_go_of_terminal(signum)
+        detach_from_terminal(signum)
         if self._importing(frame):
             main_thread = threading.main_thread().ident
             retry_timer = threading.Timer(
@@ -73,7 +73,7 @@ class Interrupts:
 @contextlib.contextmanager
 def interruptible() -> Iterator[None]:
     """Raise KeyboardInterrupt for any termination signal in the block, to allow cleanup."""
-    previous_handlers = {signum: signal.getsignal(signum) for signum in ending_signals()}
+    previous_handlers = {signum: signal.getsignal(signum) for signum in termination_signals()}
     Interrupts().install()
     try:
         yield
@@ -83,25 +83,25 @@ def interruptible() -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def postponed_interrupts(tell: Callable[[], None]) -> Iterator[threading.Event]:
-    """Defer `ending_signals` in the block: the first signal only sets the yielded event.
+def postponed_interrupts(on_first_signal: Callable[[], None]) -> Iterator[threading.Event]:
+    """Defer `termination_signals` in the block: the first signal only sets the yielded event.
 
     A second signal interrupts immediately, unless it arrives within `INTERRUPT_PAUSE_S` of the
     first.
 
     Args:
-        tell: Called on the first signal, to explain the delay to the user.
+        on_first_signal: Called on the first signal, to explain the delay to the user.
     """
     interrupted = threading.Event()
     interrupted_at_s = 0.0
 
     def handle(signum: int, frame: FrameType | None) -> None:
         nonlocal interrupted_at_s
-        let_go_of_terminal(signum)
+        detach_from_terminal(signum)
         if not interrupted.is_set():
             interrupted.set()
             interrupted_at_s = time.monotonic()
-            tell()
+            on_first_signal()
         elif time.monotonic() - interrupted_at_s > INTERRUPT_PAUSE_S:
             raise interrupt(signum)
 
@@ -109,7 +109,7 @@ def postponed_interrupts(tell: Callable[[], None]) -> Iterator[threading.Event]:
         yield interrupted  # Python handles signals on the main thread only
         return
     previous_handlers = {
-        signal_number: signal.getsignal(signal_number) for signal_number in ending_signals()
+        signal_number: signal.getsignal(signal_number) for signal_number in termination_signals()
     }
     handled_signals = [
         signal_number for signal_number, handler in previous_handlers.items() if callable(handler)

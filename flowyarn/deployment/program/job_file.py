@@ -77,35 +77,35 @@ class _UnstartedJob(JobClient):
         return self._job_id
 
     def get_job_status(self) -> CompletableFuture[JobStatus]:
-        _refuse("the job's status")
+        _reject_wait("the job's status")
 
     def cancel(self) -> CompletableFuture[None]:
-        _refuse("the job's cancellation")
+        _reject_wait("the job's cancellation")
 
     def stop_with_savepoint(
         self, advance_to_end_of_event_time: bool, savepoint_directory: str | None = None
     ) -> CompletableFuture[str]:
-        _refuse("a savepoint")
+        _reject_wait("a savepoint")
 
     def trigger_savepoint(self, savepoint_directory: str | None = None) -> CompletableFuture[str]:
-        _refuse("a savepoint")
+        _reject_wait("a savepoint")
 
     def get_accumulators(self) -> CompletableFuture[dict[str, Any]]:
-        _refuse("the job's accumulators")
+        _reject_wait("the job's accumulators")
 
     def get_job_execution_result(self) -> CompletableFuture[JobExecutionResult]:
-        _refuse("the job to finish")
+        _reject_wait("the job to finish")
 
     def collect(self, operator_id: str) -> Iterator[Any]:
-        _refuse("the job's results")
+        _reject_wait("the job's results")
 
     def progress(self) -> JobProgress:
-        _refuse("the job's progress")
+        _reject_wait("the job's progress")
 
 
-def _refuse(what: str) -> NoReturn:
+def _reject_wait(awaited: str) -> NoReturn:
     raise ProgramError(
-        f"the program waits for {what}, but `flow apply` starts the job only after the program "
+        f"the program waits for {awaited}, but `flow apply` starts the job only after the program "
         "exits",
         hint="write results to a sink, and end the program with execute() or execute_async()",
     )

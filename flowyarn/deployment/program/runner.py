@@ -12,15 +12,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from flowyarn.client.listener import say_how_it_goes_on
+from flowyarn.client.listener import print_resume_command
 from flowyarn.client.program import PROGRAM_VARIABLE, without_savepoint
 from flowyarn.deployment.program.attached_job import ReportedJobClient
 from flowyarn.deployment.program.entry_point import check_module, find_entry
 from flowyarn.errors import FlowyarnError
 from flowyarn.pyflink_names import stand_in_for_pyflink
-from flowyarn.system.protected_libraries import load_own_libraries
+from flowyarn.system.protected_libraries import load_protected_libraries
 from flowyarn.system.read_only import reject_write
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.system.text import printable
 
 if TYPE_CHECKING:
@@ -146,7 +146,7 @@ class ProgramRun:
         """Print the command that resumes the suspended job."""
         self.close()
         command = without_savepoint(self.command, self.arguments) if self.command else ["..."]
-        say_how_it_goes_on(job_id, directory, command)
+        print_resume_command(job_id, directory, command)
 
     # ------------------------------------------------------------------------------------ Shutdown
 
@@ -156,11 +156,11 @@ class ProgramRun:
             if client.embedded and not (client.over or client.is_collected):
                 client.get_job_execution_result().result()
 
-    def interrupted(self, wished: bool = True) -> None:
+    def interrupted(self, by_user: bool = True) -> None:
         """Cancel the jobs that should end on an interrupt, and report those that keep running.
 
         Args:
-            wished: Whether the interrupt was Ctrl-C. If not, no job is canceled. Embedded jobs are
+            by_user: Whether the interrupt was Ctrl-C. If not, no job is canceled. Embedded jobs are
                 suspended when this process exits, and the cluster suspends jobs that are tied to
                 this client when its heartbeats stop.
         """
@@ -168,12 +168,12 @@ class ProgramRun:
             if client.over:
                 continue
             client.close()
-            if client.embedded and not wished:
+            if client.embedded and not by_user:
                 continue
             job_id = client.get_job_id()
-            if not (client.embedded or (self.cancel_on_exit and wished)):
+            if not (client.embedded or (self.cancel_on_exit and by_user)):
                 cluster_options = f" {client.cluster}" if client.cluster else ""
-                say(
+                print_to_stderr(
                     f"job {job_id} is still running: view it with `flow list{cluster_options}`, or "
                     "cancel "
                     f"it with `flow cancel{cluster_options} {job_id}`"
@@ -181,12 +181,12 @@ class ProgramRun:
                 continue
             try:
                 if not client.embedded:
-                    say(f"Cancelling job {job_id}.")
+                    print_to_stderr(f"Cancelling job {job_id}.")
                 client.cancel().result(CANCEL_TIMEOUT_S)
                 if not client.embedded:
-                    say(f"Cancelled job {job_id}.")
+                    print_to_stderr(f"Cancelled job {job_id}.")
             except (FlowyarnError, TimeoutError) as error:
-                say(f"error: job {job_id} could not be cancelled\n{error}")
+                print_to_stderr(f"error: job {job_id} could not be cancelled\n{error}")
 
     def close(self) -> None:
         """Remove the progress lines from the terminal."""
@@ -196,7 +196,7 @@ class ProgramRun:
 
 def start_program(run: ProgramRun) -> None:
     """Run the user's program in this process, as the Python interpreter would."""
-    load_own_libraries()
+    load_protected_libraries()
     stand_in_for_pyflink(announces=True)
     if run.plan_only == "json" or run.job_file:
         sys.stdout = sys.stderr  # keep the program's output out of the command's output

@@ -23,7 +23,7 @@ def run_sql_file(path: str) -> None:
     source = SqlText(text)
     try:
         for node in parse_statements(text):
-            _refuse_jobs_of_others(node)
+            _reject_job_statements(node)
             result = statements.run(node, source)
             if result.fields and not isinstance(node, Insert | StatementSet):
                 result.print()
@@ -32,6 +32,6 @@ def run_sql_file(path: str) -> None:
         raise
 
 
-def _refuse_jobs_of_others(node: Node) -> None:
-    if isinstance(node, StopJob) or (isinstance(node, Show) and node.what == "JOBS"):
+def _reject_job_statements(node: Node) -> None:
+    if isinstance(node, StopJob) or (isinstance(node, Show) and node.subject == "JOBS"):
         raise SqlError("SHOW JOBS and STOP JOB are supported only in `flow sql`, not in a program")

@@ -10,7 +10,7 @@ from typing import Any
 from flowyarn.client.program import Program
 from flowyarn.common.configuration import Configuration
 from flowyarn.deployment.archive_store import ArchiveStore
-from flowyarn.deployment.program.application import DIRECTORY, kept_packages, package_program
+from flowyarn.deployment.program.application import DIRECTORY, package_program, upload_packages
 from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.cluster_descriptor import (
     APPLICATION,
@@ -45,7 +45,7 @@ def run_application(
         hadoop = HadoopConfiguration.load(configuration=configuration)
         base = flowyarn_directory(Configuration(configuration), hadoop)
         store = ArchiveStore(filesystem(base), base, StatusLine().say)
-        context = {**context, **kept_packages(context, store)}
+        context = {**context, **upload_packages(context, store)}
         program_spec = package_program(program, arguments, context, imports, path)
         cluster = descriptor.deploy(
             Payload(

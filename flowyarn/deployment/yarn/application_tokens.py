@@ -15,7 +15,7 @@ from flowyarn.errors import ClusterError, ConfigurationError
 from flowyarn.hadoop.metastore.client import Metastore, MetastoreSettings
 from flowyarn.hadoop.metastore.tokens import new_token
 from flowyarn.hadoop.security.tokens import Token, addresses
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn_engine.entrypoint.yarn.tokens import TokenSource, file_systems, for_service
 
 
@@ -53,7 +53,9 @@ def metastore_tokens(user: str) -> list[Token]:
     try:
         return [new_token(metastore, user)]
     except ClusterError as error:
-        say(f"warning: jobs will not be able to access the Hive Metastore: {error.message}")
+        print_to_stderr(
+            f"warning: jobs will not be able to access the Hive Metastore: {error.message}"
+        )
         return []
     finally:
         metastore.close()

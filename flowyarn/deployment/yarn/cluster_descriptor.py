@@ -42,7 +42,7 @@ from flowyarn.hadoop.application_directory import (
 from flowyarn.hadoop.hdfs import RETRY_TIMEOUT_VARIABLE
 from flowyarn.hadoop.security.kerberos import principal
 from flowyarn.hadoop.security.tokens import RENEWED_VARIABLE, Credentials, write_private
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn_engine.entrypoint.yarn import supervisor
 
 if TYPE_CHECKING:
@@ -129,10 +129,10 @@ class YarnClusterDescriptor:
             self._line.say("preparing the environment")
             environment = self._prepared.environment.result()
             request = self._request(payload, environment, shipped, Path(directory))
-            self._warn_of_its_end()
+            self._warn_about_token_expiry()
             if self._options.unused_keys or self._is_zookeeper_configured:
                 self._line.clear()
-                say(
+                print_to_stderr(
                     "warning: high availability on YARN needs no ZooKeeper; "
                     "high-availability.zookeeper.* is not used"
                 )
@@ -141,7 +141,7 @@ class YarnClusterDescriptor:
             self._prepared.driver.started()
             # Defer interrupts during submission. Otherwise an application could be left running
             # before its ID is known.
-            with postponed_interrupts(self._say_interrupted) as interrupted:
+            with postponed_interrupts(self._report_interrupt) as interrupted:
                 application_id = self._prepared.driver.submit(request)
         cluster = YarnCluster(
             self._configuration.to_dict(), application_id, hadoop=self._prepared.hadoop
@@ -151,7 +151,7 @@ class YarnClusterDescriptor:
                 raise KeyboardInterrupt
             self._wait(cluster, payload.mode)
         except BaseException:
-            self._take_back(cluster)
+            self._roll_back(cluster)
             raise
         finally:
             self._line.clear()
@@ -174,7 +174,7 @@ class YarnClusterDescriptor:
     def _is_zookeeper_configured(self) -> bool:
         return self._configuration.get(options.HA_TYPE) == "zookeeper"
 
-    def _warn_of_its_end(self) -> None:
+    def _warn_about_token_expiry(self) -> None:
         """Warn if YARN will be unable to start containers after the initial tokens expire."""
         hadoop = self._prepared.hadoop
         if not hadoop.kerberos or not self._configuration.get(options.KERBEROS_KEYTAB):
@@ -182,7 +182,7 @@ class YarnClusterDescriptor:
         setting = self._prepared.resource_manager.setting(_NEW_TOKENS) or hadoop.get(_NEW_TOKENS)
         if setting.lower() != "true":
             self._line.clear()
-            say(
+            print_to_stderr(
                 "warning: this application will stop getting new containers after some days "
                 "(dfs.namenode.delegation.token.max-lifetime), because YARN is not allowed to "
                 "fetch new tokens for it. To allow this, an administrator must set "
@@ -191,12 +191,12 @@ class YarnClusterDescriptor:
                 "ResourceManager's user)"
             )
 
-    def _say_interrupted(self) -> None:
+    def _report_interrupt(self) -> None:
         self._line.say(
             "interrupted: waiting for the application ID in order to kill the application"
         )
 
-    def _take_back(self, cluster: YarnCluster) -> None:
+    def _roll_back(self, cluster: YarnCluster) -> None:
         """Kill the application and delete its files after a failed or interrupted deployment."""
         self._line.clear()
         with suppress(FlowyarnError):
@@ -212,7 +212,7 @@ class YarnClusterDescriptor:
             missing = start_up.wait_for_task_managers()
             if missing:
                 self._line.clear()
-                say(f"warning: the session is up, but {missing}")
+                print_to_stderr(f"warning: the session is up, but {missing}")
 
     def _request(
         self,
@@ -227,8 +227,8 @@ class YarnClusterDescriptor:
         common_files = {
             **environment.files,
             HADOOP_DIRECTORY: str(directory / "hadoop.zip"),
-            CONFIGURATION_FILE: _written(directory / CONFIGURATION_FILE, self._cluster_conf()),
-            SECRET_FILE: _written(directory / SECRET_FILE, _new_secret()),
+            CONFIGURATION_FILE: _write_file(directory / CONFIGURATION_FILE, self._cluster_conf()),
+            SECRET_FILE: _write_file(directory / SECRET_FILE, _new_secret()),
         }
         hadoop = self._prepared.hadoop
         if hadoop.kerberos and (tokens := metastore_tokens(hadoop.user)):
@@ -257,7 +257,9 @@ class YarnClusterDescriptor:
             },
             "program": dict(payload.program),
         }
-        application_path = _written(directory / APPLICATION_FILE, json.dumps(application, indent=2))
+        application_path = _write_file(
+            directory / APPLICATION_FILE, json.dumps(application, indent=2)
+        )
         master = {**common_files, APPLICATION_FILE: application_path, **payload.files}
         master[CLASSES_FILE] = self._prepared.skein_classes.result()
         self._prepared.hadoop.write_site_of_master(directory / "yarn-site.jar")
@@ -352,7 +354,7 @@ class YarnClusterDescriptor:
         return cluster_configuration(Configuration(values), overrides)
 
 
-def _written(path: Path, text: str) -> str:
+def _write_file(path: Path, text: str) -> str:
     path.touch(mode=0o600)
     path.write_text(text, encoding="utf-8")
     return str(path)

@@ -26,7 +26,7 @@ class ClusterSpecification:
         slots: The number of slots per TaskManager.
         minimum_task_managers: The number of TaskManagers that start with the cluster and keep
             running.
-        memory_asked: Whether the TaskManager memory was configured explicitly.
+        is_memory_explicit: Whether the TaskManager memory was configured explicitly.
     """
 
     job_manager_mib: int
@@ -35,7 +35,7 @@ class ClusterSpecification:
     task_manager_vcores: int
     slots: int
     minimum_task_managers: int = 0
-    memory_asked: bool = True
+    is_memory_explicit: bool = True
 
     @classmethod
     def from_configuration(cls, configuration: Configuration) -> ClusterSpecification:
@@ -60,7 +60,7 @@ class ClusterSpecification:
             task_manager_vcores=configuration.get(options.YARN_CONTAINER_VCORES) or slots,
             slots=slots,
             minimum_task_managers=-(-configuration.get(options.SLOTS_MIN) // slots),
-            memory_asked=configuration.get(options.TASKMANAGER_MEMORY) is not None,
+            is_memory_explicit=configuration.get(options.TASKMANAGER_MEMORY) is not None,
         )
 
     def fitted(self, largest_mib: int, largest_vcores: int) -> ClusterSpecification:
@@ -76,7 +76,7 @@ class ClusterSpecification:
             NoResourceError: If a container needs more memory than `largest_mib`.
         """
         task_manager_mib = self.task_manager_mib
-        if largest_mib and not self.memory_asked:
+        if largest_mib and not self.is_memory_explicit:
             task_manager_mib = min(task_manager_mib, max(largest_mib, TASK_MANAGER_MIB_MIN))
         for role, option, size in (
             ("JobManager", "-jm", self.job_manager_mib),

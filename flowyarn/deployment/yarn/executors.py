@@ -19,8 +19,8 @@ from flowyarn.errors import ConfigurationError, ProgramError
 from flowyarn.hadoop.application_directory import JOB_FILE
 from flowyarn.hadoop.hdfs import filesystem
 from flowyarn.hadoop.job_records import JobRecords, choose_state, lost_jobs
-from flowyarn.system.standard_streams import say
-from flowyarn.system.uncaught import show_errors_of_ours
+from flowyarn.system.standard_streams import print_to_stderr
+from flowyarn.system.uncaught import install_excepthook
 from flowyarn_engine.graph import build_stream_graph
 from flowyarn_engine.graph.job_file import is_recorded, write_job
 
@@ -38,7 +38,7 @@ class YarnSessionExecutor:
 
     def submit(self, pipeline: Pipeline, *, attached: bool) -> JobClient:
         """Submit the job to the session and return its client."""
-        show_errors_of_ours()
+        install_excepthook()
         listener = job_listener()
         listener.before(pipeline)
         cluster = _session(pipeline.configuration)
@@ -50,7 +50,7 @@ class YarnSessionExecutor:
         rest.submit(built.graph.SerializeToString(), built.blobs)
         client = YarnJobClient(cluster, rest, built.graph.job_id)
         if built.graph.cancel_on_client_exit:
-            client.stay_in_touch(heartbeat_interval_s(pipeline))
+            client.start_heartbeats(heartbeat_interval_s(pipeline))
         # Track the job before printing its ID, because the user may press Ctrl-C as soon as the ID
         # appears.
         followed = listener.follow(client, attached=attached, embedded=False)
@@ -99,7 +99,7 @@ class YarnPerJobExecutor:
             YarnClusterDescriptor,
         )
 
-        show_errors_of_ours()
+        install_excepthook()
         listener = job_listener()
         listener.before(pipeline)
         values = {**pipeline.configuration}
@@ -123,7 +123,7 @@ class YarnPerJobExecutor:
         address = cluster.address()
         client = YarnJobClient(cluster, cluster.rest_at(address), built.graph.job_id)
         if built.graph.cancel_on_client_exit:
-            client.stay_in_touch(heartbeat_interval_s(pipeline))
+            client.start_heartbeats(heartbeat_interval_s(pipeline))
         # Track the job before printing its ID, because the user may press Ctrl-C as soon as the ID
         # appears.
         followed = listener.follow(client, attached=attached, embedded=False)
@@ -148,10 +148,12 @@ def _resume_lost_job(built: BuiltJob, base: str, yarn: ResourceManager) -> None:
     policy = Configuration(dict(graph.configuration)).get(options.LOST_JOB)
     lost = lost_jobs(JobRecords(base).read(name=graph.name), yarn.has_ended, policy)
     if state := choose_state(lost, policy):
-        say(f"Resuming job {lost[0].record.job_id} from {state}")
+        print_to_stderr(f"Resuming job {lost[0].record.job_id} from {state}")
         graph.savepoint_path = state
     elif policy == "resume":
-        say(f"warning: there is no lost job named {graph.name!r}, so this job starts from scratch")
+        print_to_stderr(
+            f"warning: there is no lost job named {graph.name!r}, so this job starts from scratch"
+        )
 
 
 def _check_size(built: BuiltJob, pipeline: Pipeline) -> None:

@@ -13,7 +13,7 @@ _FILES = ("jobmanager.err", "jobmanager.log", "application.driver.log", "applica
 _BYTES, _LINES = 4096, 12
 
 
-def last_words(user: str, report: ApplicationReport) -> str:
+def failure_log_tail(user: str, report: ApplicationReport) -> str:
     """Return the tail of the most relevant log, or "" if no log can be read.
 
     The logs are read from the NodeManager, which serves a container's logs until they are

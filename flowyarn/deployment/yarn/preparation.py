@@ -41,7 +41,7 @@ T = TypeVar("T")
 #: Seconds to wait after an interrupt for background work to notice that it was aborted.
 CLOSE_TIMEOUT_S = 5.0
 #: The retention time for the results of terminated jobs, in milliseconds (one week).
-RESULTS_KEPT_MS = 7 * 86_400_000
+RESULT_RETENTION_MS = 7 * 86_400_000
 
 _early: Preparation | None = None
 
@@ -67,7 +67,7 @@ class Preparation:
         self._files = filesystem(self.base)
         self.resource_manager = ResourceManager(self.hadoop)
         self.queue = self._find_queue()
-        self._given_up = False
+        self._aborted = False
         self._threads: list[threading.Thread] = []
         self.driver = self._start_driver()
         self.environment = self._begin(self._ship_environment, "flowyarn-environment")
@@ -79,7 +79,7 @@ class Preparation:
 
         The process aborts if a thread is inside the HDFS library when the interpreter exits.
         """
-        self._given_up = True
+        self._aborted = True
         self.driver.close()
         for thread in self._threads:
             thread.join(CLOSE_TIMEOUT_S)
@@ -96,7 +96,7 @@ class Preparation:
         """Create the submitter: REST if YARN authenticates the user there, or else skein's JVM."""
         tokens: list[Token] = []
         try:
-            can_use_rest = self.resource_manager.believes()
+            can_use_rest = self.resource_manager.authenticates_user()
             if can_use_rest and self.hadoop.kerberos:
                 others = self._configuration.get(options.KERBEROS_FILE_SYSTEMS) or ()
                 tokens = application_tokens(self.hadoop, self.resource_manager, others)
@@ -125,22 +125,22 @@ class Preparation:
         return queue
 
     def _ship_environment(self) -> ShippedEnvironment:
-        return ship_environment(self._files, self.base, self._configuration, self._say)
+        return ship_environment(self._files, self.base, self._configuration, self._report_progress)
 
     def _ship_skein(self) -> str:
         """Upload skein's jar if necessary and return its URL on the cluster."""
         path = classes()
         with path.open("rb") as file:
             sha256 = hashlib.file_digest(file, "sha256").hexdigest()
-        store = ArchiveStore(self._files, self.base, self._say)
+        store = ArchiveStore(self._files, self.base, self._report_progress)
         return store.keep(sha256, ".jar", path, "skein")
 
     def _sweep(self) -> None:
         """Delete old results and archives, and the directories of killed applications."""
-        remove_results(self._files, self.base, SystemClock().now_ms() - RESULTS_KEPT_MS)
+        remove_results(self._files, self.base, SystemClock().now_ms() - RESULT_RETENTION_MS)
         skein_base = skein_directory(self.hadoop)
         for application_id in application_directories(self._files, self.base):
-            if self._given_up:
+            if self._aborted:
                 return
             # An application that this ResourceManager does not know may run on another YARN
             # cluster that shares the file system.
@@ -154,13 +154,13 @@ class Preparation:
         self.environment.result()
         self.skein_classes.result()
         retention_ms = self._configuration.get(options.YARN_ARCHIVE_RETENTION).to_millis()
-        store = ArchiveStore(self._files, self.base, self._say)
-        if not self._given_up:
+        store = ArchiveStore(self._files, self.base, self._report_progress)
+        if not self._aborted:
             store.remove_unused(SystemClock().now_ms() - retention_ms)
 
-    def _say(self, text: str) -> None:
+    def _report_progress(self, text: str) -> None:
         """Show a progress message, or raise `ClusterError` if the deployment was aborted."""
-        if self._given_up:
+        if self._aborted:
             raise ClusterError("the deployment was aborted")
         self.line.say(text)
 

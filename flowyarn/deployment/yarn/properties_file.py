@@ -23,7 +23,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ClusterError, ConfigurationError
 from flowyarn.system.run_directory import run_directory
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.system.user import user_name
 
 _ID_KEY, _PROPERTIES_KEY = "applicationID", "dynamicProperties"
@@ -57,30 +57,32 @@ def read_properties(path: Path) -> LastSession | None:
     """
     try:
         if (owner := path.lstat().st_uid) not in (os.getuid(), 0):
-            say(f"warning: ignoring {path}: it belongs to user {owner}")
+            print_to_stderr(f"warning: ignoring {path}: it belongs to user {owner}")
             return None
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise _not_believed(path, error.strerror or str(error)) from error
+        raise _untrusted_file_error(path, error.strerror or str(error)) from error
     with os.fdopen(descriptor, encoding="utf-8", errors="replace") as file:
         status = os.fstat(file.fileno())
         if not stat.S_ISREG(status.st_mode):
-            raise _not_believed(path, "it is not a regular file")
+            raise _untrusted_file_error(path, "it is not a regular file")
         # The file may have been replaced since its path was checked.
         if status.st_uid not in (os.getuid(), 0):
-            raise _not_believed(path, f"it belongs to user {status.st_uid}")
+            raise _untrusted_file_error(path, f"it belongs to user {status.st_uid}")
         if status.st_mode & 0o022:
-            raise _not_believed(path, "it is writable by other users")
+            raise _untrusted_file_error(path, "it is writable by other users")
         lines = [line.partition("=") for line in file]
     entries = {key.strip(): value.strip() for key, _, value in lines}
     if not entries.get(_ID_KEY):
-        raise _not_believed(path, f"it has no {_ID_KEY}")
+        raise _untrusted_file_error(path, f"it has no {_ID_KEY}")
     try:
         return LastSession(entries[_ID_KEY], json.loads(entries.get(_PROPERTIES_KEY, "{}")))
     except ValueError as error:
-        raise _not_believed(path, f"its {_PROPERTIES_KEY} value is not valid JSON") from error
+        raise _untrusted_file_error(
+            path, f"its {_PROPERTIES_KEY} value is not valid JSON"
+        ) from error
 
 
 def write_properties(path: Path, session: LastSession) -> None:
@@ -116,9 +118,9 @@ def forget(path: Path, application_id: str) -> None:
             path.unlink()
 
 
-def _not_believed(path: Path, why: str) -> ClusterError:
+def _untrusted_file_error(path: Path, reason: str) -> ClusterError:
     return ClusterError(
-        f"{path} is not trusted: {why}",
+        f"{path} is not trusted: {reason}",
         detail="this file specifies the YARN session that programs are submitted to",
         hint="delete the file, or specify a cluster: -t yarn-session -D "
         f"{options.YARN_APPLICATION_ID.key}=",

@@ -15,10 +15,10 @@ from urllib.parse import quote, urlencode
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachableError
 from flowyarn.hadoop.security.gssapi import GssError
-from flowyarn.hadoop.security.kerberos import refused
+from flowyarn.hadoop.security.kerberos import to_authentication_error
 from flowyarn.hadoop.security.tokens import Token
 from flowyarn.hadoop.web_client import HadoopWebClient
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 
 #: Timeout of one request, in seconds.
 TIMEOUT_S = 10.0
@@ -198,7 +198,7 @@ class ResourceManager:
                     hint="`yarn node -list -all` shows their states",
                 )
             if not waited_s:
-                say("no YARN NodeManager is running; waiting for one to register")
+                print_to_stderr("no YARN NodeManager is running; waiting for one to register")
             self._sleep(_FAILOVER_PAUSE_S)
             waited_s += _FAILOVER_PAUSE_S
         return running
@@ -222,16 +222,16 @@ class ResourceManager:
         """Return a value from the ResourceManager's configuration, or None if unavailable."""
         try:
             url = f"{self.url}/conf?{urlencode({'format': 'json', 'name': key})}"
-            return str(_asked(url, False, "GET", None)["property"]["value"])
+            return str(_send_request(url, False, "GET", None)["property"]["value"])
         except (_NotActiveError, ClusterError, KeyError, TypeError, ValueError):
             return None
 
     # -------------------------------------------------------------------- submitting applications
 
-    def believes(self) -> bool:
+    def authenticates_user(self) -> bool:
         """Return whether REST requests are authenticated as this user (needs Hadoop 3.3+)."""
         try:
-            response = self._ask(f"/userinfo?{self._who}", missing=True)
+            response = self._request(f"/userinfo?{self._user_query}", missing=True)
         except ClusterUnreachableError:
             raise
         except ClusterError:
@@ -240,7 +240,7 @@ class ResourceManager:
 
     def new_application(self) -> str:
         """Return a newly allocated application ID."""
-        response = self._ask(f"/apps/new-application?{self._who}", method="POST")
+        response = self._request(f"/apps/new-application?{self._user_query}", method="POST")
         return str(response["application-id"])
 
     def delegation_token(self, renewer: str) -> Token:
@@ -249,7 +249,7 @@ class ResourceManager:
         Requires a Kerberos ticket.
         """
         body = json.dumps({"renewer": renewer}).encode()
-        response = self._ask("/delegation-token", method="POST", body=body)
+        response = self._request("/delegation-token", method="POST", body=body)
         return Token.from_url_string(str(response["token"]))
 
     def submit(self, context: Mapping[str, Any]) -> None:
@@ -258,7 +258,7 @@ class ResourceManager:
         Args:
             context: The submission context in the format of YARN's Cluster Applications API.
         """
-        self._ask(f"/apps?{self._who}", method="POST", body=json.dumps(context).encode())
+        self._request(f"/apps?{self._user_query}", method="POST", body=json.dumps(context).encode())
 
     def kill(self, application_id: str) -> None:
         """Kill an application. It is not an error if the application has already ended.
@@ -278,10 +278,12 @@ class ResourceManager:
 
     def _put_killed(self, application_id: str) -> None:
         body = json.dumps({"state": "KILLED"}).encode()
-        self._ask(f"/apps/{quote(application_id)}/state?{self._who}", method="PUT", body=body)
+        self._request(
+            f"/apps/{quote(application_id)}/state?{self._user_query}", method="PUT", body=body
+        )
 
     @property
-    def _who(self) -> str:
+    def _user_query(self) -> str:
         """The query parameter that identifies the user under simple authentication."""
         return urlencode({"user.name": self._hadoop.user})
 
@@ -298,9 +300,9 @@ class ResourceManager:
             ClusterUnreachableError: If no ResourceManager responds.
             ClusterError: If the ResourceManager rejects the request.
         """
-        return self._ask(path, missing=missing)
+        return self._request(path, missing=missing)
 
-    def _ask(
+    def _request(
         self, path: str, *, missing: bool = False, method: str = "GET", body: bytes | None = None
     ) -> Any:
         waited_s = 0.0
@@ -308,7 +310,7 @@ class ResourceManager:
             problems = []
             for url in list(self._urls):
                 try:
-                    answer = _asked(f"{url}/ws/v1/cluster{path}", missing, method, body)
+                    answer = _send_request(f"{url}/ws/v1/cluster{path}", missing, method, body)
                 except _NotActiveError as error:
                     problems.append(f"{url}: {error}")
                     continue
@@ -320,7 +322,7 @@ class ResourceManager:
             if len(self._urls) == 1 or waited_s >= FAILOVER_TIMEOUT_S:
                 raise self._unreachable(problems)
             if not waited_s:
-                say("no YARN ResourceManager is active; waiting for one to take over")
+                print_to_stderr("no YARN ResourceManager is active; waiting for one to take over")
             self._sleep(_FAILOVER_PAUSE_S)
             waited_s += _FAILOVER_PAUSE_S
 
@@ -344,7 +346,7 @@ class _NotActiveError(Exception):
 _CLIENT = HadoopWebClient(headers={"Accept": "application/json"})
 
 
-def _asked(url: str, missing: bool, method: str, body: bytes | None) -> Any:
+def _send_request(url: str, missing: bool, method: str, body: bytes | None) -> Any:
     """Send a request to one ResourceManager and return the parsed JSON response.
 
     Raises:
@@ -355,7 +357,7 @@ def _asked(url: str, missing: bool, method: str, body: bytes | None) -> Any:
         with _CLIENT.request(method, url, TIMEOUT_S, body) as response:
             content = response.read()
     except GssError as error:
-        raise refused(error) from error
+        raise to_authentication_error(error) from error
     except OSError as error:
         raise _NotActiveError(error.strerror or str(error)) from error
     status = response.status
@@ -373,7 +375,7 @@ def _asked(url: str, missing: bool, method: str, body: bytes | None) -> Any:
         status == HTTPStatus.SERVICE_UNAVAILABLE and not message
     ):
         raise _NotActiveError(f"not the active ResourceManager (HTTP status {status})")
-    raise _refused(status, f"{url}: {message or response.reason}")
+    raise _rejection_error(status, f"{url}: {message or response.reason}")
 
 
 def _message(content: bytes) -> str:
@@ -384,7 +386,7 @@ def _message(content: bytes) -> str:
         return ""
 
 
-def _refused(status: int, detail: str) -> ClusterError:
+def _rejection_error(status: int, detail: str) -> ClusterError:
     if status == HTTPStatus.UNAUTHORIZED:
         return AuthenticationError(
             "authentication with YARN's web interface failed",
@@ -427,16 +429,16 @@ def _report(app: Mapping[str, Any]) -> ApplicationReport:
     )
 
 
-def _node(one: Mapping[str, Any]) -> Node:
+def _node(info: Mapping[str, Any]) -> Node:
     return Node(
-        host=str(one["nodeHostName"]),
-        web_address=str(one.get("nodeHTTPAddress", "")),
-        state=str(one["state"]),
-        free_mib=int(one.get("availMemoryMB", 0)),
-        used_mib=int(one.get("usedMemoryMB", 0)),
-        free_vcores=int(one.get("availableVirtualCores", 0)),
-        used_vcores=int(one.get("usedVirtualCores", 0)),
-        containers=int(one.get("numContainers", 0)),
+        host=str(info["nodeHostName"]),
+        web_address=str(info.get("nodeHTTPAddress", "")),
+        state=str(info["state"]),
+        free_mib=int(info.get("availMemoryMB", 0)),
+        used_mib=int(info.get("usedMemoryMB", 0)),
+        free_vcores=int(info.get("availableVirtualCores", 0)),
+        used_vcores=int(info.get("usedVirtualCores", 0)),
+        containers=int(info.get("numContainers", 0)),
     )
 
 
@@ -453,24 +455,24 @@ def _leaves(info: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         yield from _leaves(child)
 
 
-def _queue(one: Mapping[str, Any], total_mib: int, free_mib: int) -> Queue:
-    name = str(one.get("queueName", "default"))
-    used = one.get("resourcesUsed") or one.get("usedResources") or {}
+def _queue(info: Mapping[str, Any], total_mib: int, free_mib: int) -> Queue:
+    name = str(info.get("queueName", "default"))
+    used = info.get("resourcesUsed") or info.get("usedResources") or {}
     used_mib = int(used.get("memory", 0))
-    capacity = float(one.get("absoluteCapacity", 100.0))
-    max_capacity = float(one.get("absoluteMaxCapacity", 100.0))
+    capacity = float(info.get("absoluteCapacity", 100.0))
+    max_capacity = float(info.get("absoluteMaxCapacity", 100.0))
     limit_mib = int(total_mib * max_capacity / 100)
-    if isinstance(one.get("maxResources"), Mapping):  # reported by the fair scheduler
-        limit_mib = min(total_mib, int(one["maxResources"].get("memory", total_mib)))
-    largest = one.get("maximumAllocation") or one.get("maxContainerAllocation") or {}
+    if isinstance(info.get("maxResources"), Mapping):  # reported by the fair scheduler
+        limit_mib = min(total_mib, int(info["maxResources"].get("memory", total_mib)))
+    largest = info.get("maximumAllocation") or info.get("maxContainerAllocation") or {}
     return Queue(
         name=name.rpartition(".")[2],
-        path=str(one.get("queuePath", name)),
-        state=str(one.get("state", "RUNNING")),
+        path=str(info.get("queuePath", name)),
+        state=str(info.get("state", "RUNNING")),
         used_mib=used_mib,
         free_mib=max(0, min(limit_mib - used_mib, free_mib)),
         used_vcores=int(used.get("vCores", 0)),
-        applications=int(one.get("numApplications", one.get("numActiveApps", 0))),
+        applications=int(info.get("numApplications", info.get("numActiveApps", 0))),
         capacity=capacity,
         max_capacity=max_capacity,
         limit_mib=limit_mib,

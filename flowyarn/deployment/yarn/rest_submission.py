@@ -21,8 +21,8 @@ from flowyarn.deployment.yarn.shipped_files import ARCHIVES
 from flowyarn.deployment.yarn.skein_client import (
     TASK_MANAGER_SERVICE,
     ApplicationRequest,
-    refusal,
     specification,
+    submission_error,
 )
 from flowyarn.deployment.yarn.yarn_cluster import skein_directory
 from flowyarn.errors import ClusterError
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from fsspec import AbstractFileSystem
 
 #: The number of concurrent file uploads.
-_UPLOADING: Final = 8
+_UPLOAD_THREADS: Final = 8
 #: Placeholders that NodeManagers expand to the container's log directory and the path separator.
 _LOGS, _AND = "<LOG_DIR>", "<CPS>"
 #: The default of `yarn.application.classpath`.
@@ -100,7 +100,7 @@ class RestSubmitter:
             except ClusterError as error:
                 # Drops the URL in front of YARN's message.
                 message = (error.detail or error.message).partition(": ")[2]
-                raise refusal(message, request) from error
+                raise submission_error(message, request) from error
         except BaseException:
             uploads.remove()
             raise
@@ -115,7 +115,7 @@ class RestSubmitter:
         """Upload the application's files and return its submission context for the REST API."""
         import skein
 
-        resources = uploads.bring({*request.files.values(), *request.task_manager_files.values()})
+        resources = uploads.upload({*request.files.values(), *request.task_manager_files.values()})
 
         def file(name: str, source: str) -> Any:
             resource_type = "ARCHIVE" if name in request.archives else "FILE"
@@ -199,23 +199,23 @@ class Uploads:
         self._files = filesystem(directory)
         self._files.mkdir(directory, permission=0o700)
 
-    def bring(self, sources: Iterable[str]) -> dict[str, Resource]:
+    def upload(self, sources: Iterable[str]) -> dict[str, Resource]:
         """Upload the local files and return a resource per source. Remote files stay in place.
 
         Args:
             sources: Local paths and URLs.
         """
         numbered = list(enumerate(sources))
-        with ThreadPoolExecutor(_UPLOADING) as pool:
-            resources = pool.map(self._bring, numbered)
+        with ThreadPoolExecutor(_UPLOAD_THREADS) as pool:
+            resources = pool.map(self._upload_source, numbered)
             return {
                 source: resource for (_, source), resource in zip(numbered, resources, strict=True)
             }
 
-    def _bring(self, numbered: tuple[int, str]) -> Resource:
+    def _upload_source(self, numbered: tuple[int, str]) -> Resource:
         number, source = numbered
         if "://" in source and not source.startswith("file:"):
-            return _found(filesystem(source), source, shared=True)
+            return _stat_resource(filesystem(source), source, shared=True)
         path = Path(source.removeprefix("file://"))
         archive_suffix = next(
             (suffix for suffix in ARCHIVES if path.name.lower().endswith(suffix)), ""
@@ -227,14 +227,14 @@ class Uploads:
         url = f"{self.directory}/{name}"
         with self._files.open(url, "wb") as file:
             file.write(data)
-        return _found(self._files, url)
+        return _stat_resource(self._files, url)
 
     def remove(self) -> None:
         """Delete the directory and its contents."""
         self._files.rm(self.directory, recursive=True)
 
 
-def _found(files: AbstractFileSystem, url: str, *, shared: bool = False) -> Resource:
+def _stat_resource(files: AbstractFileSystem, url: str, *, shared: bool = False) -> Resource:
     info = files.info(url)
     modified_ms = info.get("modification_time")
     if modified_ms is None:  # only HDFS provides this entry

@@ -10,12 +10,12 @@ import time
 from collections.abc import Callable, Iterator
 from types import FrameType
 
-from flowyarn.deployment.program.interrupts import ending_signals
+from flowyarn.deployment.program.interrupts import termination_signals
 from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 from flowyarn.errors import ClusterError, FlowyarnError
-from flowyarn.system.standard_streams import say
-from flowyarn.system.termination import let_go_of_terminal
+from flowyarn.system.standard_streams import print_to_stderr
+from flowyarn.system.termination import detach_from_terminal
 
 HELP = "Available commands:\nhelp - show these commands\nstop - stop the YARN session"
 
@@ -27,10 +27,10 @@ _STOP_POLL_S = 0.2
 
 
 class _Interrupted(BaseException):
-    """Raised when the process receives one of the `ending_signals`."""
+    """Raised when the process receives one of the `termination_signals`."""
 
 
-def attend(cluster: YarnCluster, announce: Callable[[], None]) -> int:
+def run_attached(cluster: YarnCluster, announce: Callable[[], None]) -> int:
     """Execute commands from standard input until the session ends, and return the exit code.
 
     `stop`, Ctrl-C, SIGTERM and closing the terminal stop the cluster. At the end of input, the
@@ -47,7 +47,7 @@ def attend(cluster: YarnCluster, announce: Callable[[], None]) -> int:
     with _interrupts():
         try:
             announce()
-            _obey(cluster)
+            _run_commands(cluster)
         except _Interrupted:
             pass
     line = StatusLine()
@@ -56,7 +56,7 @@ def attend(cluster: YarnCluster, announce: Callable[[], None]) -> int:
         stop_cluster(cluster)
     finally:
         line.clear()
-    say(f"The YARN session {cluster.application_id} has been stopped.")
+    print_to_stderr(f"The YARN session {cluster.application_id} has been stopped.")
     return 0
 
 
@@ -79,12 +79,12 @@ def stop_cluster(cluster: YarnCluster) -> None:
         cluster.remove_files()
 
 
-def _obey(cluster: YarnCluster) -> None:
+def _run_commands(cluster: YarnCluster) -> None:
     """Execute commands until a stop is requested. Raise if the application ends first."""
     reading, warned = True, False
     pending = b""
     if os.isatty(0):
-        say("`stop` or Ctrl-C ends the session and its jobs")
+        print_to_stderr("`stop` or Ctrl-C ends the session and its jobs")
     while True:
         if reading and select.select([0], [], [], WATCH_S)[0]:
             read = os.read(0, 4096)
@@ -95,9 +95,9 @@ def _obey(cluster: YarnCluster) -> None:
                 if command in ("stop", "quit"):
                     return
                 if command and command != "help":
-                    say(f"Unknown command '{command}'. Showing help:")
+                    print_to_stderr(f"Unknown command '{command}'. Showing help:")
                 if command:
-                    say(HELP)
+                    print_to_stderr(HELP)
             continue
         if not reading:
             time.sleep(WATCH_S)
@@ -107,12 +107,14 @@ def _obey(cluster: YarnCluster) -> None:
             # A ResourceManager may be restarting, or a ticket may have expired; the session itself
             # still runs.
             if not warned:
-                say(f"{error}\nCannot get the status of {cluster.application_id}; retrying")
+                print_to_stderr(
+                    f"{error}\nCannot get the status of {cluster.application_id}; retrying"
+                )
             warned = True
             continue
         warned = False
         if report is None or report.ended:
-            raise cluster.gone(report)
+            raise cluster.gone_error(report)
 
 
 def _ended_within(cluster: YarnCluster, limit_s: float) -> bool:
@@ -127,10 +129,10 @@ def _ended_within(cluster: YarnCluster, limit_s: float) -> bool:
 
 @contextlib.contextmanager
 def _interrupts() -> Iterator[None]:
-    """Make the `ending_signals` raise. A second SIGINT or SIGTERM terminates the process."""
+    """Make the `termination_signals` raise. A second SIGINT or SIGTERM terminates the process."""
 
     def handle(signum: int, frame: FrameType | None) -> None:
-        let_go_of_terminal(signum)
+        detach_from_terminal(signum)
         for ending_signal in previous_handlers:
             # Closing a terminal often sends SIGHUP twice, from the kernel and from the shell.
             # Ignore the second signal.
@@ -140,7 +142,7 @@ def _interrupts() -> Iterator[None]:
         raise _Interrupted
 
     previous_handlers = {
-        ending_signal: signal.getsignal(ending_signal) for ending_signal in ending_signals()
+        ending_signal: signal.getsignal(ending_signal) for ending_signal in termination_signals()
     }
     for ending_signal in previous_handlers:
         signal.signal(ending_signal, handle)

@@ -19,7 +19,7 @@ from flowyarn.errors import ConfigurationError
 ARCHIVES = (".zip", ".tar.gz", ".tgz", ".tar", ".jar")
 
 #: Names of files that YARN and skein create in every container's directory.
-_OTHERS = frozenset(
+_RESERVED_NAMES = frozenset(
     {
         *(f".skein.{suffix}" for suffix in ("crt", "jar", "pem", "proto", "sh")),
         "container_tokens",
@@ -43,16 +43,16 @@ class ShippedFiles:
     files: dict[str, str] = field(default_factory=dict)
     archives: frozenset[str] = frozenset()
 
-    def check_names(self, own: Collection[str]) -> None:
-        """Check that no file name collides with `own` or with a file of YARN or skein.
+    def check_names(self, reserved: Collection[str]) -> None:
+        """Check that no file name collides with `reserved` or with a file of YARN or skein.
 
         Args:
-            own: The names of flowyarn's files in a container.
+            reserved: The names of flowyarn's files in a container.
 
         Raises:
             ConfigurationError: If a shipped file has a reserved name.
         """
-        conflicts = sorted(self.files.keys() & {*own, *_OTHERS})
+        conflicts = sorted(self.files.keys() & {*reserved, *_RESERVED_NAMES})
         if conflicts:
             raise ConfigurationError(
                 f"{conflicts[0]} cannot be shipped: the name is reserved in containers",

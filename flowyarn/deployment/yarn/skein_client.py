@@ -29,17 +29,17 @@ from flowyarn.deployment.yarn.application_options import Acl
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.errors import ClusterError, ConfigurationError, FlowyarnError
 from flowyarn.hadoop.security.gssapi import GssError, copy_ticket
-from flowyarn.hadoop.security.kerberos import refused
-from flowyarn.system.standard_streams import say
+from flowyarn.hadoop.security.kerberos import to_authentication_error
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn_engine.entrypoint.yarn.supervisor import NO_SIGNAL_HANDLERS
 
 #: Options for mostly idle JVMs: less compilation, a single GC thread, and class data sharing.
-_FRUGAL = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -Xshare:auto"
-_JAVA_OPTIONS = f"{_FRUGAL} -Xmx256m"
+_LIGHTWEIGHT_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -Xshare:auto"
+_JAVA_OPTIONS = f"{_LIGHTWEIGHT_OPTIONS} -Xmx256m"
 #: JVM options for the ApplicationMaster, appended to the user's. The template of skein's web UI
 #: needs access to java.util. Java 8 reads only the second variable.
 _MASTER_JAVA_OPTIONS = {
-    "JDK_JAVA_OPTIONS": f"{_FRUGAL} --add-opens=java.base/java.util=ALL-UNNAMED",
+    "JDK_JAVA_OPTIONS": f"{_LIGHTWEIGHT_OPTIONS} --add-opens=java.base/java.util=ALL-UNNAMED",
     "JAVA_TOOL_OPTIONS": NO_SIGNAL_HANDLERS,
 }
 #: How long to wait for the driver to exit after closing its pipe, in seconds. The driver does not
@@ -131,7 +131,7 @@ class SkeinDriver:
                 import skein
                 import skein.core
 
-                skein.core._SKEIN_JAR = str(_leading_jar(Path(self._directory.name)))
+                skein.core._SKEIN_JAR = str(_stub_jar(Path(self._directory.name)))
 
                 class Client(skein.Client):  # type: ignore[misc]
                     def __del__(self) -> None:
@@ -141,7 +141,7 @@ class SkeinDriver:
 
                 java_options = os.environ.get("SKEIN_DRIVER_JAVA_OPTIONS", _JAVA_OPTIONS)
                 if self._kerberos:
-                    java_options += self._give_ticket(skein.core)
+                    java_options += self._provide_ticket(skein.core)
                 security = skein.Security.new_credentials()
                 client = Client(
                     security=security,
@@ -154,7 +154,7 @@ class SkeinDriver:
         except BaseException as error:
             self._client.set_exception(error)
 
-    def _give_ticket(self, core: Any) -> str:
+    def _provide_ticket(self, core: Any) -> str:
         """Make the Kerberos ticket available to the JVM and return the required JVM options.
 
         Java reads only file-based credential caches and ignores KRB5_CONFIG.
@@ -163,10 +163,10 @@ class SkeinDriver:
         try:
             copy_ticket(str(path))
         except GssError as error:
-            raise refused(error) from error
+            raise to_authentication_error(error) from error
 
-        def start(command: list[str], *, env: Mapping[str, str], **how: Any) -> Any:
-            return subprocess.Popen(command, env={**env, "KRB5CCNAME": f"FILE:{path}"}, **how)
+        def start(command: list[str], *, env: Mapping[str, str], **kwargs: Any) -> Any:
+            return subprocess.Popen(command, env={**env, "KRB5CCNAME": f"FILE:{path}"}, **kwargs)
 
         # skein has no argument for the environment of the JVM, so its `subprocess` module is
         # replaced.
@@ -191,7 +191,7 @@ class SkeinDriver:
                 "yarn.application-attempt-failures-validity-interval",
             )
         if request.max_attempts > 1:
-            say(
+            print_to_stderr(
                 "warning: this cluster does not accept submissions over REST, so failures of the "
                 "ApplicationMaster's JVM never expire. The application ends when they reach YARN's "
                 "limit (2 by default). JobManager crashes do not count."
@@ -204,7 +204,7 @@ class SkeinDriver:
                 )
                 return application_id
         except Exception as error:
-            raise refusal(str(error).strip() or self._log_tail(), request) from error
+            raise submission_error(str(error).strip() or self._log_tail(), request) from error
 
     def close(self) -> None:
         """Stop the JVM, without waiting for it if it is still starting. Idempotent."""
@@ -272,9 +272,9 @@ def new_security() -> Any:
         return skein.Security.new_credentials()
 
 
-def refusal(text: str, request: ApplicationRequest) -> ClusterError:
+def submission_error(text: str, request: ApplicationRequest) -> ClusterError:
     """Convert a rejection message from YARN or HDFS into an actionable error."""
-    first = _telling_line(text)
+    first = _informative_line(text)
     if "queue" in text.lower():
         return ClusterError(
             f"YARN rejected the application for queue {request.queue}",
@@ -300,7 +300,7 @@ def classes() -> Path:
     return Path(spec.submodule_search_locations[0], "java", "skein.jar")
 
 
-def _leading_jar(directory: Path) -> Path:
+def _stub_jar(directory: Path) -> Path:
     """Create a stub jar whose manifest puts the local skein jar on the class path."""
     line = f"Class-Path: {classes().as_uri()}"
     size = _MANIFEST_LINE_BYTES
@@ -312,7 +312,7 @@ def _leading_jar(directory: Path) -> Path:
     return path
 
 
-def _telling_line(text: str) -> str:
+def _informative_line(text: str) -> str:
     """Return the first informative line of a skein error with a Java stack trace."""
     lines = [line for line in text.splitlines() if line.strip() and not line.startswith("\t")]
     return next((line for line in lines if not line.endswith(":")), "".join(lines[:1]))[:500]

@@ -8,12 +8,12 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
-from flowyarn.deployment.yarn.failure_logs import last_words
+from flowyarn.deployment.yarn.failure_logs import failure_log_tail
 from flowyarn.deployment.yarn.resource_manager import ApplicationReport
 from flowyarn.deployment.yarn.startup_diagnosis import (
-    asked_and_free,
-    beyond_queue,
+    describe_requested_memory,
     first_line,
+    queue_limit_reason,
     reason,
     task_managers_reason,
 )
@@ -31,7 +31,7 @@ class StartUp:
     Args:
         cluster: The cluster to wait for.
         configuration: The client's effective configuration.
-        wanted: The requested resources.
+        spec: The requested resources.
         line: The status line that shows the reason for the wait.
     """
 
@@ -39,11 +39,11 @@ class StartUp:
         self,
         cluster: YarnCluster,
         configuration: Configuration,
-        wanted: ClusterSpecification,
+        spec: ClusterSpecification,
         line: StatusLine,
     ) -> None:
         self._cluster = cluster
-        self._wanted = wanted
+        self._spec = spec
         self._line = line
         self._limit = configuration.get(options.YARN_DEPLOYMENT_TIMEOUT)
         self._deadline_s = time.monotonic() + self._limit.to_seconds()
@@ -67,10 +67,10 @@ class StartUp:
             queue = (
                 self._cluster.resource_manager.queue(report.queue) if report and accepted else None
             )
-            status = reason(report, queue, self._wanted)
-            self._say(status)
+            status = reason(report, queue, self._spec)
+            self._show_status(status)
             if time.monotonic() > self._deadline_s:
-                raise self._too_late(status, report)
+                raise self._timeout_error(status, report)
             time.sleep(POLL_S)
 
     def wait_for_task_managers(self) -> str:
@@ -84,28 +84,28 @@ class StartUp:
             ClusterError: If the cluster has ended.
         """
         rest = self._cluster.rest()
-        required = self._wanted.minimum_task_managers
+        required = self._spec.minimum_task_managers
         while (registered := int(rest.get("/overview")["taskmanagers"])) < required:
             report = self._cluster.running()
             queue = self._cluster.resource_manager.queue(report.queue)
-            status = task_managers_reason(registered, report, queue, self._wanted)
-            self._say(status)
-            if limit_reason := beyond_queue(registered, report, queue, self._wanted):
+            status = task_managers_reason(registered, report, queue, self._spec)
+            self._show_status(status)
+            if limit_reason := queue_limit_reason(registered, report, queue, self._spec):
                 return f"{status}; {limit_reason}"
             if time.monotonic() > self._deadline_s:
                 return status
             time.sleep(POLL_S)
         return ""
 
-    def _say(self, why: str) -> None:
-        self._line.say(f"{self._cluster.application_id}: {why}")
+    def _show_status(self, status: str) -> None:
+        self._line.say(f"{self._cluster.application_id}: {status}")
 
-    def _too_late(self, why: str, report: ApplicationReport | None) -> FlowyarnError:
+    def _timeout_error(self, status: str, report: ApplicationReport | None) -> FlowyarnError:
         name = report.queue if report is not None else ""
         queue = self._cluster.resource_manager.queue(name) if name else None
         return NoResourceError(
-            f"{self._cluster.application_id} did not start within {self._limit}: {why}",
-            detail=asked_and_free(self._wanted, queue, name),
+            f"{self._cluster.application_id} did not start within {self._limit}: {status}",
+            detail=describe_requested_memory(self._spec, queue, name),
             hint="request fewer resources (-jm, -tm, -n), use another queue (-qu), or wait "
             f"longer: -D {options.YARN_DEPLOYMENT_TIMEOUT.key}=30min",
         )
@@ -118,7 +118,7 @@ def _failed(report: ApplicationReport, user: str) -> ClusterError:
             f"{report.application_id} was killed during startup",
             detail=first_line(report.diagnostics) or None,
         )
-    log_excerpt = last_words(user, report)
+    log_excerpt = failure_log_tail(user, report)
     return ClusterError(
         f"{report.application_id} ended before its JobManager was up",
         detail="\n".join(filter(None, (report.diagnostics, log_excerpt))) or None,

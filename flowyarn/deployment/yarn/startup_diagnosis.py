@@ -11,14 +11,14 @@ _BRACKETS = re.compile(r"^\[[^\]]*\]\s*")
 
 
 def reason(
-    report: ApplicationReport | None, queue: Queue | None, wanted: ClusterSpecification
+    report: ApplicationReport | None, queue: Queue | None, spec: ClusterSpecification
 ) -> str:
     """Return a one-line explanation of why the JobManager is not up yet.
 
     Args:
         report: The application's report, or None if YARN has no record of it yet.
         queue: The application's queue, if known.
-        wanted: The requested resources.
+        spec: The requested resources.
     """
     if report is None or report.state in ("NEW", "NEW_SAVING", "SUBMITTED"):
         return "waiting for YARN to accept the application"
@@ -26,7 +26,7 @@ def reason(
         return f"the JobManager is starting on {report.host.partition(':')[0] or 'its node'}"
     if report.host or "Launched" in report.diagnostics or report.containers:
         return "a node is fetching the JobManager's files"
-    requested_mib = wanted.job_manager_mib
+    requested_mib = spec.job_manager_mib
     if queue is not None and queue.state != "RUNNING":
         return f"queue {queue.name} is {queue.state}"
     if queue is not None and queue.free_mib < requested_mib:
@@ -48,35 +48,35 @@ def reason(
 
 
 def task_managers_reason(
-    there: int, report: ApplicationReport, queue: Queue | None, wanted: ClusterSpecification
+    registered: int, report: ApplicationReport, queue: Queue | None, spec: ClusterSpecification
 ) -> str:
-    """Return a one-line explanation of why TaskManagers are missing. See `beyond_queue`."""
-    text = f"{there} of {wanted.minimum_task_managers} TaskManagers have registered"
-    starting = report.containers - 1 - there  # the JobManager has a container, too
+    """Return a one-line explanation of why TaskManagers are missing. See `queue_limit_reason`."""
+    text = f"{registered} of {spec.minimum_task_managers} TaskManagers have registered"
+    starting = report.containers - 1 - registered  # the JobManager has a container, too
     if starting > 0:
         text += f", {starting} starting (a new node fetches the files first)"
-    requested_mib = wanted.task_manager_mib
+    requested_mib = spec.task_manager_mib
     if queue is not None and queue.free_mib < requested_mib:
         text += f"; queue {queue.name} is full: "
         text += f"requested {requested_mib} MiB, {queue.free_mib} MiB free"
     return text
 
 
-def beyond_queue(
-    there: int, report: ApplicationReport, queue: Queue | None, wanted: ClusterSpecification
+def queue_limit_reason(
+    registered: int, report: ApplicationReport, queue: Queue | None, spec: ClusterSpecification
 ) -> str:
     """Return why the queue can never fit the missing TaskManagers, or "" if more may start.
 
     Args:
-        there: The number of registered TaskManagers.
+        registered: The number of registered TaskManagers.
         report: The application's report.
         queue: The application's queue, if known.
-        wanted: The requested resources.
+        spec: The requested resources.
     """
-    requested_mib = wanted.job_manager_mib + wanted.minimum_task_managers * wanted.task_manager_mib
+    requested_mib = spec.job_manager_mib + spec.minimum_task_managers * spec.task_manager_mib
     if queue is None or not queue.limit_mib or requested_mib <= queue.limit_mib:
         return ""
-    if queue.free_mib >= wanted.task_manager_mib or report.containers != there + 1:
+    if queue.free_mib >= spec.task_manager_mib or report.containers != registered + 1:
         return ""  # some containers are still starting (one belongs to the JobManager)
     return (
         f"the cluster needs {requested_mib} MiB, but queue {queue.name} has {queue.limit_mib} MiB "
@@ -94,12 +94,14 @@ def first_line(diagnostics: str) -> str:
     return next((line for line in lines if line), "")[:200]
 
 
-def asked_and_free(wanted: ClusterSpecification, queue: Queue | None, queue_name: str) -> str:
+def describe_requested_memory(
+    spec: ClusterSpecification, queue: Queue | None, queue_name: str
+) -> str:
     """Describe the requested and the available memory, for a timeout error."""
-    requested = f"requested {wanted.job_manager_mib} MiB for the JobManager"
-    if wanted.minimum_task_managers:
+    requested = f"requested {spec.job_manager_mib} MiB for the JobManager"
+    if spec.minimum_task_managers:
         requested += (
-            f" and {wanted.minimum_task_managers} x {wanted.task_manager_mib} MiB for TaskManagers"
+            f" and {spec.minimum_task_managers} x {spec.task_manager_mib} MiB for TaskManagers"
         )
     if queue is None:
         return f"{requested}; there is no queue {queue_name}"

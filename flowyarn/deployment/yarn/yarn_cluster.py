@@ -111,10 +111,10 @@ class YarnCluster:
         """
         report = self.report()
         if report is None or report.ended:
-            raise self.gone(report)
+            raise self.gone_error(report)
         return report
 
-    def gone(self, report: ApplicationReport | None) -> ApplicationGoneError:
+    def gone_error(self, report: ApplicationReport | None) -> ApplicationGoneError:
         """Return the error for an ended or unknown application, listing its lost jobs."""
         if report is None:
             message = f"YARN has no record of {self.application_id}"

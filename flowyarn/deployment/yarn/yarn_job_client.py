@@ -70,13 +70,13 @@ class YarnJobClient(RestJobClient):
                 raise self._explained(error) from error
             return self._result(result.result)
 
-    def _with_retry(self, ask: Callable[[], T]) -> T:
+    def _with_retry(self, request: Callable[[], T]) -> T:
         """Retry a request while the application runs, because a new JobManager may start."""
         waited = 0.0
         while True:
             started_s = time.monotonic()
             try:
-                return ask()
+                return request()
             except ClusterUnreachableError as error:
                 if waited >= LOST_LIMIT_S:
                     raise self._lost(error) from error

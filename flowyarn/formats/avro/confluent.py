@@ -11,7 +11,12 @@ from flowyarn.formats.avro.messages import (
     AvroSerializationSchema,
 )
 from flowyarn.formats.avro.schema import AvroSchema, fastavro_library
-from flowyarn.formats.schema_registry import HEAD_BYTES, SchemaRegistry, head_of, id_in
+from flowyarn.formats.schema_registry import (
+    HEAD_BYTES,
+    SchemaRegistry,
+    decode_schema_id,
+    encode_schema_header,
+)
 
 __all__ = ["ConfluentRegistryAvroDeserializationSchema", "ConfluentRegistryAvroSerializationSchema"]
 
@@ -60,19 +65,19 @@ class ConfluentRegistryAvroDeserializationSchema(AvroDeserializationSchema):
     def _read(self, messages: list[bytes]) -> list[Any]:
         schemas = self._schemas
         for header in {message[:HEAD_BYTES] for message in messages} - schemas.keys():
-            writer_schema = self._registry.avro_schema(id_in(header))
-            schemas[header] = writer_schema, self._ours(writer_schema)
+            writer_schema = self._registry.avro_schema(decode_schema_id(header))
+            schemas[header] = writer_schema, self._reader_schema(writer_schema)
         read, stream = fastavro_library().schemaless_reader, io.BytesIO
         return [
             read(stream(message[HEAD_BYTES:]), *schemas[message[:HEAD_BYTES]])
             for message in messages
         ]
 
-    def _ours(self, written: Any) -> Any:
+    def _reader_schema(self, writer_schema: Any) -> Any:
         """Return the reader schema for a writer schema, or None to read records as written."""
         reader_schema = self._schema.parsed
         # Given a reader schema, fastavro compares it with the writer schema, which is slow.
-        return None if written == reader_schema else reader_schema
+        return None if writer_schema == reader_schema else reader_schema
 
 
 class ConfluentRegistryAvroSerializationSchema(AvroSerializationSchema):
@@ -117,5 +122,7 @@ class ConfluentRegistryAvroSerializationSchema(AvroSerializationSchema):
 
     def _messages(self, elements: Sequence[Any]) -> list[bytes]:
         if not self._head:
-            self._head = head_of(self._registry.register(self._subject, self._schema.text))
+            self._head = encode_schema_header(
+                self._registry.register(self._subject, self._schema.text)
+            )
         return super()._messages(elements)

@@ -68,9 +68,13 @@ class AvroDeserializationSchema(DeserializationSchema):
         return self._records([message])[0]
 
     def deserialize_all(self, messages: list[bytes]) -> list[Any]:
-        return self._records(messages) if self._is_own() else super().deserialize_all(messages)
+        return (
+            self._records(messages)
+            if self._uses_default_deserialize()
+            else super().deserialize_all(messages)
+        )
 
-    def _is_own(self) -> bool:
+    def _uses_default_deserialize(self) -> bool:
         """Return True unless a subclass overrides `deserialize`."""
         return type(self).deserialize is AvroDeserializationSchema.deserialize
 
@@ -177,7 +181,7 @@ class AvroRowDeserializationSchema(AvroDeserializationSchema):
     def __init__(
         self, record_class: str | None = None, avro_schema_string: str | None = None
     ) -> None:
-        super().__init__(_given(record_class, avro_schema_string))
+        super().__init__(_schema_from_arguments(record_class, avro_schema_string))
         self._type = type_of_schema(self._schema.parsed)
 
     def _records(self, messages: list[bytes]) -> list[Any]:
@@ -195,7 +199,7 @@ class AvroRowDeserializationSchema(AvroDeserializationSchema):
             message is corrupt, or if a subclass overrides `deserialize`.
         """
         plain = isinstance(self._type, RowTypeInfo) and is_plain(self._type)
-        if not plain or not self._is_own():
+        if not plain or not self._uses_default_deserialize():
             return None
         import pyarrow as pa
 
@@ -231,10 +235,10 @@ class AvroRowSerializationSchema(AvroSerializationSchema):
     def __init__(
         self, record_class: str | None = None, avro_schema_string: str | None = None
     ) -> None:
-        super().__init__(_given(record_class, avro_schema_string))
+        super().__init__(_schema_from_arguments(record_class, avro_schema_string))
 
 
-def _given(record_class: str | None, text: str | None) -> AvroSchema:
+def _schema_from_arguments(record_class: str | None, text: str | None) -> AvroSchema:
     if record_class is not None:
         raise ConfigurationError(
             f"cannot use the Java Avro class {record_class} without a JVM",

@@ -65,7 +65,7 @@ class _Column:
         elif kind == "record":
             self._record({field["name"]: _Column(field["type"]) for field in schema["fields"]})
         elif kind in ("array", "map"):
-            self._many(kind, _Column(schema["items" if kind == "array" else "values"]))
+            self._collection(kind, _Column(schema["items" if kind == "array" else "values"]))
         elif kind in _ARROW_NAMES:
             self.type: pa.DataType = getattr(pa, _ARROW_NAMES[kind].replace("bool", "bool_"))()
         else:
@@ -78,7 +78,7 @@ class _Column:
         self.encode = _each_field(fields, "encode")
         self.decode = _each_field(fields, "decode")
 
-    def _many(self, kind: str, inner: _Column) -> None:
+    def _collection(self, kind: str, inner: _Column) -> None:
         import pyarrow as pa
 
         self.type = pa.list_(inner.type) if kind == "array" else pa.map_(pa.string(), inner.type)
@@ -108,7 +108,7 @@ class _Column:
             if value is None:
                 return None
             for name, kind, column in zip(names, kinds, members, strict=True):
-                if _is_of(kind, value):
+                if _matches_schema(kind, value):
                     return {name: (column.encode or _same)(value)}
             raise TypeError(f"{value!r} does not match any type in the union {kinds}")
 
@@ -121,7 +121,7 @@ class _Column:
         self.encode, self.decode = encode, decode
 
 
-def _is_of(schema: Any, value: Any) -> bool:
+def _matches_schema(schema: Any, value: Any) -> bool:
     from fastavro.validation import validate
 
     return bool(validate(value, schema, raise_errors=False))
@@ -135,8 +135,8 @@ def _nullable(convert: Convert | None) -> Convert | None:
     return None if convert is None else lambda value: None if value is None else convert(value)
 
 
-def _each_field(fields: dict[str, _Column], way: str) -> Convert:
-    converters = [(name, getattr(column, way) or _same) for name, column in fields.items()]
+def _each_field(fields: dict[str, _Column], direction: str) -> Convert:
+    converters = [(name, getattr(column, direction) or _same) for name, column in fields.items()]
     return lambda record: {name: convert(record.get(name)) for name, convert in converters}
 
 

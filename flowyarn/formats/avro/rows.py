@@ -135,9 +135,9 @@ def _from_avro(kind: DataType) -> Callable[[Any], Any]:
         return AvroToRowConverter([RowField(*field) for field in fields]).row
     if kind.name == "DECIMAL":
         return partial(_decimal, *kind.parameters)
-    if kind.name in _WHOLE:
-        return partial(_whole, _WHOLE[kind.name])
-    return _OTHERS[kind.name]
+    if kind.name in _INTEGER_BITS:
+        return partial(_integer, _INTEGER_BITS[kind.name])
+    return _OTHER_CONVERTERS[kind.name]
 
 
 def _time(value: Any) -> datetime.datetime:
@@ -150,16 +150,16 @@ def _time(value: Any) -> datetime.datetime:
 def _date(value: Any) -> datetime.date:
     if type(value) is int:
         return _EPOCH.date() + datetime.timedelta(days=value)
-    return _of(datetime.date, value)
+    return _require_type(datetime.date, value)
 
 
 def _time_of_day(value: Any) -> datetime.time:
     if type(value) is int:
         return (_EPOCH + datetime.timedelta(milliseconds=value)).time()
-    return _of(datetime.time, value)
+    return _require_type(datetime.time, value)
 
 
-def _whole(bits: int, value: Any) -> int:
+def _integer(bits: int, value: Any) -> int:
     if type(value) is not int or not -(1 << bits - 1) <= value < 1 << bits - 1:
         raise TypeError(f"{value!r} is not an integer that fits in {bits} bits")
     return value
@@ -168,7 +168,9 @@ def _whole(bits: int, value: Any) -> int:
 def _decimal(precision: int, scale: int, value: Any) -> Decimal:
     if type(value) is bytes:
         value = Decimal(int.from_bytes(value, signed=True)).scaleb(-scale, EXACT)
-    rounded = _of(Decimal, value).quantize(Decimal(1).scaleb(-scale), ROUND_HALF_UP, EXACT)
+    rounded = _require_type(Decimal, value).quantize(
+        Decimal(1).scaleb(-scale), ROUND_HALF_UP, EXACT
+    )
     if len(rounded.as_tuple().digits) > precision:
         raise ValueError(f"{value} has more than {precision} digits")
     return rounded
@@ -179,24 +181,24 @@ def _text(value: Any) -> str:
 
 
 def _number(value: Any) -> float:
-    return float(value if type(value) is int else _of(float, value))
+    return float(value if type(value) is int else _require_type(float, value))
 
 
-def _of(kind: type[T], value: Any) -> T:
+def _require_type(kind: type[T], value: Any) -> T:
     if type(value) is not kind:
         raise TypeError(f"{value!r} is not of type {kind.__name__}")
     return value
 
 
-_WHOLE: Final = {"TINYINT": 8, "SMALLINT": 16, "INT": 32, "BIGINT": 64}
-_OTHERS: Final[dict[str, Callable[[Any], Any]]] = {
-    "BOOLEAN": partial(_of, bool),
+_INTEGER_BITS: Final = {"TINYINT": 8, "SMALLINT": 16, "INT": 32, "BIGINT": 64}
+_OTHER_CONVERTERS: Final[dict[str, Callable[[Any], Any]]] = {
+    "BOOLEAN": partial(_require_type, bool),
     "FLOAT": _number,
     "DOUBLE": _number,
     "DATE": _date,
     "TIME": _time_of_day,
     **dict.fromkeys(("CHAR", "VARCHAR", "STRING"), _text),
-    **dict.fromkeys(("BINARY", "VARBINARY", "BYTES"), partial(_of, bytes)),
+    **dict.fromkeys(("BINARY", "VARBINARY", "BYTES"), partial(_require_type, bytes)),
 }
 
 
@@ -261,7 +263,7 @@ class AvroRowDecoder(DeserializationSchema):
         if registry is None:
             self._messages = AvroDeserializationSchema(schema)
         else:
-            self._messages = _AsWritten(schema, registry)
+            self._messages = _WriterSchemaDeserializer(schema, registry)
 
     def open(self) -> None:
         self._rows = AvroToRowConverter(self._columns)
@@ -282,10 +284,10 @@ class AvroRowDecoder(DeserializationSchema):
         return DataTypes.ROW(list(self._columns)).to_type_info()
 
 
-class _AsWritten(ConfluentRegistryAvroDeserializationSchema):
+class _WriterSchemaDeserializer(ConfluentRegistryAvroDeserializationSchema):
     """Decodes each record with its writer schema, regardless of that schema's name."""
 
-    def _ours(self, written: Any) -> Any:
+    def _reader_schema(self, writer_schema: Any) -> Any:
         return None
 
 

@@ -63,7 +63,7 @@ class RecordBlocks(LineBlocks):
     def __init__(self, split: FileSplit, schema: CsvSchema) -> None:
         super().__init__(split)
         self._schema = schema
-        self._signs = [
+        self._special_chars = [
             char.encode() for char in (schema.quote_char, schema.escape_char) if char is not None
         ]
         self._left = b""
@@ -75,7 +75,7 @@ class RecordBlocks(LineBlocks):
             data, finished = super().next()
             # The previous block's remainder is not read again, so prepend it.
             block = left + data if left else data
-            if finished or not any(char in block for char in self._signs):
+            if finished or not any(char in block for char in self._special_chars):
                 break
             cut = last_record_end(block, self._schema)
             if cut:
@@ -210,7 +210,7 @@ class CsvReader(FileSplitReader):
         batch = None
         if data:
             if self._ignores_errors:
-                columns = self._parser.parse_what_fits(data)
+                columns = self._parser.parse_skipping_errors(data)
             else:
                 columns = self._parser.parse(data, position)
             if columns.num_rows:
@@ -300,7 +300,7 @@ class CsvParser:
         except pa.ArrowInvalid as error:
             raise self._error(data, position, error) from error
 
-    def parse_what_fits(self, data: bytes) -> pa.RecordBatch:
+    def parse_skipping_errors(self, data: bytes) -> pa.RecordBatch:
         """Parse the records in `data`, skipping any that do not match the schema.
 
         A block that cannot be parsed is bisected until the invalid records are isolated.
@@ -342,7 +342,7 @@ class CsvParser:
             table = self._read(data, self._types)
         except pa.ArrowInvalid:
             if self._schema.allow_further_columns:
-                data = _without_further_columns(data, self._schema)
+                data = _drop_extra_columns(data, self._schema)
             elif not self._times:
                 raise
             table = self._read_with_spaces(data)
@@ -421,7 +421,7 @@ class CsvParser:
         )
 
 
-def _without_further_columns(data: bytes, schema: CsvSchema) -> bytes:
+def _drop_extra_columns(data: bytes, schema: CsvSchema) -> bytes:
     """Remove the columns beyond those in the schema, because Arrow cannot ignore them."""
     separator = re.escape(schema.column_separator)
     value = rf"[^{separator}\r\n]*"
@@ -432,7 +432,7 @@ def _without_further_columns(data: bytes, schema: CsvSchema) -> bytes:
     return re.sub(record.encode(), rb"\1", data, flags=re.MULTILINE)
 
 
-def _split_arrays(texts: pa.Array, separator: str, list_type: pa.DataType) -> pa.Array:
+def _split_arrays(strings: pa.Array, separator: str, list_type: pa.DataType) -> pa.Array:
     """Split strings into lists at `separator`. An empty string becomes an empty list."""
     import pyarrow as pa
     import pyarrow.compute as pc
@@ -440,11 +440,11 @@ def _split_arrays(texts: pa.Array, separator: str, list_type: pa.DataType) -> pa
     from flowyarn.records.arrow import cast_column
 
     if not separator:
-        offsets = pa.array(range(len(texts) + 1), pa.int32())
-        parts = pa.ListArray.from_arrays(offsets, texts)
+        offsets = pa.array(range(len(strings) + 1), pa.int32())
+        parts = pa.ListArray.from_arrays(offsets, strings)
     else:
-        parts = pc.split_pattern(texts, separator)
-        if pc.any(pc.equal(texts, "")).as_py():
+        parts = pc.split_pattern(strings, separator)
+        if pc.any(pc.equal(strings, "")).as_py():
             lists = parts.to_pylist()
             parts = pa.array(
                 [
@@ -467,7 +467,7 @@ def _instants(array: pa.Array, kind: pa.DataType) -> pa.Array:
     return pa.StructArray.from_arrays(parts, fields=list(kind), mask=array.is_null())
 
 
-def _big_numbers(texts: pa.Array, column: CsvColumn) -> pa.Array:
+def _big_numbers(strings: pa.Array, column: CsvColumn) -> pa.Array:
     """Convert strings to decimals, rounding half up as Flink does.
 
     Numbers without a declared precision are validated and remain strings.
@@ -475,16 +475,16 @@ def _big_numbers(texts: pa.Array, column: CsvColumn) -> pa.Array:
     import pyarrow as pa
     import pyarrow.compute as pc
 
-    texts = pc.if_else(pc.equal(texts, ""), None, texts)
+    strings = pc.if_else(pc.equal(strings, ""), None, strings)
     if column.decimal is None:
         is_integer = column.type_info == Types.BIG_INT()
-        numbers = pc.match_substring_regex(texts, _WHOLE if is_integer else _DECIMAL)
+        numbers = pc.match_substring_regex(strings, _WHOLE if is_integer else _DECIMAL)
         if pc.any(pc.invert(numbers)).as_py():
-            invalid_value = texts.filter(pc.invert(numbers))[0].as_py()
+            invalid_value = strings.filter(pc.invert(numbers))[0].as_py()
             raise pa.ArrowInvalid(f"column {column.name}: invalid number {invalid_value!r}")
-        return texts
+        return strings
     precision, scale = column.decimal
     # Parse with extra decimal places, then round. A 256-bit decimal holds 76 digits.
-    wide = pc.cast(texts, pa.decimal256(76, max(scale, 18) + 18))
+    wide = pc.cast(strings, pa.decimal256(76, max(scale, 18) + 18))
     rounded = pc.round(wide, scale, round_mode="half_towards_infinity")
     return rounded.cast(pa.decimal256(76, scale)).cast(pa.decimal128(precision, scale))

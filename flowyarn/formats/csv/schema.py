@@ -367,7 +367,7 @@ class CsvSchemaBuilder:
         return len(self._columns)
 
 
-def _one_char(what: str, char: str) -> str:
+def _one_char(description: str, char: str) -> str:
     if len(char) != 1:
-        raise ValueError(f"{what} must be a single char, got {char}")
+        raise ValueError(f"{description} must be a single char, got {char}")
     return char

@@ -72,7 +72,7 @@ class CsvBulkWriter(BulkWriter):
             return
         schema = self._schema
         fields = [
-            self._texts(column, array)
+            self._format_column(column, array)
             for column, array in zip(schema.columns, batch.columns, strict=True)
         ]
         lines = pc.binary_join_element_wise(*fields, schema.column_separator)
@@ -87,7 +87,7 @@ class CsvBulkWriter(BulkWriter):
         )
         self._stream.write(data.slice(first, last - first).to_pybytes())
 
-    def _texts(self, column: CsvColumn, array: pa.Array) -> pa.Array:
+    def _format_column(self, column: CsvColumn, array: pa.Array) -> pa.Array:
         import pyarrow as pa
         import pyarrow.compute as pc
 
@@ -105,21 +105,21 @@ class CsvBulkWriter(BulkWriter):
             strings = pc.fill_null(strings, self._schema.null_value or "")
         return strings
 
-    def _quoted(self, texts: pa.Array) -> pa.Array:
+    def _quoted(self, strings: pa.Array) -> pa.Array:
         import pyarrow.compute as pc
 
         quote, escape = self._schema.quote_char, self._schema.escape_char
         if quote is None:
-            return texts
-        long = pc.greater(pc.utf8_length(texts), UNQUOTED_CHARS_MAX)
-        unsafe = pc.or_(long, pc.match_substring_regex(texts, self._quote_if))
+            return strings
+        long = pc.greater(pc.utf8_length(strings), UNQUOTED_CHARS_MAX)
+        unsafe = pc.or_(long, pc.match_substring_regex(strings, self._quote_if))
         if not pc.any(unsafe).as_py():
-            return texts
-        inner = texts
+            return strings
+        inner = strings
         if escape is not None:
             inner = pc.replace_substring(inner, escape, escape * 2)
         inner = pc.replace_substring(inner, quote, quote * 2)
-        return pc.if_else(unsafe, pc.binary_join_element_wise(quote, inner, quote, ""), texts)
+        return pc.if_else(unsafe, pc.binary_join_element_wise(quote, inner, quote, ""), strings)
 
     def finish(self) -> None:
         """Do nothing, because CSV files have no footer."""

@@ -137,7 +137,7 @@ class JsonRowDeserializationSchema(DeserializationSchema):
     def open(self) -> None:
         self._convert = _from_json(self._type, self._fail_on_missing_field)
         if _has_decimals(self._type):
-            self._parse = _parse_with_texts
+            self._parse = _parse_with_literals
 
     def deserialize(self, message: bytes) -> Row | None:
         """Deserialize a JSON object into a `Row`.
@@ -363,7 +363,7 @@ class _Number(float):
 _decode = json.JSONDecoder(parse_float=_Number).decode
 
 
-def _parse_with_texts(message: bytes) -> Any:
+def _parse_with_literals(message: bytes) -> Any:
     """Parse JSON like `json.loads`, but retain the literals of floats, which is slower."""
     return _decode(message.decode(json.detect_encoding(message), "surrogatepass"))
 
@@ -428,16 +428,18 @@ def _from_json(type_info: TypeInformation, strict: bool) -> Convert:
     element = _element(type_info)
     if element is not None:
         convert = _nullable(_from_json(element, strict))
-        return lambda values: [convert(value) for value in _of(list, values)]
+        return lambda values: [convert(value) for value in _require_type(list, values)]
     if isinstance(type_info, MapTypeInfo):
         value_of = _nullable(_from_json(type_info._value_type_info, strict))
-        return lambda values: {key: value_of(item) for key, item in _of(dict, values).items()}
+        return lambda values: {
+            key: value_of(item) for key, item in _require_type(dict, values).items()
+        }
     if isinstance(type_info, BasicTypeInfo):
         return _BASIC[type_info._basic_type](type_info)
     return parser_of(type_info)
 
 
-def _of(kind: type, value: Any) -> Any:
+def _require_type(kind: type, value: Any) -> Any:
     if not isinstance(value, kind):
         raise ValueError(f"{value!r} is not a {kind.__name__}")
     return value
@@ -452,7 +454,7 @@ def _row_from_json(type_info: RowTypeInfo, strict: bool) -> Convert:
     ]
 
     def convert(value: Any) -> Row:
-        _of(dict, value)
+        _require_type(dict, value)
         if strict:
             missing = [name for name in names if name not in value]
             if missing:
@@ -581,7 +583,7 @@ def type_of_json_schema(text: str) -> RowTypeInfo:
 _FORMATS = {"date-time": Types.SQL_TIMESTAMP, "date": Types.SQL_DATE, "time": Types.SQL_TIME}
 
 
-def _type_of(schema: Any, where: str) -> TypeInformation:
+def _type_of(schema: Any, location: str) -> TypeInformation:
     kinds = schema.get("type") if isinstance(schema, dict) else None
     if isinstance(kinds, list):  # a list of types, such as ["string", "null"]
         others = [type_name for type_name in kinds if type_name != "null"]
@@ -589,12 +591,12 @@ def _type_of(schema: Any, where: str) -> TypeInformation:
     if kinds == "object" and "properties" in schema:
         names = list(schema["properties"])
         types = [
-            _type_of(field_schema, f"{where}.{name}")
+            _type_of(field_schema, f"{location}.{name}")
             for name, field_schema in schema["properties"].items()
         ]
         return Types.ROW_NAMED(names, types)
     if kinds == "array" and isinstance(schema.get("items"), dict):
-        return Types.OBJECT_ARRAY(_type_of(schema["items"], f"{where}[]"))
+        return Types.OBJECT_ARRAY(_type_of(schema["items"], f"{location}[]"))
     if kinds == "string":
         if schema.get("contentEncoding") == "base64":
             return Types.PRIMITIVE_ARRAY(Types.BYTE())
@@ -602,4 +604,4 @@ def _type_of(schema: Any, where: str) -> TypeInformation:
     simple = {"number": Types.BIG_DEC, "integer": Types.BIG_INT, "boolean": Types.BOOLEAN}
     if kinds in simple:
         return simple[kinds]()
-    raise ConfigurationError(f"{where} has a missing or unsupported type: {schema}")
+    raise ConfigurationError(f"{location} has a missing or unsupported type: {schema}")

@@ -30,11 +30,11 @@ from flowyarn.hadoop.metastore.types import (
     NewPartitions,
     Partition,
     Table,
-    TableAnswer,
     TableRequest,
+    TableResponse,
 )
 from flowyarn.hadoop.security.gssapi import GssError, Keytab
-from flowyarn.hadoop.security.kerberos import refused
+from flowyarn.hadoop.security.kerberos import to_authentication_error
 from flowyarn.hadoop.security.sasl import (
     DigestMd5Mechanism,
     GssapiMechanism,
@@ -52,7 +52,7 @@ TOKEN_KIND: Final = "HIVE_DELEGATION_TOKEN"
 #: The default port in Hive's documentation.
 PORT: Final = 9083
 #: The response timeout in seconds, the same as in Hive's clients.
-_ANSWER_TIMEOUT_S: Final = 600
+_RESPONSE_TIMEOUT_S: Final = 600
 _CONNECT_TIMEOUT_S: Final = 10
 
 _READ_BYTES: Final = 1 << 16
@@ -246,24 +246,24 @@ class Metastore:
 
     def databases(self) -> list[str]:
         """Return the sorted names of all databases."""
-        return sorted(self.ask("get_all_databases", result=list_of(TEXT)))
+        return sorted(self.invoke("get_all_databases", result=list_of(TEXT)))
 
     def database(self, name: str) -> Database:
         """Return a database, or raise `NoSuchObjectError` if it does not exist."""
-        database: Database = self.ask("get_database", (TEXT, name), result=_DATABASE, absent=1)
+        database: Database = self.invoke("get_database", (TEXT, name), result=_DATABASE, absent=1)
         return database
 
     def tables(self, database: str) -> list[str]:
         """Return the sorted names of the tables and views in a database."""
-        return sorted(self.ask("get_all_tables", (TEXT, database), result=list_of(TEXT)))
+        return sorted(self.invoke("get_all_tables", (TEXT, database), result=list_of(TEXT)))
 
     def table(self, database: str, name: str) -> Table | None:
         """Return a table or view, or None if it does not exist."""
         request = TableRequest(database, name, Capabilities([_INSERT_ONLY]))
         argument = struct_of(TableRequest), request
         try:
-            response: TableAnswer = self.ask(
-                "get_table_req", argument, result=struct_of(TableAnswer), absent=2
+            response: TableResponse = self.invoke(
+                "get_table_req", argument, result=struct_of(TableResponse), absent=2
             )
             return response.table
         except NoSuchObjectError:
@@ -272,7 +272,7 @@ class Metastore:
             pass
         try:
             legacy_arguments = (TEXT, database), (TEXT, name)
-            table: Table = self.ask("get_table", *legacy_arguments, result=_TABLE, absent=2)
+            table: Table = self.invoke("get_table", *legacy_arguments, result=_TABLE, absent=2)
             return table
         except NoSuchObjectError:
             return None
@@ -293,13 +293,13 @@ class Metastore:
                 "get_partitions_by_filter",
                 [*table_arguments, (TEXT, condition), (I16, _ALL)],
             )
-        partitions: list[Partition] = self.ask(call, *arguments, result=list_of(_PARTITION))
+        partitions: list[Partition] = self.invoke(call, *arguments, result=list_of(_PARTITION))
         return partitions
 
     def partitions_named(self, database: str, name: str, names: Sequence[str]) -> list[Partition]:
         """Return the partitions with the given names, such as `day=2026-12-21/hour=7`."""
         arguments = (TEXT, database), (TEXT, name), (list_of(TEXT), names)
-        partitions: list[Partition] = self.ask(
+        partitions: list[Partition] = self.invoke(
             "get_partitions_by_names", *arguments, result=list_of(_PARTITION)
         )
         return partitions
@@ -308,7 +308,7 @@ class Metastore:
 
     def create_database(self, database: Database) -> None:
         """Create a database, or raise `AlreadyExistsError` if the name is in use."""
-        self.ask("create_database", (_DATABASE, database), changes=True, exists=1)
+        self.invoke("create_database", (_DATABASE, database), changes=True, exists=1)
 
     def drop_database(self, name: str, cascade: bool = False) -> None:
         """Drop a database, and with `cascade` its contents, without deleting any file.
@@ -319,11 +319,11 @@ class Metastore:
             NoSuchObjectError: If the database does not exist.
         """
         arguments = (TEXT, name), (BOOL, False), (BOOL, cascade)
-        self.ask("drop_database", *arguments, changes=True, absent=1)
+        self.invoke("drop_database", *arguments, changes=True, absent=1)
 
     def create_table(self, table: Table) -> None:
         """Create a table, or raise `AlreadyExistsError` if the name is in use."""
-        self.ask("create_table", (_TABLE, table), changes=True, exists=1, absent=4)
+        self.invoke("create_table", (_TABLE, table), changes=True, exists=1, absent=4)
 
     def alter_table(self, database: str, name: str, table: Table, **context: str) -> None:
         """Replace a table's definition, which may also rename the table.
@@ -333,21 +333,21 @@ class Metastore:
         """
         arguments = (TEXT, database), (TEXT, name), (_TABLE, table)
         environment = struct_of(Environment), Environment(context)
-        self.ask("alter_table_with_environment_context", *arguments, environment, changes=True)
+        self.invoke("alter_table_with_environment_context", *arguments, environment, changes=True)
 
     def drop_table(self, database: str, name: str, with_files: bool = True) -> None:
         """Drop a table. If `with_files` is true, also delete the files of a managed table."""
         arguments = (TEXT, database), (TEXT, name), (BOOL, with_files)
-        self.ask("drop_table", *arguments, changes=True, absent=1)
+        self.invoke("drop_table", *arguments, changes=True, absent=1)
 
     def add_partitions(self, database: str, name: str, partitions: Sequence[Partition]) -> None:
         """Register partitions. Existing partitions are left unchanged."""
         request = NewPartitions(database, name, list(partitions), True, False)
-        self.ask("add_partitions_req", (struct_of(NewPartitions), request))
+        self.invoke("add_partitions_req", (struct_of(NewPartitions), request))
 
     # -------------------------------------------------------------------------------- connection
 
-    def ask(
+    def invoke(
         self,
         call: str,
         *arguments: tuple[Codec, Any],
@@ -368,10 +368,10 @@ class Metastore:
         with self._lock:
             try:
                 if not changes:
-                    return self._asked(call, *arguments, result=result)
+                    return self._call_with_retry(call, *arguments, result=result)
                 # The server closes idle connections, so test the connection before reusing it.
-                self._asked("getStatus", result=I32)
-                return thrift.call(self._opened(), call, *arguments, result=result)
+                self._call_with_retry("getStatus", result=I32)
+                return thrift.call(self._ensure_channel(), call, *arguments, result=result)
             except thrift.RefusedError as error:
                 declared = {absent: NoSuchObjectError, exists: AlreadyExistsError}
                 declared.pop(0, None)  # 0 marks an undeclared exception
@@ -393,18 +393,20 @@ class Metastore:
                     hint=None if self.settings.principal else _KERBEROS_HINT,
                 ) from error
 
-    def _asked(self, call: str, *arguments: tuple[Codec, Any], result: Codec | None) -> Any:
+    def _call_with_retry(
+        self, call: str, *arguments: tuple[Codec, Any], result: Codec | None
+    ) -> Any:
         """Make an idempotent call, and retry once if a reused connection was lost."""
         is_new = self._channel is None
         try:
-            return thrift.call(self._opened(), call, *arguments, result=result)
+            return thrift.call(self._ensure_channel(), call, *arguments, result=result)
         except OSError:
             self.close()
             if is_new:
                 raise
-            return thrift.call(self._opened(), call, *arguments, result=result)
+            return thrift.call(self._ensure_channel(), call, *arguments, result=result)
 
-    def _opened(self) -> thrift.Channel:
+    def _ensure_channel(self) -> thrift.Channel:
         if self._channel is not None:
             return self._channel
         failures, hint = [], "check hive.metastore.uris in hive-site.xml"
@@ -412,10 +414,10 @@ class Metastore:
             host, _, port = address.rpartition(":")
             try:
                 self._connection = socket.create_connection((host, int(port)), _CONNECT_TIMEOUT_S)
-                self._connection.settimeout(_ANSWER_TIMEOUT_S)
-                self._channel = self._proved(_Socket(self._connection), host)
+                self._connection.settimeout(_RESPONSE_TIMEOUT_S)
+                self._channel = self._authenticate(_Socket(self._connection), host)
                 return self._channel
-            except SaslRefusedError:  # every server would reject it; `ask` closes the socket
+            except SaslRefusedError:  # every server would reject it; `invoke` closes the socket
                 raise
             except OSError as error:
                 # A proxy in front of a dead server accepts the connection, and then closes it.
@@ -430,7 +432,7 @@ class Metastore:
             "cannot connect to the Hive Metastore", detail="\n".join(failures), hint=hint
         )
 
-    def _proved(self, channel: thrift.Channel, host: str) -> thrift.Channel:
+    def _authenticate(self, channel: thrift.Channel, host: str) -> thrift.Channel:
         """Identify the user for whom the server creates directories, and return the channel."""
         if not self.settings.principal:
             groups: list[str] = []
@@ -447,4 +449,4 @@ class Metastore:
             mechanism = GssapiMechanism(service, instance, self._keytab, self.settings.protection)
             return SaslChannel(channel, mechanism)
         except GssError as error:
-            raise refused(error) from error
+            raise to_authentication_error(error) from error

@@ -17,10 +17,10 @@ from flowyarn.hadoop.metastore.client import Metastore, MetastoreError, NoSuchOb
 from flowyarn.hadoop.metastore.thrift import struct_of
 from flowyarn.hadoop.metastore.types import (
     Lock,
-    LockAnswer,
     LockComponent,
     LockId,
     LockRequest,
+    LockResponse,
     Locks,
     TableName,
 )
@@ -28,7 +28,7 @@ from flowyarn.hadoop.metastore.types import (
 logger = logging.getLogger(__name__)
 
 #: Thrift enum values for an exclusive, table-level lock outside a transaction.
-_EXCLUSIVE, _OF_TABLE, _NO_TRANSACTION = 3, 2, 6
+_EXCLUSIVE, _TABLE_LEVEL, _NO_TRANSACTION = 3, 2, 6
 _ACQUIRED, _WAITING = 1, 2
 #: The agent name in locks. It identifies the locks left by dead flowyarn processes.
 _AGENT: Final = "flowyarn"
@@ -61,12 +61,12 @@ class TableLock:
 
     def __enter__(self) -> Self:
         component = LockComponent(
-            _EXCLUSIVE, _OF_TABLE, self._database, self._name, _NO_TRANSACTION
+            _EXCLUSIVE, _TABLE_LEVEL, self._database, self._name, _NO_TRANSACTION
         )
         request = LockRequest([component], user(), socket.gethostname(), _AGENT)
         argument = struct_of(LockRequest), request
-        response: LockAnswer = self._metastore.ask(
-            "lock", argument, result=struct_of(LockAnswer), changes=True
+        response: LockResponse = self._metastore.invoke(
+            "lock", argument, result=struct_of(LockResponse), changes=True
         )
         self._lock_id = response.lock_id
         try:
@@ -74,7 +74,7 @@ class TableLock:
         except BaseException:
             self._unlock(self._lock_id)
             raise
-        threading.Thread(target=self._stay_alive, name="metastore-lock", daemon=True).start()
+        threading.Thread(target=self._send_heartbeats, name="metastore-lock", daemon=True).start()
         return self
 
     def __exit__(self, *error: object) -> None:
@@ -93,8 +93,8 @@ class TableLock:
     def _state(self) -> int:
         argument = struct_of(LockId), LockId(self._lock_id)
         try:
-            response: LockAnswer = self._metastore.ask(
-                "check_lock", argument, result=struct_of(LockAnswer), absent=3
+            response: LockResponse = self._metastore.invoke(
+                "check_lock", argument, result=struct_of(LockResponse), absent=3
             )
         except NoSuchObjectError:
             return 0
@@ -103,7 +103,7 @@ class TableLock:
     def _wait(self, state: int) -> None:
         deadline = time.monotonic() + _WAIT_MAX_S
         while state != _ACQUIRED:
-            others = self._others() if state == _WAITING else []
+            others = self._other_locks() if state == _WAITING else []
             if state != _WAITING or time.monotonic() > deadline:
                 owners = [f"{lock.user} on {lock.host} ({lock.agent})" for lock in others]
                 raise TableLockedError(
@@ -112,10 +112,10 @@ class TableLock:
             time.sleep(_POLL_S)
             state = self._state()
 
-    def _others(self) -> list[Lock]:
+    def _other_locks(self) -> list[Lock]:
         """Return the other locks on the table, and release the locks of dead processes."""
         argument = struct_of(TableName), TableName(self._database, self._name)
-        locks: Locks = self._metastore.ask("show_locks", argument, result=struct_of(Locks))
+        locks: Locks = self._metastore.invoke("show_locks", argument, result=struct_of(Locks))
         # Use the latest heartbeat as the Metastore's current time. This process has just sent one.
         now_ms = max([lock.heartbeat_ms or 0 for lock in locks.locks], default=0)
         others = [lock for lock in locks.locks if lock.lock_id != self._lock_id]
@@ -127,19 +127,19 @@ class TableLock:
 
     def _unlock(self, lock_id: int) -> None:
         try:
-            self._metastore.ask("unlock", (struct_of(LockId), LockId(lock_id)), absent=1)
+            self._metastore.invoke("unlock", (struct_of(LockId), LockId(lock_id)), absent=1)
         except NoSuchObjectError:
             pass
         except ClusterError as error:  # without heartbeats, the lock expires anyway
             logger.warning("Cannot release the Metastore lock error=%s", error)
 
-    def _stay_alive(self) -> None:
+    def _send_heartbeats(self) -> None:
         """Send periodic heartbeats for the lock over a separate connection."""
         metastore = Metastore(self._metastore.settings)
         argument = struct_of(LockId), LockId(self._lock_id)
         try:
             while not self._released.wait(_HEARTBEAT_S):
-                metastore.ask("heartbeat", argument)
+                metastore.invoke("heartbeat", argument)
         except ClusterError as error:  # `check` detects whether the lock was actually lost
             logger.warning("Metastore heartbeat failed; the lock may expire error=%s", error)
         finally:

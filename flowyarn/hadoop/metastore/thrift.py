@@ -10,7 +10,7 @@ import functools
 import io
 from collections.abc import Callable
 from dataclasses import dataclass, field, fields
-from typing import Any, Final, NamedTuple, Protocol, Self
+from typing import Any, Final, NamedTuple, Protocol, Self, cast
 
 from thrift.protocol.TBinaryProtocol import TBinaryProtocol
 from thrift.Thrift import TApplicationException, TException, TMessageType, TType
@@ -89,7 +89,7 @@ I32: Final = Codec(TType.I32)
 I64: Final = Codec(TType.I64)
 TEXT: Final = Codec(TType.STRING)
 #: The codec for `map<string, string>`.
-TEXTS: Final = Codec(TType.MAP, (*TEXT, *TEXT, False))
+STRING_MAP: Final = Codec(TType.MAP, (*TEXT, *TEXT, False))
 
 
 def list_of(element: Codec) -> Codec:
@@ -120,7 +120,7 @@ class Struct:
     @classmethod
     def read(cls, protocol: TBinaryProtocol) -> Self:
         """Decode a struct."""
-        declared, transport = _fields_by_id(cls), protocol.trans
+        declared, transport = _fields_by_id(cast(type, cls)), protocol.trans
         values: dict[str, Any] = {}
         unknown = bytearray()
         while True:
@@ -137,24 +137,21 @@ class Struct:
 
     def write(self, protocol: TBinaryProtocol) -> None:
         """Encode this struct."""
-        for number, (name, codec) in _fields_by_id(type(self)).items():
+        for number, (name, codec) in _fields_by_id(cast(type, type(self))).items():
             if (value := getattr(self, name)) is not None:
                 _write_field(protocol, number, codec, value)
         protocol.trans.write(self.others)
         protocol.writeFieldStop()
 
 
-def _declared_fields(kind: type[Struct]) -> dict[int, tuple[str, Codec]]:
+@functools.cache
+def _fields_by_id(kind: type) -> dict[int, tuple[str, Codec]]:
     """Return the name and codec of each field of a struct class, by field ID."""
     return {
         attribute.metadata["number"]: (attribute.name, attribute.metadata["codec"])
         for attribute in fields(kind)
         if attribute.metadata
     }
-
-
-_fields_by_id: Callable[[type[Struct]], dict[int, tuple[str, Codec]]]
-_fields_by_id = functools.cache(_declared_fields)
 
 
 def _write_field(protocol: TBinaryProtocol, number: int, codec: Codec, value: Any) -> None:

@@ -15,11 +15,11 @@ TOKEN_ALIAS: Final = b"hive.metastore.delegation.token"
 
 def new_token(metastore: Metastore, user: str) -> Token:
     """Fetch a delegation token that `user` owns and may renew. Requires a Kerberos ticket."""
-    text = metastore.ask("get_delegation_token", (TEXT, user), (TEXT, user), result=TEXT)
+    text = metastore.invoke("get_delegation_token", (TEXT, user), (TEXT, user), result=TEXT)
     return replace(Token.from_url_string(text), alias=TOKEN_ALIAS, kind=TOKEN_KIND)
 
 
 def renew_token(metastore: Metastore, token: Token) -> int:
     """Renew a token and return its new expiration time in epoch milliseconds."""
-    end_ms: int = metastore.ask("renew_delegation_token", (TEXT, token.url_string), result=I64)
+    end_ms: int = metastore.invoke("renew_delegation_token", (TEXT, token.url_string), result=I64)
     return end_ms

@@ -8,8 +8,8 @@ from flowyarn.hadoop.metastore.thrift import (
     BOOL,
     I32,
     I64,
+    STRING_MAP,
     TEXT,
-    TEXTS,
     Struct,
     list_of,
     numbered,
@@ -32,7 +32,7 @@ class SerDe(Struct):
 
     name: str | None = numbered(1, TEXT)
     library: str | None = numbered(2, TEXT)
-    parameters: dict[str, str] | None = numbered(3, TEXTS)
+    parameters: dict[str, str] | None = numbered(3, STRING_MAP)
 
 
 @dataclass
@@ -48,7 +48,7 @@ class Storage(Struct):
     serde: SerDe | None = numbered(7, struct_of(SerDe))
     bucket_columns: list[str] | None = numbered(8, list_of(TEXT))
     sort_columns: list[Struct] | None = numbered(9, list_of(struct_of(Struct)))
-    parameters: dict[str, str] | None = numbered(10, TEXTS)
+    parameters: dict[str, str] | None = numbered(10, STRING_MAP)
 
 
 @dataclass
@@ -63,7 +63,7 @@ class Table(Struct):
     retention: int | None = numbered(6, I32)
     storage: Storage | None = numbered(7, struct_of(Storage))
     partition_keys: list[Column] | None = numbered(8, list_of(struct_of(Column)))
-    parameters: dict[str, str] | None = numbered(9, TEXTS)
+    parameters: dict[str, str] | None = numbered(9, STRING_MAP)
     type: str | None = numbered(12, TEXT)
 
 
@@ -77,7 +77,7 @@ class Partition(Struct):
     created_s: int | None = numbered(4, I32)
     accessed_s: int | None = numbered(5, I32)
     storage: Storage | None = numbered(6, struct_of(Storage))
-    parameters: dict[str, str] | None = numbered(7, TEXTS)
+    parameters: dict[str, str] | None = numbered(7, STRING_MAP)
 
 
 @dataclass
@@ -87,7 +87,7 @@ class Database(Struct):
     name: str = numbered(1, TEXT)
     description: str | None = numbered(2, TEXT)
     location: str | None = numbered(3, TEXT)
-    parameters: dict[str, str] | None = numbered(4, TEXTS)
+    parameters: dict[str, str] | None = numbered(4, STRING_MAP)
 
 
 @dataclass
@@ -107,7 +107,7 @@ class TableRequest(Struct):
 
 
 @dataclass
-class TableAnswer(Struct):
+class TableResponse(Struct):
     """The response to a `TableRequest`."""
 
     table: Table = numbered(1, struct_of(Table))
@@ -128,7 +128,7 @@ class NewPartitions(Struct):
 class Environment(Struct):
     """Additional properties of a change (Hive's `EnvironmentContext`)."""
 
-    properties: dict[str, str] | None = numbered(1, TEXTS)
+    properties: dict[str, str] | None = numbered(1, STRING_MAP)
 
 
 # --------------------------------------------------------------------------------------- locks
@@ -156,7 +156,7 @@ class LockRequest(Struct):
 
 
 @dataclass
-class LockAnswer(Struct):
+class LockResponse(Struct):
     """The ID and state of an acquired or queued lock."""
 
     lock_id: int = numbered(1, I64)

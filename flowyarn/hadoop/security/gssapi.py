@@ -189,28 +189,28 @@ class SecurityContext:
                 *(None, byref(out), None, None),
             )
         self.established = major == 0
-        return _taken(out)
+        return _consume_buffer(out)
 
-    def wrap(self, data: bytes, *, hidden: bool) -> bytes:
-        """Return `data` with integrity protection, and also encrypted if `hidden` is true."""
+    def wrap(self, data: bytes, *, encrypted: bool) -> bytes:
+        """Return `data` with integrity protection, and also encrypted if `encrypted` is true."""
         out, input_buffer, state = _Buffer(), _buffer(data), c_int()
-        level = c_int(int(hidden)), c_uint32(0)
+        level = c_int(int(encrypted)), c_uint32(0)
         _call(
             "wrap", c_uint32(), self._context, *level, byref(input_buffer), byref(state), byref(out)
         )
-        return _taken(out)
+        return _consume_buffer(out)
 
-    def unwrap(self, data: bytes, *, hidden: bool = False) -> bytes:
+    def unwrap(self, data: bytes, *, encrypted: bool = False) -> bytes:
         """Return the message that the service has wrapped.
 
         Raises:
-            GssError: If the message was changed, or `hidden` is true and it was not encrypted.
+            GssError: If the message was changed, or `encrypted` is true and it was not encrypted.
         """
         out, input_buffer, state, quality = _Buffer(), _buffer(data), c_int(), c_uint32()
         arguments = byref(input_buffer), byref(out), byref(state), byref(quality)
         _call("unwrap", c_uint32(), self._context, *arguments)
-        message = _taken(out)
-        if hidden and not state.value:
+        message = _consume_buffer(out)
+        if encrypted and not state.value:
             raise GssError("the service sent an unencrypted message")
         return message
 
@@ -223,7 +223,7 @@ def _buffer(data: bytes) -> _Buffer:
     return _Buffer(len(data), ctypes.cast(c_char_p(data), c_void_p))
 
 
-def _taken(out: _Buffer) -> bytes:
+def _consume_buffer(out: _Buffer) -> bytes:
     """Return the contents of a buffer that the library allocated, and release the buffer."""
     data = ctypes.string_at(out.value, out.length) if out.value else b""
     _library().gss_release_buffer(byref(c_uint32()), byref(out))

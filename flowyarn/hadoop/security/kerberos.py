@@ -70,7 +70,7 @@ def principal() -> str:
         raise _without_ticket(error) from error
 
 
-def refused(error: gssapi.GssError) -> AuthenticationError:
+def to_authentication_error(error: gssapi.GssError) -> AuthenticationError:
     """Convert a `GssError` to an `AuthenticationError` with a hint."""
     try:
         ticket = gssapi.ticket()
@@ -83,15 +83,15 @@ def refused(error: gssapi.GssError) -> AuthenticationError:
     )
 
 
-def _without_ticket(why: gssapi.GssError) -> AuthenticationError:
-    if why.expired:
+def _without_ticket(error: gssapi.GssError) -> AuthenticationError:
+    if error.expired:
         return AuthenticationError(
             "your Kerberos ticket has expired",
-            detail=str(why),
+            detail=str(error),
             hint=f"run `kinit` to get a new ticket, or set {KEYTAB_KEY} to log in automatically",
         )
     return AuthenticationError(
         "you have no Kerberos ticket, but this cluster requires one",
-        detail=str(why),
+        detail=str(error),
         hint=f"run `kinit` to get a ticket and `klist` to check it, or set {KEYTAB_KEY}",
     )

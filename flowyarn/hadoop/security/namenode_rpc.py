@@ -22,7 +22,7 @@ from google.protobuf.message import DecodeError
 
 from flowyarn.hadoop import name_node_pb2 as pb
 from flowyarn.hadoop.security.gssapi import GssError, Keytab
-from flowyarn.hadoop.security.kerberos import refused
+from flowyarn.hadoop.security.kerberos import to_authentication_error
 from flowyarn.hadoop.security.sasl import HANDSHAKE_STEPS_MAX, GssapiMechanism, required_protection
 from flowyarn.hadoop.security.tokens import Token
 
@@ -65,7 +65,7 @@ class NameNode:
         except BaseException as error:
             self.close()
             if isinstance(error, GssError):
-                raise refused(error) from error
+                raise to_authentication_error(error) from error
             raise
 
     def new_token(self, renewer: str) -> Token:
@@ -119,13 +119,13 @@ class NameNode:
 
     def _negotiate(self, message: pb.Sasl) -> Any:
         self._socket.sendall(self._frame(_SASL_ID, message))
-        return _answer(self._read, pb.Sasl)
+        return _read_response(self._read, pb.Sasl)
 
     def _call(self, name: str, argument: Any, result: type) -> Any:
         method = pb.Method(name=name, protocol=_PROTOCOL, protocol_version=1)
         self._send(self._frame(self._calls, method, argument))
         self._calls += 1
-        return _answer(self._read_unwrapped if self._ticket.wraps else self._read, result)
+        return _read_response(self._read_unwrapped if self._ticket.wraps else self._read, result)
 
     def _frame(self, call_id: int, *messages: Any) -> bytes:
         client_id = b"" if call_id == _SASL_ID else self._client_id
@@ -149,7 +149,7 @@ class NameNode:
 
     def _read_unwrapped(self, size: int) -> bytes:
         while len(self._unwrapped) < size:
-            self._unwrapped += self._ticket.unwrap(_answer(self._read, pb.Sasl).token)
+            self._unwrapped += self._ticket.unwrap(_read_response(self._read, pb.Sasl).token)
         data = bytes(self._unwrapped[:size])
         del self._unwrapped[:size]
         return data
@@ -173,7 +173,7 @@ def _check_principal(advertised: str, host: str, site: Mapping[str, str]) -> Non
         raise ConnectionError(f"its principal {advertised} does not match {key} in hdfs-site.xml")
 
 
-def _answer(read: Callable[[int], bytes], kind: type) -> Any:
+def _read_response(read: Callable[[int], bytes], kind: type) -> Any:
     """Read the next frame and return its message.
 
     Raises:

@@ -25,10 +25,14 @@ from flowyarn.hadoop.security.tokens import Token
 _START, _OK, _BAD, _ERROR, _COMPLETE = 1, 2, 3, 4, 5
 
 #: The GSSAPI security layer bits: none, integrity and confidentiality.
-_PLAIN, _WHOLE, _HIDDEN = 1, 2, 4
-_LAYERS: Final = {b"auth-conf": _HIDDEN, b"auth-int": _WHOLE, b"auth": _PLAIN}
+_PLAIN, _INTEGRITY, _CONFIDENTIALITY = 1, 2, 4
+_LAYERS: Final = {b"auth-conf": _CONFIDENTIALITY, b"auth-int": _INTEGRITY, b"auth": _PLAIN}
 #: The values of `hadoop.rpc.protection`, the weakest first.
-_PROTECTIONS: Final = {"authentication": _PLAIN, "integrity": _WHOLE, "privacy": _HIDDEN}
+_PROTECTIONS: Final = {
+    "authentication": _PLAIN,
+    "integrity": _INTEGRITY,
+    "privacy": _CONFIDENTIALITY,
+}
 #: The limits of a handshake. A Kerberos token with many groups has tens of kilobytes.
 _HANDSHAKE_BYTES_MAX: Final = 1 << 20
 HANDSHAKE_STEPS_MAX: Final = 8
@@ -36,7 +40,7 @@ HANDSHAKE_STEPS_MAX: Final = 8
 #: The constants from which DIGEST-MD5 derives its keys for each direction.
 _SIGNING: Final = b"Digest session key to %s signing key magic constant"
 _SEALING: Final = b"Digest H(A1) to %s sealing key magic constant"
-_WAYS: Final = (b"client-to-server", b"server-to-client")
+_DIRECTIONS: Final = (b"client-to-server", b"server-to-client")
 
 #: The maximum size of a wrapped message that either side accepts (Java's default).
 _MESSAGE_BYTES_MAX: Final = 65_536
@@ -141,13 +145,13 @@ class GssapiMechanism(Mechanism):
         self._select_layer(offer[0] if len(offer) == 4 else 0, self._protection)
         self.done = True
         size = 0 if self.layer == _PLAIN else _MESSAGE_BYTES_MAX
-        return self._context.wrap(bytes([self.layer]) + size.to_bytes(3), hidden=False)
+        return self._context.wrap(bytes([self.layer]) + size.to_bytes(3), encrypted=False)
 
     def wrap(self, data: bytes) -> bytes:
-        return self._context.wrap(data, hidden=self.layer == _HIDDEN)
+        return self._context.wrap(data, encrypted=self.layer == _CONFIDENTIALITY)
 
     def unwrap(self, data: bytes) -> bytes:
-        return self._context.unwrap(data, hidden=self.layer == _HIDDEN)
+        return self._context.unwrap(data, encrypted=self.layer == _CONFIDENTIALITY)
 
 
 class DigestMd5Mechanism(Mechanism):
@@ -214,19 +218,19 @@ class DigestMd5Mechanism(Mechanism):
             b"response": digest(b"AUTHENTICATE"),
             b"qop": quality,
         }
-        if self.layer == _HIDDEN:
+        if self.layer == _CONFIDENTIALITY:
             parts[b"cipher"] = b'"rc4"'  # supported by every Java version
         return b",".join([b"charset=utf-8", *[b"%s=%s" % pair for pair in parts.items()]])
 
     def _set_keys(self, key: bytes) -> None:
-        self._signing = [_md5(key + _SIGNING % direction) for direction in _WAYS]
-        self._ciphers = [_rc4(_md5(key + _SEALING % direction)) for direction in _WAYS]
+        self._signing = [_md5(key + _SIGNING % direction) for direction in _DIRECTIONS]
+        self._ciphers = [_rc4(_md5(key + _SEALING % direction)) for direction in _DIRECTIONS]
 
     def wrap(self, data: bytes) -> bytes:
         number = self._sent.to_bytes(4)
         self._sent += 1
         signed = data + self._signature(0, number + data)
-        if self.layer == _HIDDEN:
+        if self.layer == _CONFIDENTIALITY:
             signed = self._ciphers[0](signed)
         return signed + b"\0\1" + number
 
@@ -234,7 +238,7 @@ class DigestMd5Mechanism(Mechanism):
         number = self._received.to_bytes(4)
         self._received += 1
         signed = data[:-6]
-        if self.layer == _HIDDEN:
+        if self.layer == _CONFIDENTIALITY:
             signed = self._ciphers[1](signed)
         text, signature = signed[:-10], signed[-10:]
         is_signed = hmac.compare_digest(signature, self._signature(1, number + text))
@@ -242,8 +246,8 @@ class DigestMd5Mechanism(Mechanism):
             raise SaslRefusedError("a message failed the integrity check")
         return text
 
-    def _signature(self, way: int, data: bytes) -> bytes:
-        return hmac.digest(self._signing[way], data, "md5")[:10]
+    def _signature(self, direction: int, data: bytes) -> bytes:
+        return hmac.digest(self._signing[direction], data, "md5")[:10]
 
 
 def _md5(data: bytes) -> bytes:
@@ -278,8 +282,8 @@ class SaslChannel:
         self._inner = inner
         self._mechanism = mechanism
         self._left = bytearray()
-        self._say(_START, mechanism.name)
-        self._say(_OK, mechanism.first())
+        self._send_handshake(_START, mechanism.name)
+        self._send_handshake(_OK, mechanism.first())
         for _ in range(HANDSHAKE_STEPS_MAX):
             status, size = struct.unpack(">BI", self._take(5))
             if status not in (_OK, _BAD, _ERROR, _COMPLETE) or size > _HANDSHAKE_BYTES_MAX:
@@ -296,10 +300,10 @@ class SaslChannel:
             if mechanism.done:
                 break
             answer = mechanism.answer(data)
-            self._say(_COMPLETE if mechanism.done else _OK, answer)
+            self._send_handshake(_COMPLETE if mechanism.done else _OK, answer)
         raise SaslRefusedError("the server has not authenticated itself")
 
-    def _say(self, status: int, data: bytes) -> None:
+    def _send_handshake(self, status: int, data: bytes) -> None:
         self._inner.send(struct.pack(">BI", status, len(data)) + data)
 
     def _take(self, size: int) -> bytes:

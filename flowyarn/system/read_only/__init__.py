@@ -20,7 +20,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final
 
 from flowyarn.errors import ReadOnlyError
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 
 if TYPE_CHECKING:
     from flowyarn.system.read_only.guard import Guard
@@ -96,12 +96,16 @@ def blocked_effects() -> dict[str, str]:
     return {} if _guard is None else dict(_guard.blocked)
 
 
-def warn_about_blocked_effects(shown: BaseException | None = None) -> None:
-    """Print the blocked effects that the program caught, except for the error `shown`."""
-    effects = {text: target for text, target in blocked_effects().items() if text not in str(shown)}
+def warn_about_blocked_effects(reported_error: BaseException | None = None) -> None:
+    """Print the blocked effects that the program caught, except for the error `reported_error`."""
+    effects = {
+        text: target
+        for text, target in blocked_effects().items()
+        if text not in str(reported_error)
+    }
     if effects:
         lines = [f"warning: blocked: {text}" for text in effects]
-        say("\n".join([*lines, f"Hint: {allow_hint(list(effects.values()))}"]))
+        print_to_stderr("\n".join([*lines, f"Hint: {allow_hint(list(effects.values()))}"]))
 
 
 def allow_hint(targets: Sequence[str]) -> str:

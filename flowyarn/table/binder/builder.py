@@ -79,7 +79,7 @@ def _equality(left: Expression, right: Expression, relation: Join) -> Expression
 
 def _calc(relation: Relation, condition: Expression | None, columns: Columns) -> Relation:
     """Apply a filter and a projection, merging them with a `Calc` input where possible."""
-    if isinstance(relation, Calc) and _may_join(relation, condition, columns):
+    if isinstance(relation, Calc) and _can_merge(relation, condition, columns):
         inner = tuple([expression for _, expression in relation.columns])
         conditions = conjuncts(relation.condition)
         if condition is not None:
@@ -101,7 +101,7 @@ def _calc(relation: Relation, condition: Expression | None, columns: Columns) ->
     return Calc(relation, condition, tuple(columns))
 
 
-def _may_join(inner: Calc, condition: Expression | None, columns: Columns) -> bool:
+def _can_merge(inner: Calc, condition: Expression | None, columns: Columns) -> bool:
     """Return whether merging with `inner` would neither repeat a computation nor change a
     result.
     """
@@ -295,7 +295,7 @@ def _distance(condition: Expression, times: list[int], width: int) -> tuple[str,
     if not isinstance(condition, Apply) or condition.function not in _MIRRORED:
         return None
     sign = condition.function
-    sides = [_moved_time(argument, times) for argument in condition.arguments]
+    sides = [_time_with_offset(argument, times) for argument in condition.arguments]
     if None in sides:
         return None
     (time_index, by), (other_time_index, other_by) = sides  # type: ignore[misc]
@@ -306,7 +306,7 @@ def _distance(condition: Expression, times: list[int], width: int) -> tuple[str,
     return sign, other_by - by
 
 
-def _moved_time(expression: Expression, times: list[int]) -> tuple[int, int] | None:
+def _time_with_offset(expression: Expression, times: list[int]) -> tuple[int, int] | None:
     """Return the index of an event-time column and the offset added to it, in milliseconds."""
     expression = without_widening(expression)
     if isinstance(expression, Reference):

@@ -77,17 +77,17 @@ class Functions(Protocol):
         """Return the names of all user-defined functions."""
 
 
-def adapted(expression: Expression, wanted: DataType) -> Expression:
+def adapted(expression: Expression, target_type: DataType) -> Expression:
     """Cast an expression to a type if necessary, folding casts of constants."""
     source_type = expression.data_type
-    if same_kind(source_type, wanted):
+    if same_kind(source_type, target_type):
         return expression
-    wanted = with_nullability(wanted, source_type.nullable)
+    target_type = with_nullability(target_type, source_type.nullable)
     if isinstance(expression, Constant) and (
-        expression.value is None or converter(source_type, wanted, datetime.UTC) is None
+        expression.value is None or converter(source_type, target_type, datetime.UTC) is None
     ):
-        return Constant(wanted, expression.value)
-    return _folded(CastTo(wanted, expression))
+        return Constant(target_type, expression.value)
+    return _folded(CastTo(target_type, expression))
 
 
 def _folded(cast: CastTo) -> Expression:
@@ -213,11 +213,11 @@ class ExpressionBinder:
         parts = [part if n % 2 == 0 else adapted(part, kind) for n, part in enumerate(parts)]
         return Conditional(kind, (*parts, adapted(values[-1], kind)))
 
-    def _common(self, values: Sequence[Expression], what: str, node: Node) -> DataType:
+    def _common(self, values: Sequence[Expression], description: str, node: Node) -> DataType:
         common = common_type([value.data_type for value in values])
         if common is None:
             types = ", ".join(sorted({str(value.data_type) for value in values}))
-            raise self.text.error(f"{what} have no common type: {types}", node.position)
+            raise self.text.error(f"{description} have no common type: {types}", node.position)
         return common
 
     @bind.register
@@ -315,16 +315,18 @@ class ExpressionBinder:
             arguments = [
                 self.argument(*pair, node) for pair in zip(arguments, input_types, strict=True)
             ]
-        typed = function.taking([argument.data_type for argument in arguments], self.functions.zone)
+        typed = function.with_argument_types(
+            [argument.data_type for argument in arguments], self.functions.zone
+        )
         return UserCall(function.result_type, typed, node.name, tuple(arguments))
 
-    def argument(self, given: Expression, wanted: DataType, node: Node) -> Expression:
+    def argument(self, expression: Expression, expected_type: DataType, node: Node) -> Expression:
         """Implicitly cast an argument to its declared type."""
-        if not fits_implicitly(given.data_type, wanted):
+        if not fits_implicitly(expression.data_type, expected_type):
             raise self.text.error(
-                f"argument has type {given.data_type}, expected {wanted}", node.position
+                f"argument has type {expression.data_type}, expected {expected_type}", node.position
             )
-        return adapted(given, wanted)
+        return adapted(expression, expected_type)
 
     def built_in(self, function: BuiltIn, arguments: list[Expression], node: Node) -> Expression:
         """Type-check and bind a call to a built-in function."""
@@ -346,10 +348,10 @@ class ExpressionBinder:
         if function.moments == "exact" and times == {"TIMESTAMP_LTZ"}:
             kinds = ["any" if kind == "time" else kind for kind in kinds]
         arguments = [
-            self._fitting(argument, kind, function, node)
+            self._coerce_argument(argument, kind, function, node)
             for argument, kind in zip(arguments, kinds, strict=True)
         ]
-        arguments = self._alike(function, arguments, kinds, node)
+        arguments = self._unify_types(function, arguments, kinds, node)
         types = [argument.data_type for argument in arguments]
         takes_any_number = any(parameter.endswith("*") for parameter in function.parameters)
         result = function.result_type(types) if types or not takes_any_number else None
@@ -375,7 +377,7 @@ class ExpressionBinder:
             result = with_nullability(result, nullable or capped)
         return Apply(result, function.name, tuple(arguments))
 
-    def _fitting(
+    def _coerce_argument(
         self, argument: Expression, kind: str, function: BuiltIn, node: Node
     ) -> Expression:
         """Check an argument against the parameter's type family, casting it if necessary."""
@@ -410,7 +412,7 @@ class ExpressionBinder:
             hint,
         )
 
-    def _alike(
+    def _unify_types(
         self, function: BuiltIn, arguments: list[Expression], kinds: Sequence[str], node: Node
     ) -> list[Expression]:
         """Cast arguments to the common type that the function compares, computes with or

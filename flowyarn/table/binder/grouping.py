@@ -77,24 +77,24 @@ class Grouping:
         self._missing = {expression: inner.bind(expression) for expression in missing}
         kinds = (*GROUP_WINDOWS, ROW_WINDOWS)
         calls = [key for key in keys if isinstance(key, Call) and key.name in kinds]
-        self._window = self._called(calls) if calls else None
+        self._window = self._bind_group_window(calls) if calls else None
         bound = [(key, inner.bind(key)) for key in keys if key not in calls]
         if not calls and self._has_windows([expression for _, expression in bound]):
             self._window = _Window()
-            bound = [pair for pair in bound if not self._is_of_window(pair[1])]
+            bound = [pair for pair in bound if not self._is_window_column(pair[1])]
         self._keys = [expression for _, expression in bound]
         self._key_nodes = {node: index for index, (node, _) in enumerate(bound)}
         self._aggregates: list[BoundAggregate] = []
 
     # -------------------------------------------------------------------------------- windows
 
-    def _called(self, calls: list[Call]) -> _Window:
+    def _bind_group_window(self, calls: list[Call]) -> _Window:
         text, relation = self.inner.text, self.inner.relation
         call = calls[0]
         if len(calls) > 1:
             raise text.error("GROUP BY can contain at most one window", calls[1].position)
         if call.name == ROW_WINDOWS:
-            return self._of_rows(call)
+            return self._bind_row_count_window(call)
         if len(call.arguments) != 2 + (call.name == "HOP"):
             raise text.error(f"wrong number of arguments for {call.name}", call.position)
         time = time_column(relation, self.inner.bind(call.arguments[0]), call.arguments[0], text)
@@ -102,7 +102,7 @@ class Grouping:
         windows = checked(Windows(call.name, lengths[-1], lengths[0]), call, text)
         return _Window(call, windows, time)
 
-    def _of_rows(self, call: Call) -> _Window:
+    def _bind_row_count_window(self, call: Call) -> _Window:
         time, *lengths = call.arguments
         column = self.inner.bind(time)
         if not isinstance(column, Reference):
@@ -118,21 +118,21 @@ class Grouping:
         columns = {key.index for key in keys if isinstance(key, Reference)}
         return window is not None and {window.start, window.end} <= columns
 
-    def _is_of_window(self, key: Expression) -> bool:
+    def _is_window_column(self, key: Expression) -> bool:
         return self._window_part(key) is not None
 
-    def _window_part(self, found: Expression) -> int | None:
+    def _window_part(self, expression: Expression) -> int | None:
         """Return the position of an expression among the window columns, or None if it is not
         one.
         """
         window = self.inner.relation.window
-        if window is None or not isinstance(found, Reference):
+        if window is None or not isinstance(expression, Reference):
             return None
-        if found.index in (window.start, window.end):
-            return int(found.index == window.end)
+        if expression.index in (window.start, window.end):
+            return int(expression.index == window.end)
         # `window_time` follows the window end column, unless the query has dropped it.
-        is_last = self.inner.relation.names[found.index] == "window_time"
-        return 2 if is_last and found.index in self.inner.relation.times else None
+        is_last = self.inner.relation.names[expression.index] == "window_time"
+        return 2 if is_last and expression.index in self.inner.relation.times else None
 
     @cached_property
     def _window_types(self) -> list[DataType]:
@@ -150,7 +150,7 @@ class Grouping:
     def key(self, node: Node) -> Expression | None:
         """Return the grouping key or window column that matches `node`, or None."""
         if isinstance(node, Call) and node.name in ("GROUPING", "GROUPING_ID"):
-            return self._which_are_missing(node)
+            return self._grouping_id(node)
         if node in self._missing:
             return Constant(with_nullability(self._missing[node].data_type, True), None)
         if node in self._key_nodes:
@@ -163,7 +163,7 @@ class Grouping:
             if bound in self._keys:
                 return Reference(bound.data_type, self._keys.index(bound))
             part = None if self._window is None else self._window_part(bound)
-            return None if part is None else self._of_window(part)
+            return None if part is None else self._window_column(part)
         if isinstance(node, Call) and self._window is not None and self._window.call is not None:
             window_kind, _, part_name = node.name.partition("_")
             window = self._window.call
@@ -177,10 +177,10 @@ class Grouping:
                         f"{node.name} must have the same arguments as {window_kind} in GROUP BY",
                         node.position,
                     )
-                return self._of_window(_WINDOW_PARTS[part_name])
+                return self._window_column(_WINDOW_PARTS[part_name])
         return None
 
-    def _which_are_missing(self, node: Call) -> Expression:
+    def _grouping_id(self, node: Call) -> Expression:
         """Evaluate GROUPING as one bit per argument, set if this grouping set omits that key."""
         bits = 0
         for argument in node.arguments:
@@ -191,7 +191,7 @@ class Grouping:
             bits = bits * 2 + (argument in self._missing)
         return Constant(DataTypes.BIGINT(False), bits)
 
-    def _of_window(self, part: int) -> Expression:
+    def _window_column(self, part: int) -> Expression:
         return Reference(self._window_types[part], len(self._keys) + part)
 
     def aggregate(self, node: Call) -> Expression:
@@ -260,7 +260,7 @@ class Grouping:
         """Return the aggregation over `table`, which is already projected to the required
         columns.
         """
-        positions = self._places()
+        positions = self._column_positions()
         keys = tuple([positions[key] for key in self._keys])
         aggregates = tuple(
             [
@@ -284,7 +284,7 @@ class Grouping:
             return RowWindowAggregate(table, keys, aggregates, labels, time, windows)
         return WindowAggregate(table, keys, aggregates, labels, time, windows)
 
-    def _places(self) -> dict[Expression, int]:
+    def _column_positions(self) -> dict[Expression, int]:
         """Map each key, argument and filter expression to its column in the aggregation's input."""
         positions: dict[Expression, int] = {}
         for key in self._keys:
@@ -329,7 +329,7 @@ def bound_aggregate(
     bound = [binder.bind(argument) for argument in arguments]
     user = binder.functions.function(node.name)
     if isinstance(user, AggregateFunctionWrapper):
-        function = user.taking(
+        function = user.with_argument_types(
             [expression.data_type for expression in bound], binder.functions.zone
         )
         return BoundAggregate(

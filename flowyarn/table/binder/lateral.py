@@ -9,7 +9,7 @@ from flowyarn.table.binder.builder import identity, project
 from flowyarn.table.binder.scope import Scope
 from flowyarn.table.binder.select_list import items_of, names_of
 from flowyarn.table.binder.source_binder import SourceBinder, is_true
-from flowyarn.table.binder.subqueries import PREFIX, SubqueryBinder, Tie, for_all_rows
+from flowyarn.table.binder.subqueries import PREFIX, SubqueryBinder, Tie, decorrelate
 from flowyarn.table.plan.relations import LogicalValues, Relation
 from flowyarn.table.sql.nodes import (
     Alias,
@@ -72,15 +72,15 @@ class LateralBinder(SourceBinder):
             columns = Call("ROW", tuple([item.expression for item in items]))
             row = ScalarQuery(Query(replace(body, items=(SelectItem(columns),))))
             values = queries.replaced(row).arguments
-            relation, scope = self.source(queries.beside())
+            relation, scope = self.source(queries.joined_relation())
             binder = self._binder(relation, scope)
             added = [(name, binder.bind(value)) for name, value in zip(names, values, strict=True)]
             extended = project(relation, [*identity(relation), *added])
             width = len(relation.fields)
-            return extended, scope.beside(
+            return extended, scope.concat(
                 Scope.of(LogicalValues(extended.fields[width:], ()), alias), width
             )
-        table, condition = _rows_of_all(
+        table, condition = _decorrelate(
             query, replace(body, items=items, where=rest), ties, names, alias
         )
         if node.condition is not None:
@@ -88,7 +88,7 @@ class LateralBinder(SourceBinder):
         return self.source(replace(node, right=table, condition=condition))
 
 
-def _rows_of_all(
+def _decorrelate(
     query: Query, select: Select, ties: list[Tie], names: tuple[str, ...], alias: str
 ) -> tuple[Subquery, Node]:
     """Decorrelate a LATERAL subquery, and return the new subquery and its join condition.
@@ -99,12 +99,12 @@ def _rows_of_all(
         names: The names of the output columns.
     """
     if query.limit is None and not query.offset:
-        return for_all_rows(select, ties, names, alias)
-    order = tuple([_of_items(item, select) for item in query.order_by])
+        return decorrelate(select, ties, names, alias)
+    order = tuple([_resolve_sort_item(item, select) for item in query.order_by])
     over = Over(tuple([inner_key for inner_key, _ in ties]), order)
     number = SelectItem(Call("ROW_NUMBER", over=over))
     numbered = replace(select, items=(*select.items, number))
-    subquery, condition = for_all_rows(numbered, ties, (*names, _PLACE))
+    subquery, condition = decorrelate(numbered, ties, (*names, _PLACE))
     assert subquery.alias is not None, "the subquery must have column aliases"
     output_names = tuple([name for name in subquery.alias.columns if name != _PLACE])
     in_range = Call(">", (Name((_PLACE,)), _number(query.offset)))
@@ -121,7 +121,7 @@ def _number(value: int) -> Literal:
     return Literal(value, DataTypes.BIGINT(False))
 
 
-def _of_items(item: SortItem, select: Select) -> SortItem:
+def _resolve_sort_item(item: SortItem, select: Select) -> SortItem:
     """Resolve a sort key that is an output column's alias or ordinal to that column's
     expression.
     """

@@ -25,7 +25,7 @@ from flowyarn.table.sql.nodes import (
 )
 
 #: Standard SQL functions that neither flowyarn nor Flink supports.
-_ABSENT: Final = ("PREV", "NEXT", "CLASSIFIER", "MATCH_NUMBER")
+_UNSUPPORTED_FUNCTIONS: Final = ("PREV", "NEXT", "CLASSIFIER", "MATCH_NUMBER")
 
 
 class MatchBinder(ExpressionBinder):
@@ -59,7 +59,7 @@ class MatchBinder(ExpressionBinder):
                 return self._rowtime(node)
             if node.name == "MATCH_PROCTIME" and not node.arguments:
                 return super().bind(replace(node, name="PROCTIME"))
-            if node.name in _ABSENT:
+            if node.name in _UNSUPPORTED_FUNCTIONS:
                 raise self.text.error(f"{node.name} is not supported", node.position)
             if self._is_aggregate(node.name):
                 return self._aggregate(node)
@@ -71,7 +71,7 @@ class MatchBinder(ExpressionBinder):
         return Reference(pick.data_type, self.picks.index(pick))
 
     def _one_row(self, node: Node, from_end: bool, offset: int) -> Expression:
-        variable, plain = self._of_one_variable(node)
+        variable, plain = self._extract_variable(node)
         return self._picked(MatchValue(variable, (self._inner.bind(plain),), from_end, offset))
 
     def _offset(self, node: Call) -> int:
@@ -105,7 +105,7 @@ class MatchBinder(ExpressionBinder):
                 raise self.text.error(
                     f"{clause} is not supported for {node.name} in MATCH_RECOGNIZE", node.position
                 )
-        variable, plain = self._of_one_variable(node)
+        variable, plain = self._extract_variable(node)
         assert isinstance(plain, Call), "rewriting a call must return a call"
         bound = bound_aggregate(self._inner, plain, None)
         aggregate = Aggregate(
@@ -116,23 +116,23 @@ class MatchBinder(ExpressionBinder):
         )
         return self._picked(MatchValue(variable, bound.arguments, aggregate=aggregate))
 
-    def _of_one_variable(self, node: Node) -> tuple[str, Node]:
+    def _extract_variable(self, node: Node) -> tuple[str, Node]:
         """Return the pattern variable that an expression refers to, and the unqualified
         expression.
         """
         names: set[str] = set()
 
-        def change(one: Node) -> Node | None:
-            if isinstance(one, Star) and one.qualifier:
-                names.add(one.qualifier[0])
-                return Star(position=one.position)
-            if not isinstance(one, Name):
+        def change(child: Node) -> Node | None:
+            if isinstance(child, Star) and child.qualifier:
+                names.add(child.qualifier[0])
+                return Star(position=child.position)
+            if not isinstance(child, Name):
                 return None
-            if len(one.parts) > 1 and one.parts[0] in self._variables:
-                names.add(one.parts[0])
-                return replace(one, parts=one.parts[1:])
+            if len(child.parts) > 1 and child.parts[0] in self._variables:
+                names.add(child.parts[0])
+                return replace(child, parts=child.parts[1:])
             names.add("")
-            return one
+            return child
 
         plain = rewritten(node, change)
         if len(names) > 1:

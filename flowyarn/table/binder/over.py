@@ -15,7 +15,7 @@ from flowyarn.table.binder.builder import identity, project, unsorted
 from flowyarn.table.binder.expression_binder import ExpressionBinder, adapted
 from flowyarn.table.binder.grouping import BoundAggregate, bound_aggregate
 from flowyarn.table.functions.aggregates import AGGREGATES
-from flowyarn.table.functions.analytic import PLACES
+from flowyarn.table.functions.analytic import ANALYTIC_FUNCTIONS
 from flowyarn.table.functions.type_rules import FLOATS, NUMBERS, can_cast
 from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.plan.expressions import Constant, Expression, Reference, rewrite
@@ -27,14 +27,14 @@ from flowyarn.table.sql.tokens import SqlText
 from flowyarn.table.udf import AggregateFunctionWrapper
 
 #: The first placeholder index for columns that are added to the relation later.
-_LATER: Final = 1 << 24
+_FIRST_PLACEHOLDER_INDEX: Final = 1 << 24
 
 #: Functions that need no following rows. The streaming operator supports these.
-_OF_THE_PAST: Final = (*AGGREGATES, "LAG")
+_STREAMING_FUNCTIONS: Final = (*AGGREGATES, "LAG")
 
 
 @dataclass(frozen=True)
-class _Sorted:
+class _SortKey:
     """A sort key of an OVER window."""
 
     expression: Expression
@@ -47,7 +47,7 @@ class _Window:
     """An OVER window specification with bound expressions."""
 
     keys: tuple[Expression, ...]
-    order: tuple[_Sorted, ...]
+    order: tuple[_SortKey, ...]
     frame: Frame
 
 
@@ -81,14 +81,14 @@ class OverCalls:
             _frame(over, binder),
         )
         function = None
-        if node.name in PLACES:
+        if node.name in ANALYTIC_FUNCTIONS:
             # These functions look at all rows of the partition.
             window = replace(window, frame=Frame("ROWS"))
         if node.name != "ROW_NUMBER" or not window.order:
             function = _function(node, binder)
         call = (window, function)
         if call not in self._columns:
-            self._columns[call] = (_LATER + len(self._columns), node)
+            self._columns[call] = (_FIRST_PLACEHOLDER_INDEX + len(self._columns), node)
             self._windows.setdefault(window, []).append(function)
         data_type = DataTypes.BIGINT(False) if function is None else function.data_type
         return Reference(data_type, self._columns[call][0])
@@ -111,9 +111,9 @@ class OverCalls:
                 relation = _numbered(*_prepared(relation, window, ()))
                 indexes[self._columns[window, None][0]] = len(relation.fields) - 1
 
-        def place_of(one: Expression) -> Expression | None:
-            if isinstance(one, Reference) and one.index in indexes:
-                return replace(one, index=indexes[one.index])
+        def place_of(expression: Expression) -> Expression | None:
+            if isinstance(expression, Reference) and expression.index in indexes:
+                return replace(expression, index=indexes[expression.index])
             return None
 
         return relation, [(name, rewrite(item, place_of)) for name, item in columns]
@@ -139,10 +139,10 @@ class OverCalls:
             )
             for function in functions
         ]
-        obstacle = self._obstacle(relation, window, order, functions)
+        obstacle = self._streaming_error(relation, window, order, functions)
         return OverAggregate(relation, keys, order, tuple(aggregates), window.frame, obstacle)
 
-    def _obstacle(
+    def _streaming_error(
         self,
         relation: Relation,
         window: _Window,
@@ -153,7 +153,7 @@ class OverCalls:
         coming = [
             function
             for function in functions
-            if not function.function and function.name not in _OF_THE_PAST
+            if not function.function and function.name not in _STREAMING_FUNCTIONS
         ]
         by_time = len(order) == 1 and order[0].column in relation.times and not order[0].descending
         if not coming and by_time and window.frame.last == 0:
@@ -178,11 +178,11 @@ def _function(node: Call, binder: ExpressionBinder) -> BoundAggregate:
     """Bind the function and the arguments of an OVER call."""
     user = binder.functions.function(node.name)
     is_aggregate = node.name in AGGREGATES or isinstance(user, AggregateFunctionWrapper)
-    if not is_aggregate and node.name not in PLACES:
+    if not is_aggregate and node.name not in ANALYTIC_FUNCTIONS:
         raise binder.text.error(
             f"{node.name} with OVER is not supported",
             node.position,
-            f"OVER supports aggregate functions and {', '.join(PLACES)}",
+            f"OVER supports aggregate functions and {', '.join(ANALYTIC_FUNCTIONS)}",
         )
     # Reject any other clauses of the call, which would otherwise be silently ignored.
     binder.check_plain(
@@ -198,7 +198,7 @@ def _function(node: Call, binder: ExpressionBinder) -> BoundAggregate:
         if node.condition is not None:
             condition = binder.condition(node.condition, "FILTER")
         return bound_aggregate(binder, replace(node, over=None), condition)
-    least, most, result_type = PLACES[node.name]
+    least, most, result_type = ANALYTIC_FUNCTIONS[node.name]
     if not least <= len(node.arguments) <= most:
         raise binder.text.error(
             f"{node.name} does not take {len(node.arguments)} arguments", node.position
@@ -265,9 +265,9 @@ def _numbered(
     )
 
 
-def _sorted(item: SortItem, binder: ExpressionBinder) -> _Sorted:
+def _sorted(item: SortItem, binder: ExpressionBinder) -> _SortKey:
     nulls_first = not item.descending if item.nulls_first is None else item.nulls_first
-    return _Sorted(binder.bind(item.expression), item.descending, nulls_first)
+    return _SortKey(binder.bind(item.expression), item.descending, nulls_first)
 
 
 def _frame(over: Over, binder: ExpressionBinder) -> Frame:

@@ -118,11 +118,11 @@ class QueryBinder(LateralBinder):
                 column = next_hidden
                 next_hidden += 1
             else:
-                column = self._shown(item, binder)
+                column = self._result_column(item, binder)
             order.append(_order(item, column))
         return relation, tuple(order), width
 
-    def _shown(self, item: SortItem, binder: ExpressionBinder) -> int:
+    def _result_column(self, item: SortItem, binder: ExpressionBinder) -> int:
         """Return the index of the result column that a sort item names or numbers."""
         name = item.expression
         if isinstance(name, Literal) and type(name.value) is int:
@@ -175,9 +175,9 @@ class QueryBinder(LateralBinder):
             )
         if node.kind == "UNION":
             return self.union(parts, node, distinct=not node.all_rows)
-        return self._compared(parts, node)
+        return self._intersect_or_except(parts, node)
 
-    def _compared(self, parts: Sequence[Relation], node: SetOperation) -> Relation:
+    def _intersect_or_except(self, parts: Sequence[Relation], node: SetOperation) -> Relation:
         """Bind INTERSECT or EXCEPT by grouping the union of both inputs by all columns.
 
         With ALL, a row is repeated by the minimum (INTERSECT) or the difference (EXCEPT) of its
@@ -250,7 +250,7 @@ class QueryBinder(LateralBinder):
     # ----------------------------------------------------------------------------------- SELECT
 
     def _select(self, select: Select, hidden: tuple[Node, ...]) -> Relation:
-        select = self._with_values(select)
+        select = self._join_subqueries(select)
         relation, scope = self._source(select)
         items = items_of(select, scope, self._text)
         if hidden and select.distinct:
@@ -277,13 +277,15 @@ class QueryBinder(LateralBinder):
         for part in [] if select.where is None else filters(select.where):
             inner, negated = without_not(part)
             if isinstance(inner, InQuery | Exists):
-                relation = self._partners(inner, relation, scope, "ANTI" if negated else "SEMI")
+                relation = self._semi_or_anti_join(
+                    inner, relation, scope, "ANTI" if negated else "SEMI"
+                )
             else:
                 condition = self._binder(relation, scope).condition(part, "WHERE")
                 relation = filtered(relation, condition)
         return relation, scope
 
-    def _with_values(self, select: Select) -> Select:
+    def _join_subqueries(self, select: Select) -> Select:
         """Rewrite a SELECT so that the subqueries in its expressions become joins."""
         is_grouped = self._is_grouped(select, select.items)
         group_by = select.group_by or () if is_grouped else None
@@ -294,7 +296,7 @@ class QueryBinder(LateralBinder):
             where=values.filter(select.where),
             having=values.replaced(select.having, is_grouped),
         )
-        return replace(changed, relation=values.beside())
+        return replace(changed, relation=values.joined_relation())
 
     def _as_plain(self, query: Query) -> Select | None:
         """Return the SELECT of a query that only filters and projects, otherwise None."""
@@ -306,7 +308,7 @@ class QueryBinder(LateralBinder):
         )
         return None if is_grouped else body
 
-    def _partners(
+    def _semi_or_anti_join(
         self, node: InQuery | Exists, relation: Relation, scope: Scope, kind: str
     ) -> Relation:
         """Bind an IN or EXISTS subquery as a semi join or an anti join."""

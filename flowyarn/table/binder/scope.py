@@ -30,7 +30,7 @@ class Scope:
         """Return the scope of a relation's columns, optionally qualified by a table name."""
         return Scope([_Column(table, name, i) for i, name in enumerate(relation.names)])
 
-    def beside(self, other: Scope, width: int) -> Scope:
+    def concat(self, other: Scope, width: int) -> Scope:
         """Return this scope followed by `other`, whose indexes are shifted by `width`."""
         moved = [
             _Column(column.table, column.name, column.index + width) for column in other._columns
@@ -112,9 +112,9 @@ class InnerScope(Scope):
     """
 
     def __init__(self, outer: Scope, inner: Scope, width: int) -> None:
-        super().__init__(outer.beside(inner, width)._columns)
+        super().__init__(outer.concat(inner, width)._columns)
         self._outer = outer
-        self._inner = Scope([]).beside(inner, width)
+        self._inner = Scope([]).concat(inner, width)
 
     def find(self, name: Name, text: SqlText) -> tuple[int, tuple[str, ...]]:
         try:

@@ -51,7 +51,6 @@ from flowyarn.table.sql.nodes import (
     BoundTable,
     Call,
     Join,
-    KeptTable,
     Literal,
     MatchRecognize,
     Name,
@@ -63,6 +62,7 @@ from flowyarn.table.sql.nodes import (
     TableArgument,
     TableFunction,
     TableName,
+    TableWithTtl,
 )
 from flowyarn.table.sql.tokens import SqlText
 from flowyarn.table.udf import TableFunctionWrapper, unnest
@@ -200,7 +200,7 @@ class SourceBinder:
         return result, renamed(result, node.alias, "", self._text)
 
     @source.register
-    def _(self, node: KeptTable) -> tuple[Relation, Scope]:
+    def _(self, node: TableWithTtl) -> tuple[Relation, Scope]:
         relation, scope = self.source(node.table)
         return StateTtl(relation, parse_duration(node.ttl).to_millis()), scope
 
@@ -228,7 +228,7 @@ class SourceBinder:
             table, as_of = replace(table, as_of=None), table.as_of
         right, right_scope = self.source(table)
         width = len(left.fields)
-        scope = left_scope.beside(right_scope, width)
+        scope = left_scope.concat(right_scope, width)
         shared = node.using
         if node.natural:
             shared = tuple([entry for entry in left_scope.names if entry in right_scope.names])
@@ -246,10 +246,10 @@ class SourceBinder:
         kind = "INNER" if node.kind == "CROSS" else node.kind
         if as_of is not None:
             time = self._binder(left, left_scope).bind(as_of)
-            return self._versions(node, time, left, right, condition), scope
+            return self._temporal_join(node, time, left, right, condition), scope
         return join(kind, left, right, condition), left_scope if kind in ("SEMI", "ANTI") else scope
 
-    def _versions(
+    def _temporal_join(
         self,
         node: Join,
         time: Expression,
@@ -259,7 +259,7 @@ class SourceBinder:
     ) -> Relation:
         """Bind a temporal join, or a lookup join if `time` is processing time."""
         if isinstance(time, Reference) and left.times.get(time.index) == PROCTIME:
-            return self._looked_up(node, left, right, condition)
+            return self._lookup_join(node, left, right, condition)
         version_keys: Collection[int] = min(filter(None, right.traits.keys), key=len, default=())
         if (latest := _latest(right)) is not None:
             # If the query keeps the latest row per key, each of its input rows is a version.
@@ -301,7 +301,7 @@ class SourceBinder:
             node.kind, left, right, tuple(keys), conjunction(rest), time.index, rowtime_columns[0]
         )
 
-    def _looked_up(
+    def _lookup_join(
         self, node: Join, left: Relation, right: Relation, condition: Expression | None
     ) -> Relation:
         """Bind a lookup join, which queries an external table for each arriving row."""
@@ -367,7 +367,7 @@ class SourceBinder:
         user = self._tables.function(call.name)
         function: Any = None
         if isinstance(user, TableFunctionWrapper):
-            function = user.taking(
+            function = user.with_argument_types(
                 [argument.data_type for argument in arguments], self._tables.zone
             )
         if call.name.startswith("UNNEST"):
@@ -392,7 +392,7 @@ class SourceBinder:
         correlated = Correlate(left, function, tuple(arguments), tuple(fields), outer)
         table = "" if node.alias is None else node.alias.name
         added = LogicalValues(tuple(fields), ())
-        return correlated, scope.beside(Scope.of(added, table), len(left.fields))
+        return correlated, scope.concat(Scope.of(added, table), len(left.fields))
 
     def _window_function(self, call: Call) -> Relation:
         """Bind a window table function such as `TUMBLE(TABLE t, DESCRIPTOR(time), ...)`."""
@@ -407,7 +407,7 @@ class SourceBinder:
             raise self._text.error(
                 f"invalid arguments for {call.name}", call.position, f"use {form}"
             )
-        relation, scope, time = self._timed(call, arguments["DATA"], arguments["TIMECOL"])
+        relation, scope, time = self._window_input(call, arguments["DATA"], arguments["TIMECOL"])
         lengths = {
             name: interval_ms(node, self._text)
             for name, node in arguments.items()
@@ -431,7 +431,7 @@ class SourceBinder:
             )
         return AssignWindows(relation, windows, time, tuple(columns))
 
-    def _timed(self, call: Call, data: Node, column: Node) -> tuple[Relation, Scope, int]:
+    def _window_input(self, call: Call, data: Node, column: Node) -> tuple[Relation, Scope, int]:
         """Return the input relation, scope and time column index of a window function."""
         table = data.table if isinstance(data, TableArgument) else data
         if isinstance(table, ScalarQuery):

@@ -110,7 +110,7 @@ class SubqueryBinder:
             if isinstance(node, Query | TableFunction | TableArgument):
                 return node  # nested queries bind their own subqueries
             if of_groups and self._is_aggregate(node):
-                return self._of_rows(node)
+                return self._replace_in_arguments(node)
             if not isinstance(node, ScalarQuery | Exists | InQuery | AllQuery):
                 return None
             plain = self._without_groups(node)
@@ -123,7 +123,7 @@ class SubqueryBinder:
             if not of_groups:
                 return value.expression
             for outer in value.outer:
-                if not self._is_of_group(outer):
+                if not self._is_grouping_key(outer):
                     raise self._text.error(
                         "a subquery in a grouped query can only refer to outer columns that are "
                         "grouping keys",
@@ -166,14 +166,14 @@ class SubqueryBinder:
         if not ties:
             return node
         if is_global_aggregation:
-            return self._of_one_row(node, body)
+            return self._rewrite_global_aggregation(node, body)
         items = () if isinstance(node, Exists) else body.items
         names = tuple([f"{PREFIX}s_{number}" for number in range(len(items))])
-        subquery, condition = for_all_rows(replace(body, items=items, where=rest), ties, names)
+        subquery, condition = decorrelate(replace(body, items=items, where=rest), ties, names)
         select_items = [SelectItem(Name((name,))) for name in names] or [SelectItem(_TRUE)]
         return replace(node, query=Query(Select(tuple(select_items), subquery, where=condition)))
 
-    def _of_one_row(self, node: _QueryNode, body: Select) -> Node:
+    def _rewrite_global_aggregation(self, node: _QueryNode, body: Select) -> Node:
         """Rewrite a global aggregation, which has one row, or none if HAVING is not true."""
 
         def value(expression: Node) -> Node:
@@ -199,12 +199,12 @@ class SubqueryBinder:
             return compared
         return Case(((value(having), compared),), _TRUE if isinstance(node, AllQuery) else _FALSE)
 
-    def _of_rows(self, aggregate: Node) -> Node:
+    def _replace_in_arguments(self, aggregate: Node) -> Node:
         """Replace the subqueries in an aggregate's arguments, which are evaluated per row."""
         parts = {name: self.replaced(part) for name, part in vars(aggregate).items()}
         return replace(aggregate, **parts)
 
-    def beside(self) -> Node | None:
+    def joined_relation(self) -> Node | None:
         """Return the FROM clause with the collected subqueries left-joined to it."""
         relation = self._relation
         for query, condition in self._joins:
@@ -242,7 +242,9 @@ class SubqueryBinder:
                 item = Call("SINGLE_VALUE", (item,), position=item.position)
             return _Value(self._joined(item, select, ties), outer)
         if isinstance(node, AllQuery):
-            return _Value(self._joined(_of_all(node, item), select, ties), (*outer, node.value))
+            return _Value(
+                self._joined(_all_comparison(node, item), select, ties), (*outer, node.value)
+            )
         # IN is true if the value is found. Otherwise, it is unknown if the subquery has rows and
         # the value or any of the rows is NULL. In all other cases it is false.
         is_present = self._joined(Call(">", (count, _ZERO)), select, [*ties, (item, node.value)])
@@ -306,11 +308,11 @@ class SubqueryBinder:
         ties: list[Tie] = []
         rest: list[Node] = []
         for part in conditions(select.where):
-            if self._is_of(scope, part):
+            if self._resolves_in(scope, part):
                 rest.append(part)
                 continue
             sides = part.arguments if isinstance(part, Call) and part.name == "=" else ()
-            inner = [side for side in sides if self._is_of(scope, side) and any(_names(side))]
+            inner = [side for side in sides if self._resolves_in(scope, side) and any(_names(side))]
             if len(inner) != 1:
                 self._check_names(scope, part)
                 raise self._text.error(
@@ -328,10 +330,10 @@ class SubqueryBinder:
         if self._relation is not None:
             outer_scope = self._sources.source(self._relation)[1]
         for name in _names(part):
-            if not self._is_of(outer_scope, name):
+            if not self._resolves_in(outer_scope, name):
                 scope.find(name, self._text)
 
-    def _is_of_group(self, outer: Node) -> bool:
+    def _is_grouping_key(self, outer: Node) -> bool:
         """Return whether `outer` is a grouping key, or the outer query is not grouped."""
         if self._group_by is None or self._relation is None or outer in self._group_by:
             return True
@@ -345,7 +347,7 @@ class SubqueryBinder:
 
         return rewritten(outer, column) in rewritten(self._group_by, column)
 
-    def _is_of(self, scope: Scope, part: Node) -> bool:
+    def _resolves_in(self, scope: Scope, part: Node) -> bool:
         """Return whether all names in `part` resolve in `scope`."""
         try:
             for name in _names(part):
@@ -355,7 +357,7 @@ class SubqueryBinder:
         return True
 
 
-def for_all_rows(
+def decorrelate(
     select: Select, ties: list[Tie], names: tuple[str, ...], alias: str = ""
 ) -> tuple[Subquery, Node]:
     """Decorrelate a subquery and return it with its join condition.
@@ -376,7 +378,7 @@ def for_all_rows(
     return Subquery(query, Alias(alias, (*names, *hidden))), condition or _TRUE
 
 
-def _of_all(node: AllQuery, item: Node) -> Node:
+def _all_comparison(node: AllQuery, item: Node) -> Node:
     """Express an ALL comparison with the MIN, MAX and COUNT of the subquery's column."""
     least, greatest = Call("MIN", (item,)), Call("MAX", (item,))
     extremes = {"<": [least], "<=": [least], "=": [least, greatest]}
@@ -400,8 +402,8 @@ def _items(body: Node) -> tuple[SelectItem, ...]:
     return body.items if isinstance(body, Select) else ()
 
 
-def _both(one: Node | None, other: Node) -> Node:
-    return other if one is None else Call("AND", (one, other), position=other.position)
+def _both(first: Node | None, other: Node) -> Node:
+    return other if first is None else Call("AND", (first, other), position=other.position)
 
 
 def without_not(condition: Node) -> tuple[Node, bool]:

@@ -32,13 +32,13 @@ def table_relation(
         SqlError: If a computed column or the watermark is invalid.
     """
     table, columns = _as_read(table)
-    scan: Relation = TableScan(name, table, connectors.gives_changes(table))
-    if connectors.gives_latest_rows(table):
+    scan: Relation = TableScan(name, table, connectors.emits_changes(table))
+    if connectors.emits_upserts(table):
         keys = tuple([scan.names.index(key) for key in table.schema.primary_key])
         scan = ChangelogNormalize(scan, keys)
     schema, idle_timeout = table.schema, table.options.get(IDLE_TIMEOUT)
     watermark = schema.watermark
-    if watermark and _is_of_source(watermark) and not connectors.has_watermarks(table):
+    if watermark and _is_source_watermark(watermark) and not connectors.has_watermarks(table):
         raise text.error(
             f"connector {table.connector} does not generate source watermarks",
             watermark.position,
@@ -120,22 +120,22 @@ def with_schema(
             watermark.position,
             "add a computed column, for example: ts AS TO_TIMESTAMP_LTZ(millis, 3)",
         )
-    if _is_of_source(watermark):
+    if _is_source_watermark(watermark):
         return WatermarkAssigner(relation, index, None)
-    time_expression, delay_ms = _followed(relation, watermark, functions, text)
+    time_expression, delay_ms = _watermark_expression(relation, watermark, functions, text)
     watermarks = Watermarks(
         time_expression or relation.reference(index), delay_ms, each_row, idle_ms
     )
     return WatermarkAssigner(at_source(relation, watermarks), index, delay_ms, time_expression)
 
 
-def _is_of_source(watermark: Watermark) -> bool:
+def _is_source_watermark(watermark: Watermark) -> bool:
     """Return whether the watermark is defined as `SOURCE_WATERMARK()`."""
     node = watermark.expression
     return isinstance(node, Call) and node.name == "SOURCE_WATERMARK"
 
 
-def _followed(
+def _watermark_expression(
     relation: Relation, watermark: Watermark, functions: Functions, text: SqlText
 ) -> tuple[Expression | None, int]:
     """Return the watermark expression (None for the time column) and its delay in ms."""

@@ -23,14 +23,14 @@ def interval_ms(node: Node, text: SqlText) -> int:
     return round(value.total_seconds() * 1000)
 
 
-def time_column(relation: Relation, found: Expression, node: Node, text: SqlText) -> int:
+def time_column(relation: Relation, expression: Expression, node: Node, text: SqlText) -> int:
     """Return the index of the time attribute on which windows are defined.
 
     Raises:
         SqlError: If the expression is not a time attribute.
     """
-    if isinstance(found, Reference) and found.index in relation.times:
-        return found.index
+    if isinstance(expression, Reference) and expression.index in relation.times:
+        return expression.index
     raise text.error(
         "windows require a time attribute, but this column is not one",
         node.position,

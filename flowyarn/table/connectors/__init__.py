@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
-from flowyarn.datastream.transformations import parallelism_behind
+from flowyarn.datastream.transformations import forward_parallelism
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataType
 from flowyarn.system.plugins import Plugins
@@ -45,7 +45,7 @@ _CONNECTORS: Final = Plugins(
     },
 )
 #: Connectors in `plugins/` -> the package that has to be installed for each.
-_ELSEWHERE: Final = {"clickhouse": "flowyarn-clickhouse", "mongodb": "flowyarn-mongodb"}
+_PLUGIN_PACKAGES: Final = {"clickhouse": "flowyarn-clickhouse", "mongodb": "flowyarn-mongodb"}
 
 
 def _connector_of(table: TableDescriptor, name: str | None = None) -> Connector:
@@ -74,8 +74,8 @@ def _factory(name: str) -> Callable[[], Connector]:
         "install a package that provides the connector in this Python environment, or write your "
         "own (see docs/guides/writing-a-connector.md)"
     )
-    if name in _ELSEWHERE:
-        package = _ELSEWHERE[name]
+    if name in _PLUGIN_PACKAGES:
+        package = _PLUGIN_PACKAGES[name]
         hint = f"pip install {package}; in a checkout of flowyarn: pip install ./plugins/{package}"
     raise SqlError(
         f"unknown table connector {name!r}",
@@ -104,14 +104,14 @@ def hinted(table: TableDescriptor, options: Mapping[str, str]) -> TableDescripto
     return changed
 
 
-def gives_changes(table: TableDescriptor) -> bool:
+def emits_changes(table: TableDescriptor) -> bool:
     """Return whether reading the table can produce updates or deletes."""
-    return _connector_of(table).gives_changes(table)
+    return _connector_of(table).emits_changes(table)
 
 
-def gives_latest_rows(table: TableDescriptor) -> bool:
+def emits_upserts(table: TableDescriptor) -> bool:
     """Return whether the table's source emits only the latest row per key (upserts)."""
-    return _connector_of(table).gives_latest_rows
+    return _connector_of(table).emits_upserts
 
 
 def metadata_types(table: TableDescriptor) -> Mapping[str, DataType]:
@@ -119,9 +119,9 @@ def metadata_types(table: TableDescriptor) -> Mapping[str, DataType]:
     return _connector_of(table).metadata_types
 
 
-def gives_typed_values(table: TableDescriptor) -> bool:
+def emits_typed_values(table: TableDescriptor) -> bool:
     """Return whether the source's decimal values already have their declared scale."""
-    return _connector_of(table).gives_typed_values(table)
+    return _connector_of(table).emits_typed_values(table)
 
 
 def has_watermarks(table: TableDescriptor) -> bool:
@@ -160,7 +160,7 @@ def lookup(table: TableDescriptor, keys: Sequence[str]) -> TableLookup:
 
 def write(rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
     """Write a stream of rows that have the table's row type to the table."""
-    return _in_parallel(_connector_of(table, name).write(rows, table, name), rows, table)
+    return _set_sink_parallelism(_connector_of(table, name).write(rows, table, name), rows, table)
 
 
 def overwrite(
@@ -168,10 +168,12 @@ def overwrite(
 ) -> DataStreamSink:
     """Write rows that replace the table's data. See `Connector.overwrite`."""
     sink = _connector_of(table, name).overwrite(rows, table, name, partition)
-    return _in_parallel(sink, rows, table)
+    return _set_sink_parallelism(sink, rows, table)
 
 
-def _in_parallel(sink: DataStreamSink, rows: DataStream, table: TableDescriptor) -> DataStreamSink:
+def _set_sink_parallelism(
+    sink: DataStreamSink, rows: DataStream, table: TableDescriptor
+) -> DataStreamSink:
     """Set the sink's parallelism from the table's options, or else from its input.
 
     Matching the input's parallelism keeps rows in their subtask and therefore in order.
@@ -180,14 +182,14 @@ def _in_parallel(sink: DataStreamSink, rows: DataStream, table: TableDescriptor)
         sink.set_parallelism(int(table.options[SINK_PARALLELISM]))
     elif sink._transformation.parallelism is not None:
         return sink  # already set by a connector-specific option
-    elif (parallelism := parallelism_behind(rows._transformation)) is not None:
+    elif (parallelism := forward_parallelism(rows._transformation)) is not None:
         sink.set_parallelism(parallelism)
     return sink
 
 
-def between_times(table: TableDescriptor) -> str | None:
+def date_time_separator(table: TableDescriptor) -> str | None:
     """Return the date-time separator if timestamps are written as strings, else None."""
-    return _connector_of(table).between_times(table)
+    return _connector_of(table).date_time_separator(table)
 
 
 def prints(table: TableDescriptor) -> bool:

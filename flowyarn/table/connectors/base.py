@@ -26,7 +26,7 @@ SINK_PARALLELISM = "sink.parallelism"
 _TYPED_FORMATS: Final = ("avro", "orc", "parquet")
 
 #: Options that every connector accepts.
-OF_ALL = (EMIT_STRATEGY, IDLE_TIMEOUT, SINK_PARALLELISM)
+COMMON_OPTIONS = (EMIT_STRATEGY, IDLE_TIMEOUT, SINK_PARALLELISM)
 
 
 def milliseconds(table: TableDescriptor, key: str, default: str = "0 ms") -> int:
@@ -66,7 +66,7 @@ class Connector:
         name: The connector's name in CREATE TABLE.
         options: The supported option keys. A key that ends in `.` is a prefix.
         required: The keys of the required options.
-        gives_latest_rows: Whether the source emits upserts, that is, the latest row per key without
+        emits_upserts: Whether the source emits upserts, that is, the latest row per key without
             the previous row.
         metadata_types: The types in which metadata is read. A value is cast if its column declares
             a different type.
@@ -79,7 +79,7 @@ class Connector:
     side_effect_free = False
     options: Collection[str] = ()
     required: Collection[str] = ()
-    gives_latest_rows = False
+    emits_upserts = False
     metadata_types: Mapping[str, DataType] = {}
 
     def check(self, table: TableDescriptor) -> None:
@@ -108,7 +108,9 @@ class Connector:
         prefixes = tuple([option for option in self.options if option.endswith(".")])
         supported = [*self.options, *self.format_options(table)]
         for key in keys:
-            if key not in (*supported, *OF_ALL) and not (prefixes and key.startswith(prefixes)):
+            if key not in (*supported, *COMMON_OPTIONS) and not (
+                prefixes and key.startswith(prefixes)
+            ):
                 raise SqlError(
                     f"the connector {self.name} has no option {key!r}",
                     detail=f"supported options: {', '.join(sorted(supported)) or 'none'}",
@@ -135,11 +137,11 @@ class Connector:
         """
         return False
 
-    def gives_changes(self, table: TableDescriptor) -> bool:
+    def emits_changes(self, table: TableDescriptor) -> bool:
         """Return whether reading the table can produce updates or deletes."""
-        return self.gives_latest_rows
+        return self.emits_upserts
 
-    def gives_typed_values(self, table: TableDescriptor) -> bool:
+    def emits_typed_values(self, table: TableDescriptor) -> bool:
         """Return whether the source's decimal values already have their declared scale."""
         return table.options.get("format") in _TYPED_FORMATS
 
@@ -164,7 +166,7 @@ class Connector:
         """Return the changelog mode that the sink accepts."""
         return SinkChangelogMode.INSERTS
 
-    def between_times(self, table: TableDescriptor) -> str | None:
+    def date_time_separator(self, table: TableDescriptor) -> str | None:
         """Return the date-time separator if the sink takes timestamps as strings, else None."""
         return None
 

@@ -20,7 +20,7 @@ _RENAMED: Final = {
 }
 #: Legacy options that do not affect the data and have no replacement. JSON fields are matched by
 #: column name, so the JSON schema is redundant.
-_GONE: Final = (
+_OBSOLETE: Final = (
     "connector.properties.zookeeper.connect",
     "connector.property-version",
     "connector.version",
@@ -33,7 +33,7 @@ _GONE: Final = (
 _PROPERTY: Final = re.compile(r"(connector\.properties\.\d+)\.key")
 
 
-def renewed(options: Mapping[str, str]) -> dict[str, str]:
+def upgrade_options(options: Mapping[str, str]) -> dict[str, str]:
     """Translate legacy options to their current names, leaving other options unchanged."""
     if "connector.type" not in options:
         return dict(options)
@@ -41,7 +41,7 @@ def renewed(options: Mapping[str, str]) -> dict[str, str]:
     renamed = {}
     for key, value in _with_named_properties(options).items():
         group, _, name = key.partition(".")
-        if key in _GONE:
+        if key in _OBSOLETE:
             continue
         if group == "connector":
             renamed[_RENAMED.get(name, name)] = value
@@ -50,7 +50,7 @@ def renewed(options: Mapping[str, str]) -> dict[str, str]:
         else:
             renamed[key] = value
     if (system, form) == ("filesystem", "csv"):
-        return _of_old_csv(renamed)
+        return _old_csv_options(renamed)
     if form == "json":
         renamed.setdefault("json.timestamp-format.standard", "ISO-8601")
     if system == "kafka" and renamed.get("scan.startup.mode", "group-offsets") == "group-offsets":
@@ -69,7 +69,7 @@ def _with_named_properties(options: Mapping[str, str]) -> dict[str, str]:
     return named
 
 
-def _of_old_csv(options: Mapping[str, str]) -> dict[str, str]:
+def _old_csv_options(options: Mapping[str, str]) -> dict[str, str]:
     """Convert legacy `filesystem` and `csv` options to options of the `old-csv` connector."""
     csv_options = {
         key.removeprefix("csv."): value for key, value in options.items() if key != "format"

@@ -108,17 +108,17 @@ class Schema(Descriptor):
 
     def from_origin_field(self, origin_field_name: str) -> Self:
         """Read the last added column from a source field with a different name."""
-        return self._of_last({"from": origin_field_name})
+        return self._update_last_column({"from": origin_field_name})
 
     def proctime(self) -> Self:
         """Declare the last added column as the processing-time attribute."""
-        return self._of_last({"proctime": "true"})
+        return self._update_last_column({"proctime": "true"})
 
     def rowtime(self, rowtime: Rowtime) -> Self:
         """Declare the last added column as the event-time attribute."""
-        return self._of_last(rowtime.to_properties())
+        return self._update_last_column(rowtime.to_properties())
 
-    def _of_last(self, options: Mapping[str, str]) -> Self:
+    def _update_last_column(self, options: Mapping[str, str]) -> Self:
         if not self.columns:
             raise ProgramError("the schema has no columns yet", hint="call field(...) first")
         self.columns[-1].options.update(options)

@@ -188,7 +188,7 @@ class CustomFormatDescriptor(_Custom, FormatDescriptor):
         FormatDescriptor.__init__(self, type)
 
 
-class _OfRows(FormatDescriptor):
+class _NamedFieldFormat(FormatDescriptor):
     """A format whose fields are matched to columns by name."""
 
     def schema(self, schema_data_type: DataType) -> Self:
@@ -203,7 +203,7 @@ class _OfRows(FormatDescriptor):
         return self
 
 
-class Json(_OfRows):
+class Json(_NamedFieldFormat):
     """Format descriptor for JSON objects with ISO 8601 timestamps."""
 
     def __init__(
@@ -254,7 +254,7 @@ class _Delimited(FormatDescriptor):
         return self._set("ignore-parse-errors", True)
 
 
-class Csv(_Delimited, _OfRows):
+class Csv(_Delimited, _NamedFieldFormat):
     """Format descriptor for CSV messages. As in Flink, files use the options of `OldCsv`."""
 
     def __init__(self, schema: DataType | None = None, field_delimiter: str | None = None) -> None:

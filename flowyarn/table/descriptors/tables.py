@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, Self
 from flowyarn.errors import ProgramError, check_argument
 from flowyarn.records.data_types import DataType, DataTypes
 from flowyarn.table import schema
-from flowyarn.table.connectors.old_options import renewed
+from flowyarn.table.connectors.old_options import upgrade_options
 from flowyarn.table.descriptors.columns import DescribedColumn, Schema
 from flowyarn.table.descriptors.options import ConnectorDescriptor, FormatDescriptor, OldCsv
 from flowyarn.table.expression import Expression, TimePointUnit
@@ -64,7 +64,7 @@ class ConnectTableDescriptor:
             raise ProgramError(f"table {path!r} has no columns", hint="call with_schema(...)")
         columns, schema_names = self._columns()
         format_options = {} if self._format is None else self._format.to_properties()
-        options = renewed({**self._connector.to_properties(), **format_options})
+        options = upgrade_options({**self._connector.to_properties(), **format_options})
         table = TableDescriptor(options.pop("connector"), columns, options)
         names = [column.name for column in self._schema.columns]
         if [column.name for column in columns.columns] == schema_names == names:
@@ -82,7 +82,7 @@ class ConnectTableDescriptor:
     register_table_source = register_table_sink = create_temporary_table
     register_table_source_and_sink = create_temporary_table
 
-    def _stored(self) -> dict[str, DataType]:
+    def _physical_fields(self) -> dict[str, DataType]:
         """Return the names and types of the physical fields, in order."""
         described = [] if self._format is None else self._format.fields
         by_position = isinstance(self._format, OldCsv)
@@ -108,7 +108,7 @@ class ConnectTableDescriptor:
 
     def _columns(self) -> tuple[schema.Schema, list[str]]:
         """Return the equivalent CREATE TABLE schema and the name of each declared column in it."""
-        stored, schema_names = self._stored(), []
+        stored, schema_names = self._physical_fields(), []
         builder = schema.Schema.new_builder().from_fields([*stored], [*stored.values()])
         for column in self._schema.columns:
             origin = _origin(column)

@@ -24,25 +24,25 @@ if TYPE_CHECKING:
     from flowyarn.common.serialization import BulkWriterFactory
     from flowyarn.io.file_source import BulkFormat, StreamFormat
 
-_TEXTS: Final = "flowyarn.table.formats.text"
-_BINARY: Final = "flowyarn.table.formats.binary"
-_CHANGES: Final = "flowyarn.table.formats.changelog"
+_TEXT_MODULE: Final = "flowyarn.table.formats.text"
+_BINARY_MODULE: Final = "flowyarn.table.formats.binary"
+_CHANGELOG_MODULE: Final = "flowyarn.table.formats.changelog"
 
 #: Formats, keyed by the name used in CREATE TABLE.
 _FORMATS: Final = Plugins(
     "flowyarn.formats",
     {
-        "avro": f"{_BINARY}:Avro",
-        "avro-confluent": f"{_BINARY}:AvroConfluent",
-        "canal-json": f"{_CHANGES}:Canal",
-        "csv": f"{_TEXTS}:Csv",
-        "debezium-json": f"{_CHANGES}:Debezium",
-        "json": f"{_TEXTS}:Json",
-        "maxwell-json": f"{_CHANGES}:Maxwell",
-        "ogg-json": f"{_CHANGES}:GoldenGate",
-        "orc": f"{_BINARY}:Orc",
-        "parquet": f"{_BINARY}:Parquet",
-        "raw": f"{_TEXTS}:Raw",
+        "avro": f"{_BINARY_MODULE}:Avro",
+        "avro-confluent": f"{_BINARY_MODULE}:AvroConfluent",
+        "canal-json": f"{_CHANGELOG_MODULE}:Canal",
+        "csv": f"{_TEXT_MODULE}:Csv",
+        "debezium-json": f"{_CHANGELOG_MODULE}:Debezium",
+        "json": f"{_TEXT_MODULE}:Json",
+        "maxwell-json": f"{_CHANGELOG_MODULE}:Maxwell",
+        "ogg-json": f"{_CHANGELOG_MODULE}:GoldenGate",
+        "orc": f"{_BINARY_MODULE}:Orc",
+        "parquet": f"{_BINARY_MODULE}:Parquet",
+        "raw": f"{_TEXT_MODULE}:Raw",
     },
 )
 
@@ -58,7 +58,7 @@ class Format:
 
     options: Collection[str] = ()
 
-    def between_times(self, options: Mapping[str, str]) -> str | None:
+    def date_time_separator(self, options: Mapping[str, str]) -> str | None:
         """Return the separator of date and time, or None if timestamps are not written as strings.
 
         Raises:
@@ -71,10 +71,10 @@ class MessageFormat(Format, ABC):
     """A format that encodes each row as a message, for systems such as Kafka.
 
     Attributes:
-        tells_changes: Whether messages carry a row kind, so that rows can be updated and deleted.
+        is_changelog: Whether messages carry a row kind, so that rows can be updated and deleted.
     """
 
-    tells_changes = False
+    is_changelog = False
 
     @abstractmethod
     def reading(
@@ -96,7 +96,7 @@ class MessageFormat(Format, ABC):
         Args:
             options: The format options.
             fields: The columns to write.
-            row: The type of the rows. Timestamps are strings if `between_times` returns a
+            row: The type of the rows. Timestamps are strings if `date_time_separator` returns a
                 separator.
             subject: The schema registry subject to use if the options do not specify one.
         """
@@ -141,7 +141,7 @@ def options_of(
 
     def fits(name: str) -> bool:
         form = _format(name)
-        return isinstance(form, kind) and (changes or not getattr(form, "tells_changes", False))
+        return isinstance(form, kind) and (changes or not getattr(form, "is_changelog", False))
 
     name = table.options.get(option)
     if name is None:

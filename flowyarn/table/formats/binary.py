@@ -85,7 +85,9 @@ class Orc(FileFormat):
     def writers(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo
     ) -> BulkWriterFactory:
-        return OrcBulkWriters.for_row_type(DataTypes.ROW(list(fields)), _named("orc", options))
+        return OrcBulkWriters.for_row_type(
+            DataTypes.ROW(list(fields)), _prefixed_options("orc", options)
+        )
 
 
 class Parquet(FileFormat):
@@ -99,10 +101,10 @@ class Parquet(FileFormat):
     def writers(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo
     ) -> BulkWriterFactory:
-        properties = _named("parquet", options)
+        properties = _prefixed_options("parquet", options)
         return ParquetBulkWriters.for_row_type(DataTypes.ROW(list(fields)), properties)
 
 
-def _named(name: str, options: Mapping[str, str]) -> dict[str, str]:
+def _prefixed_options(name: str, options: Mapping[str, str]) -> dict[str, str]:
     """Return the options prefixed with the format name, as the underlying writer expects."""
     return {f"{name}.{key}": value for key, value in options.items()}

@@ -28,7 +28,7 @@ _KINDS: Final = list(RowKind)
 
 
 @dataclass(frozen=True)
-class _Form:
+class _MessageLayout:
     """The message layout and operation names of a CDC format.
 
     Attributes:
@@ -36,9 +36,9 @@ class _Form:
         inserted: The operation names for an insert. The first name is used for writing.
         updated: The operation name for an update.
         deleted: The operation name for a delete.
-        left_out: Operations that do not change rows and are skipped.
-        has_both: Whether messages have `before` and `after` rows. Otherwise, `data` holds the row
-            and `old` holds the previous values of the changed columns.
+        ignored: Operations that do not change rows and are skipped.
+        has_before_after: Whether messages have `before` and `after` rows. Otherwise, `data` holds
+            the row and `old` holds the previous values of the changed columns.
         in_list: Whether `data` is written as a list.
     """
 
@@ -46,8 +46,8 @@ class _Form:
     inserted: tuple[str, ...]
     updated: str
     deleted: str
-    left_out: tuple[str, ...] = ()
-    has_both: bool = True
+    ignored: tuple[str, ...] = ()
+    has_before_after: bool = True
     in_list: bool = False
 
 
@@ -55,54 +55,58 @@ class _ChangeFormat(TextFormat):
     """Base class for CDC message formats."""
 
     options: Collection[str] = ("ignore-parse-errors", "timestamp-format.standard")
-    tells_changes = True
-    _form: _Form
+    is_changelog = True
+    _form: _MessageLayout
 
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
         ignores_errors = is_true(options, "ignore-parse-errors")
-        return _Reading(self._form, row_type(fields), options, ignores_errors)
+        return _ChangelogDeserializer(self._form, row_type(fields), options, ignores_errors)
 
     def writing(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
-        return _Writing(self._form, row)
+        return _ChangelogSerializer(self._form, row)
 
 
 class Debezium(_ChangeFormat):
     """The `debezium-json` format for Debezium."""
 
     options = (*_ChangeFormat.options, "schema-include")
-    _form = _Form("op", ("c", "r"), "u", "d")
+    _form = _MessageLayout("op", ("c", "r"), "u", "d")
 
 
 class Canal(_ChangeFormat):
     """The `canal-json` format for Alibaba Canal."""
 
     options = (*_ChangeFormat.options, *[f"{field}.include" for field in _INCLUDED])
-    _form = _Form("type", ("INSERT",), "UPDATE", "DELETE", ("CREATE",), False, True)
+    _form = _MessageLayout("type", ("INSERT",), "UPDATE", "DELETE", ("CREATE",), False, True)
 
 
 class Maxwell(_ChangeFormat):
     """The `maxwell-json` format for Maxwell."""
 
-    _form = _Form("type", ("insert",), "update", "delete", has_both=False)
+    _form = _MessageLayout("type", ("insert",), "update", "delete", has_before_after=False)
 
 
 class GoldenGate(_ChangeFormat):
     """The `ogg-json` format for Oracle GoldenGate."""
 
-    _form = _Form("op_type", ("I",), "U", "D")
+    _form = _MessageLayout("op_type", ("I",), "U", "D")
 
 
-class _Reading(JsonRowDeserializationSchema):
+class _ChangelogDeserializer(JsonRowDeserializationSchema):
     """A schema that deserializes each CDC message into a list of rows with row kinds."""
 
     gives_lists = True
 
     def __init__(
-        self, form: _Form, row: RowTypeInfo, options: Mapping[str, str], ignores_errors: bool
+        self,
+        form: _MessageLayout,
+        row: RowTypeInfo,
+        options: Mapping[str, str],
+        ignores_errors: bool,
     ) -> None:
         change = Types.ROW_NAMED(["kind", "row"], [Types.INT(), row])
         changes = Types.ROW_NAMED(["changes"], [Types.OBJECT_ARRAY(change)])
@@ -146,7 +150,7 @@ class _Reading(JsonRowDeserializationSchema):
             if not re.fullmatch(pattern, message.get(field) or ""):
                 return
         operation = message.get(form.kind)
-        if operation in form.left_out:
+        if operation in form.ignored:
             return
         if operation in form.inserted:
             kinds: tuple[RowKind, ...] = (RowKind.INSERT,)
@@ -170,7 +174,7 @@ class _Reading(JsonRowDeserializationSchema):
 
     def _rows(self, message: Mapping[str, Any]) -> Iterator[tuple[Any, Any]]:
         """Yield the before and after images of each row in a message."""
-        if self._form.has_both:
+        if self._form.has_before_after:
             yield message.get("before"), message.get("after")
             return
         data, old = message.get("data"), message.get("old")
@@ -181,11 +185,11 @@ class _Reading(JsonRowDeserializationSchema):
             yield {**after, **(changed or {})}, after
 
 
-class _Writing(SerializationSchema):
-    def __init__(self, form: _Form, row: RowTypeInfo) -> None:
+class _ChangelogSerializer(SerializationSchema):
+    def __init__(self, form: _MessageLayout, row: RowTypeInfo) -> None:
         self._form = form
         fields: list[tuple[str, Any]] = [("before", row), ("after", row)]
-        if not form.has_both:
+        if not form.has_before_after:
             fields = [("data", Types.OBJECT_ARRAY(row) if form.in_list else row)]
         fields.append((form.kind, Types.STRING()))
         type_info = Types.ROW_NAMED(
@@ -200,7 +204,7 @@ class _Writing(SerializationSchema):
         form = self._form
         is_retraction = element.get_row_kind() in (RowKind.UPDATE_BEFORE, RowKind.DELETE)
         operation = form.deleted if is_retraction else form.inserted[0]
-        if form.has_both:
+        if form.has_before_after:
             rows: Sequence[Any] = (element, None) if is_retraction else (None, element)
         else:
             rows = ([element] if form.in_list else element,)

@@ -40,7 +40,7 @@ _STANDARDS: Final = {"SQL": " ", "ISO-8601": "T"}
 class TextFormat(MessageFormat):
     """A format that writes timestamps as strings."""
 
-    def between_times(self, options: Mapping[str, str]) -> str | None:
+    def date_time_separator(self, options: Mapping[str, str]) -> str | None:
         standard = options.get("timestamp-format.standard", "SQL")
         if standard not in _STANDARDS:
             raise SqlError(f"timestamp-format.standard must be SQL or ISO-8601, got {standard!r}")
@@ -119,16 +119,18 @@ class Csv(TextFormat, FileFormat):
         return CsvBulkWriters.for_schema(_csv(options, fields, times=DataTypes.STRING()))
 
 
-def _sign(options: Mapping[str, str], key: str) -> str | None:
+def _character_option(options: Mapping[str, str], key: str) -> str | None:
     """Return the value of a character option, translating `\\t` to a tab."""
     text = options.get(key)
     return "\t" if text == "\\t" else text
 
 
-def _set_signs(options: Mapping[str, str], **setters: Callable[[str], object]) -> None:
+def _apply_character_options(
+    options: Mapping[str, str], **setters: Callable[[str], object]
+) -> None:
     """Call the setter of each option that is set. Keyword names use `_` in place of `-`."""
     for name, setter in setters.items():
-        text = _sign(options, name.replace("_", "-"))
+        text = _character_option(options, name.replace("_", "-"))
         if text is not None:
             setter(text)
 
@@ -136,7 +138,7 @@ def _set_signs(options: Mapping[str, str], **setters: Callable[[str], object]) -
 def _set_characters(builder: Any, options: Mapping[str, str]) -> None:
     if is_true(options, "disable-quote-character"):
         builder.disable_quote_character()
-    _set_signs(
+    _apply_character_options(
         options,
         field_delimiter=builder.set_field_delimiter,
         array_element_delimiter=builder.set_array_element_delimiter,
@@ -154,12 +156,12 @@ def _csv(
     for column in fields:
         data_type = column.data_type
         if data_type.name == "ARRAY":
-            delimiter = _sign(options, "array-element-delimiter") or ";"
+            delimiter = _character_option(options, "array-element-delimiter") or ";"
             schema.add_array_column(column.name, delimiter, data_type.parameters[0])
         else:
             is_time = data_type.name in TIMESTAMPS
             schema.add_column(column.name, (times if is_time else None) or data_type)
-    _set_signs(
+    _apply_character_options(
         options,
         field_delimiter=schema.set_column_separator,
         quote_character=schema.set_quote_char,
@@ -179,12 +181,12 @@ class Raw(TextFormat, FileFormat):
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
-        return _RawReading(row_type(fields), _charset(options))
+        return _RawDeserializer(row_type(fields), _charset(options))
 
     def writing(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
-        return _RawWriting(row, _charset(options))
+        return _RawSerializer(row, _charset(options))
 
     def reader(self, options: Mapping[str, str], fields: Sequence[RowField]) -> StreamFormat:
         return LineRowFormat(row_type(fields), _charset(options))
@@ -206,7 +208,7 @@ def _only_field(row: RowTypeInfo) -> TypeInformation:
     return types[0]
 
 
-class _RawReading(DeserializationSchema):
+class _RawDeserializer(DeserializationSchema):
     """A schema that deserializes an entire message into a single column."""
 
     def __init__(self, row: RowTypeInfo, charset: str) -> None:
@@ -222,7 +224,7 @@ class _RawReading(DeserializationSchema):
         return self._row
 
 
-class _RawWriting(SerializationSchema):
+class _RawSerializer(SerializationSchema):
     """A schema that serializes a single column as the entire message."""
 
     def __init__(self, row: RowTypeInfo, charset: str) -> None:

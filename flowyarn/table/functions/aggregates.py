@@ -19,15 +19,15 @@ from flowyarn.errors import SqlError
 from flowyarn.records.conversion import all_fit
 from flowyarn.records.data_types import EXACT, DataType, DataTypes
 from flowyarn.table.functions.not_a_number import (
-    findable,
-    given,
+    decode_nan,
+    encode_nan,
     greater,
     greatest,
+    index_of,
     least,
     lesser,
-    place_of,
 )
-from flowyarn.table.functions.operators import divide, fitting
+from flowyarn.table.functions.operators import divide, numeric_coercion
 from flowyarn.table.functions.type_rules import FLOATS, NUMBERS, TEXTS, with_nullability
 
 #: Integer type -> `struct` format code, used to detect overflow.
@@ -97,7 +97,7 @@ class Sum(Kernel):
     start = (0, 0)
 
     def __init__(self, result: DataType) -> None:
-        self._fit = fitting(result)
+        self._fit = numeric_coercion(result)
         self._is_decimal = result.name == "DECIMAL"
         #: The `struct` code of the result's integer type; None for other types.
         self._code = _CODES.get(result.name)
@@ -191,16 +191,16 @@ class Extreme(Kernel):
 class _Counted(Kernel):
     """Base class for kernels that count the occurrences of each value to support retraction.
 
-    Values are normalized with `findable`, so that NaN works as a key.
+    Values are normalized with `encode_nan`, so that NaN works as a key.
     """
 
     def add(self, state: dict[Any, int] | None, value: Any) -> dict[Any, int]:
-        counts, value = {} if state is None else state, findable(value)
+        counts, value = {} if state is None else state, encode_nan(value)
         counts[value] = counts.get(value, 0) + 1
         return counts
 
     def retract(self, state: dict[Any, int] | None, value: Any) -> dict[Any, int]:
-        counts, value = {} if state is None else state, findable(value)
+        counts, value = {} if state is None else state, encode_nan(value)
         left = counts.get(value, 0) - 1
         if left:
             counts[value] = left
@@ -230,7 +230,7 @@ class MultisetOf(_Counted):
 
     def result(self, state: dict[Any, int] | None) -> dict[Any, int]:
         """Return a copy of the counts, because later updates mutate the state."""
-        return {given(value): count for value, count in (state or {}).items()}
+        return {decode_nan(value): count for value, count in (state or {}).items()}
 
 
 class _Listed(Kernel):
@@ -242,7 +242,7 @@ class _Listed(Kernel):
         return (*state, value)
 
     def retract(self, state: tuple[Any, ...], value: Any) -> tuple[Any, ...]:
-        index = place_of(value, state)
+        index = index_of(value, state)
         return state[:index] + state[index + 1 :]
 
     def merge(self, state: tuple[Any, ...], other: tuple[Any, ...]) -> tuple[Any, ...]:
@@ -274,7 +274,7 @@ class SingleValue(_Listed):
         return state[0] if state else None
 
 
-class JoinedTexts(_Listed):
+class ListAgg(_Listed):
     """Kernel for LISTAGG, which joins strings with a separator (a comma by default)."""
 
     def result(self, state: tuple[Any, ...]) -> str | None:
@@ -333,10 +333,10 @@ class RetractableFirstOrLast(_Listed):
     """Kernel for FIRST_VALUE and LAST_VALUE on updating input."""
 
     def __init__(self, first: bool) -> None:
-        self._place = 0 if first else -1
+        self._index = 0 if first else -1
 
     def result(self, state: tuple[Any, ...]) -> Any:
-        return state[self._place] if state else None
+        return state[self._index] if state else None
 
 
 class Lag(Kernel):
@@ -371,7 +371,7 @@ class Deviation(Kernel):
     start = (0, 0.0, 0.0)
 
     def __init__(self, result: DataType, of_sample: bool, root: bool) -> None:
-        self._fit = fitting(result)
+        self._fit = numeric_coercion(result)
         is_integer = result.name not in ("DECIMAL", *FLOATS)
         self._kind = Decimal if result.name == "DECIMAL" else int if is_integer else float
         self._of_sample = of_sample
@@ -410,14 +410,14 @@ class Distinct(Kernel):
         """Count the value, and add it to the inner kernel on its first occurrence."""
         start: tuple[dict[Any, int], Any] = ({}, self._inner.start)
         counts, inner = start if state is None else state
-        key = findable(value)
+        key = encode_nan(value)
         seen = counts.get(key, 0)
         counts[key] = seen + 1
         return counts, inner if seen else self._inner.add(inner, value)
 
     def retract(self, state: Any, value: Any) -> Any:
         """Decrement the value's count, and retract it from the inner kernel at zero."""
-        (counts, inner), key = state, findable(value)
+        (counts, inner), key = state, encode_nan(value)
         counts[key] -= 1
         if counts[key]:
             return counts, inner
@@ -431,7 +431,7 @@ class Distinct(Kernel):
         counts, inner = dict(state[0]), state[1]
         for value, count in other[0].items():
             if value not in counts:
-                inner = self._inner.add(inner, given(value))
+                inner = self._inner.add(inner, decode_nan(value))
             counts[value] = counts.get(value, 0) + count
         return counts, inner
 
@@ -492,7 +492,7 @@ def _same(types: Sequence[DataType]) -> DataType:
     return with_nullability(types[0], True)
 
 
-def _texts(types: Sequence[DataType]) -> DataType | None:
+def _listagg_type(types: Sequence[DataType]) -> DataType | None:
     return DataTypes.STRING() if all(data_type.name in TEXTS for data_type in types) else None
 
 
@@ -520,7 +520,7 @@ AGGREGATES: Final[dict[str, tuple[int, Callable[[Sequence[DataType]], DataType |
     "MAX": (1, _same),
     "FIRST_VALUE": (1, _same),
     "LAST_VALUE": (1, _same),
-    "LISTAGG": (2, _texts),
+    "LISTAGG": (2, _listagg_type),
     "SINGLE_VALUE": (1, _same),
     "ARRAY_AGG": (1, _array),
     "COLLECT": (1, _multiset),
@@ -556,7 +556,7 @@ def kernel(name: str, result: DataType, retracts: bool) -> Kernel:
         case "LAG":
             return Lag()
         case "LISTAGG":
-            return JoinedTexts()
+            return ListAgg()
         case "SINGLE_VALUE":
             return SingleValue()
         case "ARRAY_AGG":

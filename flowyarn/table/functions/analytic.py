@@ -16,7 +16,7 @@ _DOUBLE: Final = DataTypes.DOUBLE(False)
 
 #: Function name -> (minimum number of arguments, maximum number of arguments, function that infers
 #: the result type).
-PLACES: Final[dict[str, tuple[int, int, Callable[[Sequence[DataType]], DataType]]]] = {
+ANALYTIC_FUNCTIONS: Final[dict[str, tuple[int, int, Callable[[Sequence[DataType]], DataType]]]] = {
     "ROW_NUMBER": (0, 0, lambda _: _BIGINT),
     "RANK": (0, 0, lambda _: _BIGINT),
     "DENSE_RANK": (0, 0, lambda _: _BIGINT),
@@ -30,16 +30,18 @@ PLACES: Final[dict[str, tuple[int, int, Callable[[Sequence[DataType]], DataType]
 
 def function_names() -> list[str]:
     """Return the sorted names of all built-in functions."""
-    return sorted([name for name in (*built_ins(), *AGGREGATES, *PLACES) if name[0].isalpha()])
+    return sorted(
+        [name for name in (*built_ins(), *AGGREGATES, *ANALYTIC_FUNCTIONS) if name[0].isalpha()]
+    )
 
 
-def values_by_place(
+def evaluate_analytic_function(
     name: str,
     arguments: Sequence[int],
     rows: Sequence[tuple[Any, ...]],
     peers: Sequence[tuple[int, int]],
 ) -> list[Any]:
-    """Evaluate a function from `PLACES` for each row of a partition.
+    """Evaluate a function from `ANALYTIC_FUNCTIONS` for each row of a partition.
 
     Args:
         name: The function name.

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from flowyarn.common.java_format import java_float
 from flowyarn.records.data_types import LENGTH_MAX, DataType, DataTypes, RowType
-from flowyarn.table.functions.operators import BITS, fitting
+from flowyarn.table.functions.operators import BITS, numeric_coercion
 from flowyarn.table.functions.temporal import EPOCH, from_local, to_local
 from flowyarn.table.functions.type_rules import BYTES, INTEGERS, TEXTS, TIMESTAMPS, same_kind
 
@@ -27,47 +27,51 @@ _TIMESTAMP: Final = re.compile(
 )
 
 
-def converter(given: DataType, wanted: DataType, zone: datetime.tzinfo) -> Converter | None:
-    """Return a function that casts from `given` to `wanted`, or None if no cast is needed."""
-    if same_kind(given, wanted) or given.name == "NULL":
+def converter(
+    source_type: DataType, target_type: DataType, zone: datetime.tzinfo
+) -> Converter | None:
+    """Return a function that casts from `source_type` to `target_type`, or None if no cast is
+    needed.
+    """
+    if same_kind(source_type, target_type) or source_type.name == "NULL":
         return None
-    if {given.name, wanted.name} <= INTEGERS.keys() and INTEGERS[given.name] <= INTEGERS[
-        wanted.name
-    ]:
+    if {source_type.name, target_type.name} <= INTEGERS.keys() and INTEGERS[
+        source_type.name
+    ] <= INTEGERS[target_type.name]:
         return None
-    is_time = given.name == wanted.name and given.name in (*TIMESTAMPS, "TIME")
-    if is_time and given.parameters <= wanted.parameters:
+    is_time = source_type.name == target_type.name and source_type.name in (*TIMESTAMPS, "TIME")
+    if is_time and source_type.parameters <= target_type.parameters:
         return None
-    if wanted.name in TEXTS:
-        return _sized(text_of(given, zone), wanted, pads=" ")
-    if isinstance(wanted, RowType) and isinstance(given, RowType):
-        return _row_converter(given, wanted, zone)
-    if wanted.name == "ARRAY":
-        element = converter(given.parameters[0], wanted.parameters[0], zone)
+    if target_type.name in TEXTS:
+        return _sized(text_of(source_type, zone), target_type, pads=" ")
+    if isinstance(target_type, RowType) and isinstance(source_type, RowType):
+        return _row_converter(source_type, target_type, zone)
+    if target_type.name == "ARRAY":
+        element = converter(source_type.parameters[0], target_type.parameters[0], zone)
         return element and (lambda values: [_unless_null(element, item) for item in values])
-    if wanted.name == "MULTISET":
-        value_of = converter(given.parameters[0], wanted.parameters[0], zone) or _same
+    if target_type.name == "MULTISET":
+        value_of = converter(source_type.parameters[0], target_type.parameters[0], zone) or _same
         return lambda counts: {value_of(item): count for item, count in counts.items()}
-    if wanted.name == "MAP":
+    if target_type.name == "MAP":
         key, value = (
             converter(parameter, other, zone) or _same
-            for parameter, other in zip(given.parameters, wanted.parameters, strict=True)
+            for parameter, other in zip(source_type.parameters, target_type.parameters, strict=True)
         )
         return lambda pairs: {key(k): _unless_null(value, v) for k, v in pairs.items()}
-    if given.name in TEXTS:
-        return _from_text(wanted, zone)
-    if wanted.name in BYTES:
-        return _sized(_same, wanted, pads=b"\0")
-    if wanted.name == "BOOLEAN":
+    if source_type.name in TEXTS:
+        return _from_text(target_type, zone)
+    if target_type.name in BYTES:
+        return _sized(_same, target_type, pads=b"\0")
+    if target_type.name == "BOOLEAN":
         return bool
-    if wanted.name in BITS:
-        return _to_integer(wanted)
-    if wanted.name in ("FLOAT", "DOUBLE"):
-        narrow = fitting(wanted)
+    if target_type.name in BITS:
+        return _to_integer(target_type)
+    if target_type.name in ("FLOAT", "DOUBLE"):
+        narrow = numeric_coercion(target_type)
         return float if narrow is None else lambda value: narrow(float(value))
-    if wanted.name == "DECIMAL":
-        return _to_decimal(wanted)
-    return _to_time(given, wanted, zone)
+    if target_type.name == "DECIMAL":
+        return _to_decimal(target_type)
+    return _to_time(source_type, target_type, zone)
 
 
 def _same(value: Any) -> Any:
@@ -78,18 +82,18 @@ def _unless_null(convert: Converter, value: Any) -> Any:
     return None if value is None else convert(value)
 
 
-def _row_converter(given: RowType, wanted: RowType, zone: datetime.tzinfo) -> Converter:
-    pairs = zip(given.field_types(), wanted.field_types(), strict=True)
+def _row_converter(source_type: RowType, target_type: RowType, zone: datetime.tzinfo) -> Converter:
+    pairs = zip(source_type.field_types(), target_type.field_types(), strict=True)
     converters = [
         converter(source_field, target_field, zone) or _same for source_field, target_field in pairs
     ]
     return lambda row: tuple([_unless_null(c, v) for c, v in zip(converters, row, strict=True)])
 
 
-def _sized(convert: Converter, wanted: DataType, pads: str | bytes) -> Converter:
+def _sized(convert: Converter, target_type: DataType, pads: str | bytes) -> Converter:
     """Wrap a converter to truncate to the type's length and to pad CHAR and BINARY values."""
-    length = wanted.parameters[0]
-    if wanted.name in ("CHAR", "BINARY"):
+    length = target_type.parameters[0]
+    if target_type.name in ("CHAR", "BINARY"):
         return lambda value: (convert(value) + pads * length)[:length]
     return convert if length == LENGTH_MAX else lambda value: convert(value)[:length]
 
@@ -97,9 +101,9 @@ def _sized(convert: Converter, wanted: DataType, pads: str | bytes) -> Converter
 # --------------------------------------------------------------------------------------- to string
 
 
-def text_of(given: DataType, zone: datetime.tzinfo) -> Converter:
+def text_of(source_type: DataType, zone: datetime.tzinfo) -> Converter:
     """Return a function that formats values of a type as strings, as Flink does."""
-    name = given.name
+    name = source_type.name
     if name in TEXTS:
         return _same
     if name == "BOOLEAN":
@@ -111,25 +115,29 @@ def text_of(given: DataType, zone: datetime.tzinfo) -> Converter:
     if name in BYTES:
         return lambda value: value.decode("utf-8", "replace")
     if name in ("TIMESTAMP", "TIMESTAMP_LTZ"):
-        digits = given.parameters[0]
+        digits = source_type.parameters[0]
         if name == "TIMESTAMP_LTZ":
             return lambda value: _timestamp_text(to_local(value, zone), digits)
         return lambda value: _timestamp_text(value, digits)
     if name == "TIME":
-        return lambda value: f"{value:%H:%M:%S}{_fraction(value.microsecond, given.parameters[0])}"
+        return lambda value: (
+            f"{value:%H:%M:%S}{_fraction(value.microsecond, source_type.parameters[0])}"
+        )
     if name == "ARRAY":
-        element = text_of(given.parameters[0], zone)
+        element = text_of(source_type.parameters[0], zone)
         return lambda values: f"[{', '.join([_or_null(element, item) for item in values])}]"
     if name in ("MAP", "MULTISET"):
-        key, value = (text_of(item, zone) for item in (*given.parameters, DataTypes.INT())[:2])
+        key, value = (
+            text_of(item, zone) for item in (*source_type.parameters, DataTypes.INT())[:2]
+        )
 
         def map_text(pairs: dict[Any, Any]) -> str:
             texts = [f"{_or_null(key, k)}={_or_null(value, v)}" for k, v in pairs.items()]
             return f"{{{', '.join(texts)}}}"
 
         return map_text
-    if isinstance(given, RowType):
-        fields = [text_of(field_type, zone) for field_type in given.field_types()]
+    if isinstance(source_type, RowType):
+        fields = [text_of(field_type, zone) for field_type in source_type.field_types()]
         return lambda row: f"({', '.join(map(_or_null, fields, row))})"
     return str
 
@@ -149,20 +157,20 @@ def _timestamp_text(value: datetime.datetime, digits: int) -> str:
 # ------------------------------------------------------------------------------------- from string
 
 
-def _from_text(wanted: DataType, zone: datetime.tzinfo) -> Converter:
-    name = wanted.name
+def _from_text(target_type: DataType, zone: datetime.tzinfo) -> Converter:
+    name = target_type.name
     if name == "BOOLEAN":
         return _boolean_of
     if name in BITS:
-        return lambda text: _checked(int(Decimal(_number_text(text))), wanted)
+        return lambda text: _checked(int(Decimal(_number_text(text))), target_type)
     if name in ("FLOAT", "DOUBLE"):
-        narrow = fitting(wanted) or _same
+        narrow = numeric_coercion(target_type) or _same
         return lambda text: narrow(float(_number_text(text)))
     if name == "DECIMAL":
-        to_decimal = _to_decimal(wanted)
+        to_decimal = _to_decimal(target_type)
         return lambda text: to_decimal(_decimal_of(text))
     if name in BYTES:
-        return _sized(str.encode, wanted, pads=b"\0")
+        return _sized(str.encode, target_type, pads=b"\0")
     if name == "DATE":
         return lambda text: datetime.date(*map(int, _parts(_DATE, text, "1")))
     if name == "TIME":
@@ -211,22 +219,22 @@ def _decimal_of(text: str) -> Decimal:
         raise ValueError(f"{text!r} is not a number") from None
 
 
-def _checked(number: int, wanted: DataType) -> int:
-    limit = 2 ** (BITS[wanted.name] - 1)
+def _checked(number: int, target_type: DataType) -> int:
+    limit = 2 ** (BITS[target_type.name] - 1)
     if not -limit <= number < limit:
-        raise ValueError(f"{number} is out of range for {wanted.name}")
+        raise ValueError(f"{number} is out of range for {target_type.name}")
     return number
 
 
 # ----------------------------------------------------------------------------- numbers and times
 
 
-def _to_integer(wanted: DataType) -> Converter:
+def _to_integer(target_type: DataType) -> Converter:
     """Return a converter that truncates the fraction and wraps around on overflow, as in Java.
 
     Floats are clamped to the range of the type instead.
     """
-    wrap, limit = fitting(wanted), 2 ** (BITS[wanted.name] - 1)
+    wrap, limit = numeric_coercion(target_type), 2 ** (BITS[target_type.name] - 1)
     assert wrap is not None, "integer types always have a range"
 
     def convert(value: Any) -> int:
@@ -239,14 +247,14 @@ def _to_integer(wanted: DataType) -> Converter:
     return convert
 
 
-def _to_decimal(wanted: DataType) -> Converter:
-    fit = fitting(wanted)
+def _to_decimal(target_type: DataType) -> Converter:
+    fit = numeric_coercion(target_type)
     assert fit is not None, "DECIMAL types always have a scale"
     return lambda value: fit(repr(value) if isinstance(value, float) else value)
 
 
-def _to_time(given: DataType, wanted: DataType, zone: datetime.tzinfo) -> Converter:
-    from_ltz, to_ltz = given.name == "TIMESTAMP_LTZ", wanted.name == "TIMESTAMP_LTZ"
+def _to_time(source_type: DataType, target_type: DataType, zone: datetime.tzinfo) -> Converter:
+    from_ltz, to_ltz = source_type.name == "TIMESTAMP_LTZ", target_type.name == "TIMESTAMP_LTZ"
 
     def convert(value: Any) -> Any:
         if isinstance(value, datetime.time):
@@ -255,11 +263,11 @@ def _to_time(given: DataType, wanted: DataType, zone: datetime.tzinfo) -> Conver
             value = datetime.datetime(value.year, value.month, value.day)
         if from_ltz != to_ltz:
             value = to_local(value, zone) if from_ltz else from_local(value, zone)
-        if wanted.name == "DATE":
+        if target_type.name == "DATE":
             return value.date()
-        if wanted.name == "TIME":
+        if target_type.name == "TIME":
             return value.time().replace(microsecond=0)
-        unit = 10 ** max(0, 6 - wanted.parameters[0])
+        unit = 10 ** max(0, 6 - target_type.parameters[0])
         return value.replace(microsecond=value.microsecond // unit * unit)
 
     return convert

@@ -253,7 +253,9 @@ def map_union(*maps: dict[Any, Any]) -> dict[Any, Any]:
 
 
 @builtin("STR_TO_MAP", "text, text?, text?", DataTypes.MAP(DataTypes.STRING(), DataTypes.STRING()))
-def text_to_map(text: str, between: str = ",", behind_key: str = "=") -> dict[str, str | None]:
+def text_to_map(
+    text: str, pair_delimiter: str = ",", key_value_delimiter: str = "="
+) -> dict[str, str | None]:
     """Parse a string such as `a=1,b=2` into a map."""
-    pairs = [part.partition(behind_key) for part in text.split(between)]
+    pairs = [part.partition(key_value_delimiter) for part in text.split(pair_delimiter)]
     return {key: value if separator else None for key, separator, value in pairs}

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from flowyarn.common.time import Instant
 from flowyarn.records.data_types import DataType, DataTypes, RowField, RowType
-from flowyarn.table.functions.operators import fitting
+from flowyarn.table.functions.operators import numeric_coercion
 from flowyarn.table.functions.registry import builtin, first
 from flowyarn.table.functions.temporal import EPOCH
 from flowyarn.table.functions.type_rules import TIMESTAMPS, with_nullability
@@ -34,13 +34,13 @@ def _from_instant(instant: Instant) -> datetime.datetime:
     return EPOCH + datetime.timedelta(seconds=instant.seconds, microseconds=instant.nanos // 1000)
 
 
-def _text_of(time: datetime.datetime, between: str, behind: str) -> str:
+def _format_timestamp(time: datetime.datetime, separator: str, suffix: str) -> str:
     """Format a timestamp without trailing zeros in its fractional seconds."""
     fraction = f".{time.microsecond:06d}".rstrip("0") if time.microsecond else ""
-    return f"{time:%Y-%m-%d}{between}{time:%H:%M:%S}{fraction}{behind}"
+    return f"{time:%Y-%m-%d}{separator}{time:%H:%M:%S}{fraction}{suffix}"
 
 
-def _within(
+def _nested_converter(
     convert_of: Callable[[DataType], Convert | None], data_type: DataType
 ) -> Convert | None:
     """Return a converter for a value or its nested values, or None if none is needed."""
@@ -51,7 +51,7 @@ def _within(
     types = data_type.field_types() if row else data_type.parameters  # type: ignore[attr-defined]
     if not row and data_type.name not in ("ARRAY", "MAP"):
         return None
-    parts = [_within(convert_of, nested_type) for nested_type in types]
+    parts = [_nested_converter(convert_of, nested_type) for nested_type in types]
     if not any(parts):
         return None
     converters = [_unless_null(part) for part in parts]
@@ -74,7 +74,7 @@ def _from_typed(data_type: DataType) -> Convert | None:
 
 
 def _from_record(data_type: DataType) -> Convert | None:
-    return fitting(data_type) if data_type.name == "DECIMAL" else _from_typed(data_type)
+    return numeric_coercion(data_type) if data_type.name == "DECIMAL" else _from_typed(data_type)
 
 
 def _to_record(data_type: DataType) -> Convert | None:
@@ -85,18 +85,19 @@ def _to_text(between: str, data_type: DataType) -> Convert | None:
     if data_type.name not in TIMESTAMPS:
         return None
     suffix = "Z" if data_type.name == "TIMESTAMP_LTZ" else ""
-    return partial(_text_of, between=between, behind=suffix)
+    return partial(_format_timestamp, separator=between, suffix=suffix)
 
 
-def replaced(data_type: DataType, change: Callable[[DataType], DataType]) -> DataType:
+def map_leaf_types(data_type: DataType, change: Callable[[DataType], DataType]) -> DataType:
     """Return a type with `change` applied to its leaf types, preserving nullability."""
     if isinstance(data_type, RowType):
         fields = [
-            RowField(field.name, replaced(field.data_type, change)) for field in data_type.fields
+            RowField(field.name, map_leaf_types(field.data_type, change))
+            for field in data_type.fields
         ]
         return RowType(fields, data_type.nullable)
     if data_type.name in ("ARRAY", "MAP"):
-        inner = tuple([replaced(parameter, change) for parameter in data_type.parameters])
+        inner = tuple([map_leaf_types(parameter, change) for parameter in data_type.parameters])
         return DataType(data_type.name, inner, data_type.nullable)
     return with_nullability(change(data_type), data_type.nullable)
 
@@ -126,14 +127,16 @@ _FUNCTIONS: Final[dict[str, Callable[[DataType], Convert | None]]] = {
 
 def changes(function: str, data_type: DataType) -> bool:
     """Return whether the named conversion function affects values of a type."""
-    return _within(_FUNCTIONS[function], data_type) is not None
+    return _nested_converter(_FUNCTIONS[function], data_type) is not None
 
 
-def _made(convert_of: Callable[[DataType], Convert | None], types: Sequence[DataType]) -> Convert:
-    convert = _within(convert_of, types[0])
+def _create_converter(
+    convert_of: Callable[[DataType], Convert | None], types: Sequence[DataType]
+) -> Convert:
+    convert = _nested_converter(convert_of, types[0])
     assert convert is not None, "the caller must check `changes` first"
     return convert
 
 
 for _name, _convert_of in _FUNCTIONS.items():
-    builtin(_name, "any", first, typed=True)(partial(_made, _convert_of))
+    builtin(_name, "any", first, typed=True)(partial(_create_converter, _convert_of))

@@ -28,12 +28,12 @@ class _Missing(Exception):
     """A path has no value, which triggers the ON EMPTY behavior."""
 
 
-class _NoJson(Exception):
+class _JsonError(Exception):
     """Invalid JSON or a path mismatch, which triggers the ON ERROR behavior."""
 
 
 @lru_cache(maxsize=256)
-def _steps(path: str) -> tuple[bool, tuple[str | int, ...]]:
+def _parse_path(path: str) -> tuple[bool, tuple[str | int, ...]]:
     """Parse a JSON path into a lax mode flag and its segments (names, indexes and `*`)."""
     mode = re.match(r"\s*(lax|strict)\s+", path)
     text = path[mode.end() if mode else 0 :].strip()
@@ -55,7 +55,7 @@ def _steps(path: str) -> tuple[bool, tuple[str | int, ...]]:
     return mode is not None and mode[1] == "lax", tuple(steps)
 
 
-def _found(value: Any, steps: tuple[str | int, ...]) -> Iterator[Any]:
+def _find_matches(value: Any, steps: tuple[str | int, ...]) -> Iterator[Any]:
     if not steps:
         yield value
         return
@@ -63,29 +63,29 @@ def _found(value: Any, steps: tuple[str | int, ...]) -> Iterator[Any]:
     if step == "*":
         parts = value.values() if isinstance(value, dict) else value
         for part in parts if isinstance(value, dict | list) else ():
-            yield from _found(part, rest)
+            yield from _find_matches(part, rest)
     elif isinstance(value, dict):
         if step in value:
-            yield from _found(value[step], rest)
+            yield from _find_matches(value[step], rest)
     elif isinstance(value, list) and isinstance(step, int) and step < len(value):
-        yield from _found(value[step], rest)
+        yield from _find_matches(value[step], rest)
 
 
-def _at(text: str, path: str) -> Any:
+def _value_at(text: str, path: str) -> Any:
     """Return the value at a path, or a list of all matches if the path has a wildcard."""
-    may_be_empty, steps = _steps(path)
+    may_be_empty, steps = _parse_path(path)
     try:
-        matches = list(_found(json.loads(text), steps))
+        matches = list(_find_matches(json.loads(text), steps))
     except ValueError as error:
-        raise _NoJson(f"invalid JSON: {error}") from error
+        raise _JsonError(f"invalid JSON: {error}") from error
     if "*" in steps:
         return matches
     if not matches:
-        raise (_Missing if may_be_empty else _NoJson)(f"no value at path {path}")
+        raise (_Missing if may_be_empty else _JsonError)(f"no value at path {path}")
     return matches[0]
 
 
-def _instead(behavior: str, default: Any, reason: Exception) -> Any:
+def _fallback(behavior: str, default: Any, reason: Exception) -> Any:
     """Apply an ON EMPTY or ON ERROR behavior by returning its fallback value or raising."""
     if behavior == "ERROR":
         raise SqlError(str(reason), hint="use NULL ON EMPTY NULL ON ERROR to return NULL instead")
@@ -111,15 +111,15 @@ def json_value(
     if text is None or path is None:
         return None
     try:
-        matches = _at(text, path)
+        matches = _value_at(text, path)
         if matches is None:
             raise _Missing(f"the value at path {path} is null")
         if isinstance(matches, dict | list):
-            raise _NoJson(f"expected a scalar at path {path}, got an object or array")
+            raise _JsonError(f"expected a scalar at path {path}, got an object or array")
     except _Missing as reason:
-        return _instead(on_empty, for_empty, reason)  # type: ignore[no-any-return]
-    except _NoJson as reason:
-        return _instead(on_error, for_error, reason)  # type: ignore[no-any-return]
+        return _fallback(on_empty, for_empty, reason)  # type: ignore[no-any-return]
+    except _JsonError as reason:
+        return _fallback(on_error, for_error, reason)  # type: ignore[no-any-return]
     return matches if isinstance(matches, str) else json.dumps(matches)
 
 
@@ -129,7 +129,7 @@ def json_query(
 ) -> str | None:
     """Return the object or array at a path as a JSON string."""
     try:
-        matches = _at(text, path)
+        matches = _value_at(text, path)
         if wrapper == "UNCONDITIONAL" or (
             wrapper == "CONDITIONAL" and not isinstance(matches, dict | list)
         ):
@@ -137,22 +137,22 @@ def json_query(
         if matches is None:
             raise _Missing(f"the value at path {path} is null")
         if not isinstance(matches, dict | list):
-            raise _NoJson(f"expected an object or array at path {path}")
+            raise _JsonError(f"expected an object or array at path {path}")
     except _Missing as reason:
-        return _instead(on_empty, None, reason)  # type: ignore[no-any-return]
-    except _NoJson as reason:
-        return _instead(on_error, None, reason)  # type: ignore[no-any-return]
-    return _written(matches)
+        return _fallback(on_empty, None, reason)  # type: ignore[no-any-return]
+    except _JsonError as reason:
+        return _fallback(on_error, None, reason)  # type: ignore[no-any-return]
+    return _to_json(matches)
 
 
 @builtin("JSON_EXISTS", "text, text, word?", DataTypes.BOOLEAN(), may_be_null=True)
 def json_exists(text: str, path: str, on_error: str = "FALSE") -> bool | None:
     """Return whether a value exists at a path."""
     try:
-        return bool(_at(text, path) != [])
+        return bool(_value_at(text, path) != [])
     except _Missing:
         return False
-    except _NoJson as reason:
+    except _JsonError as reason:
         if on_error == "ERROR":
             raise SqlError(str(reason)) from reason
         return {"TRUE": True, "FALSE": False}.get(on_error)
@@ -172,7 +172,7 @@ def is_json(text: str, kind: str) -> bool:
 # ------------------------------------------------------------------------------- JSON construction
 
 
-def _written(value: Any) -> str:
+def _to_json(value: Any) -> str:
     """Serialize a value as compact JSON."""
     return json.dumps(value, separators=(",", ":"), ensure_ascii=False, default=_plain)
 
@@ -196,7 +196,7 @@ def _text_type(types: Sequence[DataType]) -> DataType | None:
 @builtin("JSON_STRING", "any", _text_type)
 def json_string(value: Any) -> str:
     """Serialize a value as a JSON string."""
-    return _written(value)
+    return _to_json(value)
 
 
 @builtin("$JSON", "text", DataTypes.STRING())
@@ -209,7 +209,7 @@ def json_part(text: str) -> Any:
 def json_object(on_null: str, *pairs: Any) -> str:
     """Build a JSON object from alternating keys and values."""
     members = dict(zip(pairs[::2], pairs[1::2], strict=True))
-    return _written(
+    return _to_json(
         {key: value for key, value in members.items() if value is not None or on_null == "NULL"}
     )
 
@@ -217,4 +217,4 @@ def json_object(on_null: str, *pairs: Any) -> str:
 @builtin("JSON_ARRAY", "word, any*", _text_type, strict=False)
 def json_array(on_null: str, *values: Any) -> str:
     """Build a JSON array from the values."""
-    return _written([value for value in values if value is not None or on_null == "NULL"])
+    return _to_json([value for value in values if value is not None or on_null == "NULL"])

@@ -16,7 +16,7 @@ from flowyarn.table.functions.type_rules import bounded_decimal
 _DOUBLE = DataTypes.DOUBLE()
 
 
-def _of_double(names: str, function: Callable[[float], float]) -> None:
+def _register_double_function(names: str, function: Callable[[float], float]) -> None:
     """Register a DOUBLE function that returns NaN or infinity on errors, as in Java."""
 
     def calculate(value: Any) -> float:
@@ -53,7 +53,7 @@ for _names, _function in (
     ("DEGREES", math.degrees),
     ("RADIANS", math.radians),
 ):
-    _of_double(_names, _function)
+    _register_double_function(_names, _function)
 
 
 @builtin("LOG", "number, number?", _DOUBLE)

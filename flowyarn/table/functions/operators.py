@@ -121,7 +121,7 @@ def negate(value: Any) -> Any:
     return EXACT.minus(value) if isinstance(value, Decimal) else -value
 
 
-def fitting(data_type: DataType) -> Callable[[Any], Any] | None:
+def numeric_coercion(data_type: DataType) -> Callable[[Any], Any] | None:
     """Return a function that coerces a computed number to a type, or None if none is needed.
 
     Integers wrap around, and FLOAT and DECIMAL values are rounded. A DECIMAL that overflows becomes

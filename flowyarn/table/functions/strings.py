@@ -25,17 +25,17 @@ def join_two(left: str, right: str) -> str:
 
 
 @builtin("CONCAT", "text*", _TEXT)
-def concat(*texts: str) -> str:
+def concat(*strings: str) -> str:
     """Concatenate strings. The SQL result is NULL if any argument is NULL."""
-    return "".join(texts)
+    return "".join(strings)
 
 
 @builtin("CONCAT_WS", "text, text*", _TEXT, strict=False)
-def concat_ws(separator: str | None, *texts: str | None) -> str | None:
+def concat_ws(separator: str | None, *strings: str | None) -> str | None:
     """Join strings with a separator, skipping NULL values."""
     if separator is None:
         return None
-    return separator.join([text for text in texts if text is not None])
+    return separator.join([text for text in strings if text is not None])
 
 
 @builtin(

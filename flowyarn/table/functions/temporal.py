@@ -118,7 +118,7 @@ _UNITS: Final = {
 _MONTHS: Final = {"MONTH": 1, "QUARTER": 3, "YEAR": 12}
 
 
-def _known_unit(unit: str, function: str) -> SqlError:
+def _unsupported_unit_error(unit: str, function: str) -> SqlError:
     return SqlError(f"{function} of {unit} is not supported")
 
 
@@ -132,7 +132,7 @@ def timestamp_add(unit: str, count: int, time: _Time) -> _Time:
     if unit in _MONTHS:
         return add_interval(time, count * _MONTHS[unit])
     if unit not in _UNITS:
-        raise _known_unit(unit, "TIMESTAMPADD")
+        raise _unsupported_unit_error(unit, "TIMESTAMPADD")
     return add_interval(time, count * _UNITS[unit])
 
 
@@ -150,7 +150,7 @@ def timestamp_difference(unit: str, start: _Time, end: _Time) -> int:
         months -= (end.day, end.time()) < (day, start.time())
         return int(months) // _MONTHS[unit]
     if unit not in _UNITS:
-        raise _known_unit(unit, "TIMESTAMPDIFF")
+        raise _unsupported_unit_error(unit, "TIMESTAMPDIFF")
     return int((end - start) // _UNITS[unit])
 
 
@@ -188,7 +188,7 @@ _PARTS: Final[dict[str, Any]] = {
 def extract(unit: str, time: _Time) -> int:
     """Return the field of a time that `unit` names."""
     if unit not in _PARTS:
-        raise _known_unit(unit, "EXTRACT")
+        raise _unsupported_unit_error(unit, "EXTRACT")
     if isinstance(time, datetime.date) and not isinstance(time, datetime.datetime):
         time = _as_datetime(time)
     return int(_PARTS[unit](time))
@@ -220,7 +220,7 @@ def floor_time(time: _Time, unit: str) -> _Time:
         first = time.replace(month=(time.month - 1) // months * months + 1, day=1)
         return first if not isinstance(time, datetime.datetime) else _midnight(first)
     if unit not in _UNITS:
-        raise _known_unit(unit, "FLOOR")
+        raise _unsupported_unit_error(unit, "FLOOR")
     if unit == "WEEK":
         days = datetime.timedelta(days=time.isoweekday() % 7)
         return time - days if not isinstance(time, datetime.datetime) else _midnight(time - days)
@@ -298,13 +298,13 @@ def unix_timestamp(
 
 
 @builtin("CONVERT_TZ", "text, text, text", _TEXT, may_be_null=True)
-def convert_tz(text: str, given: str, wanted: str) -> str | None:
+def convert_tz(text: str, source_zone: str, target_zone: str) -> str | None:
     """Convert a timestamp string from one time zone to another."""
     time = time_patterns.reader(time_patterns.DEFAULT)(text)
     if time is None:
         return None
-    moment = from_local(time, ZoneInfo(given))
-    return time_patterns.writer(time_patterns.DEFAULT)(to_local(moment, ZoneInfo(wanted)))
+    moment = from_local(time, ZoneInfo(source_zone))
+    return time_patterns.writer(time_patterns.DEFAULT)(to_local(moment, ZoneInfo(target_zone)))
 
 
 @builtin("OVERLAPS", "time, any, time, any", DataTypes.BOOLEAN())

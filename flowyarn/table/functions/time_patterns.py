@@ -150,22 +150,22 @@ def reader(pattern: str) -> Callable[[str], Moment | None]:
     return read
 
 
-def _moment(found: dict[str, str]) -> Moment:
-    year = int(found.get("year", 1970))
-    if "short_year" in found:
-        year = 2000 + int(found["short_year"])
-    month = int(found.get("month", 1))
-    if "month_name" in found:
-        month = _MONTHS.index(found["month_name"][:3].capitalize()) + 1
-    hour = int(found.get("hour", 0))
-    if "half_hour" in found:
-        hour = int(found["half_hour"]) % 12 + 12 * (found.get("half", "AM").upper() == "PM")
+def _moment(fields: dict[str, str]) -> Moment:
+    year = int(fields.get("year", 1970))
+    if "short_year" in fields:
+        year = 2000 + int(fields["short_year"])
+    month = int(fields.get("month", 1))
+    if "month_name" in fields:
+        month = _MONTHS.index(fields["month_name"][:3].capitalize()) + 1
+    hour = int(fields.get("hour", 0))
+    if "half_hour" in fields:
+        hour = int(fields["half_hour"]) % 12 + 12 * (fields.get("half", "AM").upper() == "PM")
     return Moment(
         year,
         month,
-        int(found.get("day", 1)),
+        int(fields.get("day", 1)),
         hour,
-        int(found.get("minute", 0)),
-        int(found.get("second", 0)),
-        int(found.get("fraction", "0")[:6].ljust(6, "0")),
+        int(fields.get("minute", 0)),
+        int(fields.get("second", 0)),
+        int(fields.get("fraction", "0")[:6].ljust(6, "0")),
     )

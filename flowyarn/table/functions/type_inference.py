@@ -136,7 +136,7 @@ def _type_of(value: Any) -> DataType:
     raise ProgramError(f"unsupported value for a table column: {value!r}")
 
 
-def inside(
+def element_converter(
     data_type: DataType, convert_of: Callable[[DataType], Callable[[Any], Any] | None]
 ) -> Callable[[Any], Any] | None:
     """Return a converter for ARRAY elements or MAP values, or None if none is needed."""
@@ -175,4 +175,4 @@ def _plain(data_type: DataType) -> Callable[[Any], Any] | None:
         return lambda value: float(java_float(value, True))
     if isinstance(data_type, RowType):
         return without_names(data_type)
-    return inside(data_type, _plain)
+    return element_converter(data_type, _plain)

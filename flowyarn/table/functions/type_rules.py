@@ -15,7 +15,7 @@ from flowyarn.records.data_types import DataType, DataTypes, RowField, RowType
 
 PRECISION_MAX: Final = 38
 #: The number of decimal places that a result keeps if it has too many digits.
-_SCALE_KEPT: Final = 6
+_MIN_ADJUSTED_SCALE: Final = 6
 
 #: Integer types -> the number of digits they may have.
 INTEGERS: Final = {"TINYINT": 3, "SMALLINT": 5, "INT": 10, "BIGINT": 19}
@@ -57,7 +57,7 @@ def as_decimal(data_type: DataType) -> tuple[int, int]:
 def bounded_decimal(precision: int, scale: int, nullable: bool = True) -> DataType:
     """Return a DECIMAL of at most 38 digits, reducing the scale in favor of integer digits."""
     if precision > PRECISION_MAX:
-        scale = max(scale - (precision - PRECISION_MAX), min(scale, _SCALE_KEPT))
+        scale = max(scale - (precision - PRECISION_MAX), min(scale, _MIN_ADJUSTED_SCALE))
         precision = PRECISION_MAX
     return DataTypes.DECIMAL(precision, scale, nullable)
 
@@ -73,7 +73,7 @@ def _decimal_result(operator: str, left: DataType, right: DataType) -> DataType:
     if operator == "*":
         return bounded_decimal(p1 + p2 + 1, s1 + s2)
     if operator == "/":
-        scale = max(_SCALE_KEPT, s1 + p2 + 1)
+        scale = max(_MIN_ADJUSTED_SCALE, s1 + p2 + 1)
         return bounded_decimal(p1 - s1 + s2 + scale, scale)
     if operator == "%":
         return bounded_decimal(min(p1 - s1, p2 - s2) + max(s1, s2), max(s1, s2))
@@ -108,13 +108,13 @@ def arithmetic_type(operator: str, left: DataType, right: DataType) -> DataType 
     return None
 
 
-def may_overflow(given: DataType, wanted: DataType) -> bool:
+def may_overflow(source: DataType, target: DataType) -> bool:
     """Return whether a cast to DECIMAL can overflow and yield NULL."""
-    if wanted.name != "DECIMAL":
+    if target.name != "DECIMAL":
         return False
-    if given.name not in (*INTEGERS, "DECIMAL"):
+    if source.name not in (*INTEGERS, "DECIMAL"):
         return True
-    (p1, s1), (p2, s2) = as_decimal(given), as_decimal(wanted)
+    (p1, s1), (p2, s2) = as_decimal(source), as_decimal(target)
     return p1 - s1 >= p2 - s2 + (s1 <= s2)
 
 
@@ -212,27 +212,27 @@ _CASTS: Final[dict[str, tuple[str, ...]]] = {
 }
 
 
-def can_cast(given: DataType, wanted: DataType) -> bool:
-    """Return whether CAST supports a conversion from `given` to `wanted`."""
-    if isinstance(given, RowType) and isinstance(wanted, RowType):
-        pairs = zip(given.field_types(), wanted.field_types(), strict=False)
-        return len(given) == len(wanted) and all(can_cast(*pair) for pair in pairs)
-    if given.name == wanted.name and given.name in ("ARRAY", "MAP", "MULTISET"):
-        return all(map(can_cast, given.parameters, wanted.parameters))
-    if wanted.name in TEXTS or given.name == wanted.name:
+def can_cast(source: DataType, target: DataType) -> bool:
+    """Return whether CAST supports a conversion from `source` to `target`."""
+    if isinstance(source, RowType) and isinstance(target, RowType):
+        pairs = zip(source.field_types(), target.field_types(), strict=False)
+        return len(source) == len(target) and all(can_cast(*pair) for pair in pairs)
+    if source.name == target.name and source.name in ("ARRAY", "MAP", "MULTISET"):
+        return all(map(can_cast, source.parameters, target.parameters))
+    if target.name in TEXTS or source.name == target.name:
         return True
-    return wanted.name in _CASTS.get(given.name, ())
+    return target.name in _CASTS.get(source.name, ())
 
 
-def fits_implicitly(given: DataType, wanted: DataType) -> bool:
+def fits_implicitly(source: DataType, target: DataType) -> bool:
     """Return whether a value can be assigned to a sink column or parameter without CAST.
 
     As in Flink, implicit casts stay within the numeric, string, binary or date and timestamp types.
     No other type is implicitly cast to a string.
     """
-    if given.name == "NULL" or given.name == wanted.name:
-        return can_cast(given, wanted)
+    if source.name == "NULL" or source.name == target.name:
+        return can_cast(source, target)
     for family in (NUMBERS, TEXTS, BYTES, ("DATE", *TIMESTAMPS)):
-        if given.name in family:
-            return wanted.name in family
+        if source.name in family:
+            return target.name in family
     return False

@@ -26,7 +26,7 @@ from flowyarn.table.functions.operators import BITS
 Convert = Callable[[Any], Any]
 
 
-def declared(data_type: DataType, function: str) -> Convert:
+def result_converter(data_type: DataType, function: str) -> Convert:
     """Return a converter from a function's return values to its declared type.
 
     The converter raises `TypeMismatchError` if a value cannot be converted or is out of range.
@@ -118,10 +118,14 @@ def _bytes(value: Any) -> bytes:
 
 
 def _date(value: Any) -> Any:
-    return value.date() if isinstance(value, datetime.datetime) else _of(datetime.date, value)
+    return (
+        value.date()
+        if isinstance(value, datetime.datetime)
+        else _require_instance(datetime.date, value)
+    )
 
 
-def _of(kind: type, value: Any) -> Any:
+def _require_instance(kind: type, value: Any) -> Any:
     if not isinstance(value, kind):
         raise TypeError
     return value
@@ -133,7 +137,7 @@ def _timestamp(step: int, is_moment: bool, value: Any) -> datetime.datetime:
     For TIMESTAMP_LTZ (`is_moment`), an aware value is converted to UTC and a naive value is assumed
     to be in UTC. For TIMESTAMP, the time zone is dropped and the local time is used.
     """
-    time: datetime.datetime = _of(datetime.datetime, value)
+    time: datetime.datetime = _require_instance(datetime.datetime, value)
     if time.tzinfo is not None:
         time = (time.astimezone(datetime.UTC) if is_moment else time).replace(tzinfo=None)
     remainder = time.microsecond % step
@@ -143,7 +147,7 @@ def _timestamp(step: int, is_moment: bool, value: Any) -> datetime.datetime:
 def _map(key_of: Convert, value_of: Convert, value: Any) -> dict[Any, Any]:
     return {
         key_of(key): None if item is None else value_of(item)
-        for key, item in _of(dict, value).items()
+        for key, item in _require_instance(dict, value).items()
     }
 
 
@@ -160,7 +164,7 @@ def _row(names: list[str], converters: list[Convert], value: Any) -> tuple[Any, 
 
 def _plain(values: Any) -> Any:
     """Return a list or tuple unchanged, and convert a NumPy array to a list."""
-    return _of(list | tuple, values.tolist() if hasattr(values, "tolist") else values)  # type: ignore[arg-type]
+    return _require_instance(list | tuple, values.tolist() if hasattr(values, "tolist") else values)  # type: ignore[arg-type]
 
 
 _CONVERTERS: Final[dict[str, Convert]] = {
@@ -172,5 +176,5 @@ _CONVERTERS: Final[dict[str, Convert]] = {
     "BINARY": _bytes,
     "VARBINARY": _bytes,
     "DATE": _date,
-    "TIME": partial(_of, datetime.time),
+    "TIME": partial(_require_instance, datetime.time),
 }

@@ -188,11 +188,13 @@ def substitute(expression: Expression, columns: tuple[Expression, ...]) -> Expre
     )
 
 
-def shifted(expression: Expression, by: int) -> Expression:
-    """Return the expression with `by` added to the index of each column reference."""
+def shifted(expression: Expression, offset: int) -> Expression:
+    """Return the expression with `offset` added to the index of each column reference."""
     return rewrite(
         expression,
-        lambda node: replace(node, index=node.index + by) if isinstance(node, Reference) else None,
+        lambda node: (
+            replace(node, index=node.index + offset) if isinstance(node, Reference) else None
+        ),
     )
 
 

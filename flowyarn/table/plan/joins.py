@@ -128,7 +128,7 @@ class Join(Relation):
         return f"{name}(joinType=[{self.kind}], keys=[{equal}]{bounds}{where})"
 
     @cached_property
-    def _equal(self) -> list[tuple[int | None, int | None]]:
+    def _equal_columns(self) -> list[tuple[int | None, int | None]]:
         """The output column indices of each join key pair, with None for a computed key."""
         width, pairs = len(self.left.fields), []
         for left, right in self.keys:
@@ -145,19 +145,19 @@ class Join(Relation):
         """
         left, right = self.left.traits.order, self.right.traits.order
         if self.kind in ("SEMI", "ANTI"):
-            return joined(left, *[_any_of([left_column]) for left_column, _ in self._equal])
+            return joined(left, *[_any_of([left_column]) for left_column, _ in self._equal_columns])
         # In an outer join, the columns of the null-padded side do not identify a row's join key.
         by_key = {
-            "INNER": [_any_of(pair) for pair in self._equal],
-            "LEFT": [_any_of([left_column]) for left_column, _ in self._equal],
-            "RIGHT": [_any_of([right_column]) for _, right_column in self._equal],
+            "INNER": [_any_of(pair) for pair in self._equal_columns],
+            "LEFT": [_any_of([left_column]) for left_column, _ in self._equal_columns],
+            "RIGHT": [_any_of([right_column]) for _, right_column in self._equal_columns],
             "FULL": [
                 joined(_any_of([left_column]), _any_of([right_column]))
-                for left_column, right_column in self._equal
+                for left_column, right_column in self._equal_columns
             ],
         }[self.kind]
         right = shifted_family(right, len(self.left.fields))
-        return self._in_other_words(joined(left, right, *by_key))
+        return self._with_equivalent_columns(joined(left, right, *by_key))
 
     @property
     def _keys(self) -> Family:
@@ -176,19 +176,19 @@ class Join(Relation):
             fields = (*self.left.fields, *self.right.fields)
             never_null = {n for n, field in enumerate(fields) if not field.data_type.nullable}
             return frozenset([columns for columns in joined(left, right) if columns & never_null])
-        lefts, rights = zip(*self._equal, strict=True) if self._equal else ((), ())
+        lefts, rights = zip(*self._equal_columns, strict=True) if self._equal_columns else ((), ())
         by_left = joined(left, without(right, rights))
         by_right = joined(right, without(left, lefts))
         keys = {"LEFT": by_left, "RIGHT": by_right}.get(self.kind, either(by_left, by_right))
-        return self._in_other_words(keys)
+        return self._with_equivalent_columns(keys)
 
-    def _in_other_words(self, family: Family) -> Family:
+    def _with_equivalent_columns(self, family: Family) -> Family:
         """Extend a family with the equivalent column sets that the equi-join keys imply.
 
         A column of a null-padded side is never used as a substitute, because it can be NULL.
         """
         equivalents: dict[int, set[int]] = {}
-        for left, right in self._equal:
+        for left, right in self._equal_columns:
             if left is not None and right is not None:
                 if self.kind in ("INNER", "LEFT"):
                     equivalents.setdefault(right, {right}).add(left)

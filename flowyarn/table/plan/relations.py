@@ -118,11 +118,11 @@ class Relation(ABC):
             yield from child.explained(depth + 1, changes=changes)
 
 
-def all_of(relation: Relation) -> Iterator[Relation]:
+def walk_relations(relation: Relation) -> Iterator[Relation]:
     """Yield a relation and all its direct and indirect inputs in pre-order."""
     yield relation
     for child in relation.inputs:
-        yield from all_of(child)
+        yield from walk_relations(child)
 
 
 @dataclass(frozen=True, eq=False)
@@ -136,9 +136,9 @@ class SingleRel(Relation):
         return (self.input,)
 
 
-def listed(what: Any) -> str:
+def listed(items: Any) -> str:
     """Format items as a comma-separated list for a plan summary."""
-    return ", ".join(map(str, what))
+    return ", ".join(map(str, items))
 
 
 # ------------------------------------------------------------------------------------- sources
@@ -258,7 +258,7 @@ class Calc(SingleRel):
         return tuple([RowField(name, expression.data_type) for name, expression in self.columns])
 
     @cached_property
-    def _places(self) -> dict[int, list[int]]:
+    def _output_columns(self) -> dict[int, list[int]]:
         """A mapping from each input column to the output columns that preserve it one-to-one."""
         output_columns: dict[int, list[int]] = {}
         for index, (_, column) in enumerate(self.columns):
@@ -270,7 +270,7 @@ class Calc(SingleRel):
     @cached_property
     def traits(self) -> Traits:
         """The input's traits, restricted to the columns that the projection forwards."""
-        input_traits, output_columns = self.input.traits, self._places
+        input_traits, output_columns = self.input.traits, self._output_columns
         window = None
         if (
             input_traits.window
@@ -388,7 +388,7 @@ class Correlate(SingleRel):
         return f"Correlate(invocation=[({listed(self.arguments)})], joinType=[{join_name}])"
 
 
-def _in_common(fields: Sequence[RowField]) -> RowField:
+def _common_field(fields: Sequence[RowField]) -> RowField:
     data_type = common_type([field.data_type for field in fields])
     assert data_type is not None, "the inputs of a union must have compatible column types"
     return RowField(fields[0].name, data_type)
@@ -404,7 +404,7 @@ class Union(Relation):
     def fields(self) -> tuple[RowField, ...]:
         """The output columns, each of which is nullable if it is nullable in any input."""
         columns = zip(*[part.fields for part in self.parts], strict=True)
-        return tuple([_in_common(column) for column in columns])
+        return tuple([_common_field(column) for column in columns])
 
     @cached_property
     def traits(self) -> Traits:
@@ -414,7 +414,7 @@ class Union(Relation):
         """
         input_traits = [part.traits for part in self.parts]
         is_updating = any(part.is_updating for part in input_traits)
-        discriminators = frozenset(frozenset({column}) for column in self._parting_columns())
+        discriminators = frozenset(frozenset({column}) for column in self._discriminator_columns())
         first, *others = input_traits
         return Traits(
             is_updating=is_updating,
@@ -434,7 +434,7 @@ class Union(Relation):
     def inputs(self) -> tuple[Relation, ...]:
         return self.parts
 
-    def _parting_columns(self) -> Iterator[int]:
+    def _discriminator_columns(self) -> Iterator[int]:
         """Yield the columns that have a different constant value in each input."""
         for column in range(len(self.fields)):
             constants = [_constant(part, column) for part in self.parts]

@@ -47,7 +47,7 @@ class RowWindowAggregate(SingleRel):
     windows: RowWindows
 
     @property
-    def as_they_come(self) -> bool:
+    def in_arrival_order(self) -> bool:
         """Whether rows are counted in arrival order."""
         return self.input.times.get(self.time) == PROCTIME
 

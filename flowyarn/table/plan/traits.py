@@ -58,7 +58,7 @@ class Traits:
 
     def __str__(self) -> str:
         """Format the traits for EXPLAIN output."""
-        return f"order={_shown(self.order)}, keys={_shown(self.keys)}"
+        return f"order={_format_family(self.order)}, keys={_format_family(self.keys)}"
 
 
 @dataclass(frozen=True)
@@ -92,43 +92,43 @@ def holds_for(family: Family, columns: Iterable[int]) -> bool:
     return any(column_set <= available for column_set in family)
 
 
-def renamed(family: Family, places: Callable[[int], Iterable[int]]) -> Family:
+def renamed(family: Family, new_indices: Callable[[int], Iterable[int]]) -> Family:
     """Map a family to new column indices.
 
     Args:
         family: The family to map.
-        places: A function that returns the new indices of a column. If it returns none, the sets
-            that contain the column are dropped.
+        new_indices: A function that returns the new indices of a column. If it returns none, the
+            sets that contain the column are dropped.
     """
-    return _least(
+    return _minimal_sets(
         frozenset(chosen)
         for columns in sorted(family, key=len)
-        for chosen in product(*[tuple(places(column)) for column in sorted(columns)])
+        for chosen in product(*[tuple(new_indices(column)) for column in sorted(columns)])
     )
 
 
 def joined(*families: Family) -> Family:
     """Combine families with AND, by taking the union of one set from each in every possible way."""
-    return _least(frozenset().union(*sets) for sets in product(*families))
+    return _minimal_sets(frozenset().union(*sets) for sets in product(*families))
 
 
 def either(*families: Family) -> Family:
     """Combine families with OR, so that a set from any of them is sufficient."""
-    return _least(frozenset().union(*families))
+    return _minimal_sets(frozenset().union(*families))
 
 
-def shifted_family(family: Family, by: int) -> Family:
-    """Return the family with `by` added to each column index."""
-    return frozenset(frozenset(column + by for column in columns) for columns in family)
+def shifted_family(family: Family, offset: int) -> Family:
+    """Return the family with `offset` added to each column index."""
+    return frozenset(frozenset(column + offset for column in columns) for columns in family)
 
 
 def without(family: Family, columns: Iterable[int | None]) -> Family:
     """Remove columns that are known to be equal from each set of a family."""
     equal_columns = frozenset(columns)
-    return _least(column_set - equal_columns for column_set in family)
+    return _minimal_sets(column_set - equal_columns for column_set in family)
 
 
-def _least(sets: Iterable[Columns]) -> Family:
+def _minimal_sets(sets: Iterable[Columns]) -> Family:
     """Return up to `_SETS_MAX` minimal sets, dropping each set that contains another."""
     minimal_sets: list[Columns] = []
     for columns in sorted(set(sets), key=lambda column_set: (len(column_set), sorted(column_set))):
@@ -139,7 +139,7 @@ def _least(sets: Iterable[Columns]) -> Family:
     return frozenset(minimal_sets)
 
 
-def _shown(family: Family) -> str:
+def _format_family(family: Family) -> str:
     sets = sorted(family, key=lambda column_set: (len(column_set), sorted(column_set)))
     parts = ["{" + ", ".join(map(str, sorted(column_set))) + "}" for column_set in sets]
     return f"[{', '.join(parts)}]"

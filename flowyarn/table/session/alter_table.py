@@ -42,7 +42,7 @@ def altered(table: TableDescriptor, node: AlterTable, text: SqlText) -> TableDes
     return replace(table, schema=schema)
 
 
-def _place(columns: Sequence[Column], name: str, position: int, text: SqlText) -> int:
+def _column_index(columns: Sequence[Column], name: str, position: int, text: SqlText) -> int:
     """Return the index of a column. `position` is the statement offset to report in errors."""
     names = [column.name for column in columns]
     if name not in names:
@@ -55,7 +55,7 @@ def _renamed(schema: Schema, node: AlterTable, text: SqlText) -> Schema:
     if new in [column.name for column in schema.columns]:
         raise text.error(f"column {new!r} already exists", node.position)
     columns = list(schema.columns)
-    index = _place(columns, old, node.position, text)
+    index = _column_index(columns, old, node.position, text)
     columns[index] = replace(columns[index], name=new)
     keys = tuple([new if name == old else name for name in schema.primary_key])
     return replace(schema, columns=tuple(columns), primary_key=keys)
@@ -66,7 +66,9 @@ def _dropped(schema: Schema, node: AlterTable, text: SqlText) -> Schema:
         return replace(schema, primary_key=())
     if node.names == ("WATERMARK",):
         return replace(schema, watermark=None)
-    dropped_indexes = [_place(schema.columns, name, node.position, text) for name in node.names]
+    dropped_indexes = [
+        _column_index(schema.columns, name, node.position, text) for name in node.names
+    ]
     remaining = [
         column for index, column in enumerate(schema.columns) if index not in dropped_indexes
     ]
@@ -83,14 +85,14 @@ def _with_parts(schema: Schema, node: AlterTable, text: SqlText) -> Schema:
             raise text.error(f"column {new_column.name!r} already exists", new_column.position)
         index = len(columns)
         if not adds:
-            index = _place(columns, new_column.name, node.position, text)
+            index = _column_index(columns, new_column.name, node.position, text)
             del columns[index]
         if new_column.name in places:
             preceding = places[new_column.name]
             index = (
                 0
                 if preceding is None
-                else _place(columns, preceding, new_column.position, text) + 1
+                else _column_index(columns, preceding, new_column.position, text) + 1
             )
         columns.insert(index, new_column)
     for part_name, old, new in (

@@ -118,11 +118,11 @@ class Catalogs:
             raise SqlError(f"catalog {catalog!r} already exists")
         self.store.check_name(catalog)
         self._open(catalog, options)
-        self.store.keep(catalog, options)
+        self.store.save(catalog, options)
 
     def _open(self, catalog: str, options: Mapping[str, str]) -> None:
         if options.get("type") == "delta-catalog":
-            options = _behind_delta(options)
+            options = _delta_backend_options(options)
         if options.get("type") == "generic_in_memory":
             self.databases[catalog] = [options.get("default-database", "default")]
             return
@@ -140,7 +140,7 @@ class Catalogs:
             return False
         if catalog == self.current[0]:
             raise SqlError(f"the catalog {catalog!r} is in use", hint="USE CATALOG another_one")
-        self.store.forget(catalog)
+        self.store.remove(catalog)
         self.databases.pop(catalog, None)
         self.outside.pop(catalog, None)
         return True
@@ -262,7 +262,7 @@ class Catalogs:
         if isinstance(entry, View):
             if node.options:
                 raise text.error("a view does not accept options", node.position)
-            return self._meaning(self.path(node.path), entry)
+            return self._bind_view(self.path(node.path), entry)
         assert isinstance(entry, TableDescriptor)
         key = (self.path(node.path), node.options)
         if node.options:
@@ -271,12 +271,12 @@ class Catalogs:
             self._read[key] = entry, table_relation(node.path[-1], entry, self, text)
         return self._read[key][1]
 
-    def settled(self, zone: datetime.tzinfo, batch: bool) -> None:
+    def apply_settings(self, zone: datetime.tzinfo, batch: bool) -> None:
         """Update the session settings that affect how queries are bound."""
         if (zone, batch) != (self.zone, self._batch):
             self.zone, self._batch, self._views = zone, batch, {}
 
-    def _meaning(self, path: Path, view: View) -> Relation:
+    def _bind_view(self, path: Path, view: View) -> Relation:
         """Return a view's query, bound against the current tables."""
         if view.bind is None:
             return view.relation
@@ -295,7 +295,7 @@ class Catalogs:
         return relation
 
 
-def _behind_delta(options: Mapping[str, str]) -> Mapping[str, str]:
+def _delta_backend_options(options: Mapping[str, str]) -> Mapping[str, str]:
     """Return the options of the catalog that backs a `delta-catalog`.
 
     Flink requires a `delta-catalog` for Delta tables.

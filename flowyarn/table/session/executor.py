@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.common.types import Row
 from flowyarn.config.check import check, hide_secrets, without_secrets
 from flowyarn.config.options import JARS
-from flowyarn.datastream.stream_execution_environment import left_out_because
+from flowyarn.datastream.stream_execution_environment import ignored_option_reason
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataTypes, RowField
 from flowyarn.system.read_only import read_only_scope
 from flowyarn.table.binder.builder import project
 from flowyarn.table.catalog_backend import WritableCatalogBackend
-from flowyarn.table.connectors.old_options import renewed
+from flowyarn.table.connectors.old_options import upgrade_options
 from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.functions.analytic import function_names
 from flowyarn.table.functions.operators import like
@@ -62,7 +62,9 @@ if TYPE_CHECKING:
     from flowyarn.table.table_environment import TableEnvironment
 
 #: Parts that CREATE TABLE ... LIKE can exclude.
-_LEFT_OUT: Final = frozenset(("CONSTRAINTS", "GENERATED", "OPTIONS", "PARTITIONS", "WATERMARKS"))
+_EXCLUDABLE_PARTS: Final = frozenset(
+    ("CONSTRAINTS", "GENERATED", "OPTIONS", "PARTITIONS", "WATERMARKS")
+)
 
 
 def _text(text: str) -> TableResult:
@@ -169,15 +171,17 @@ class StatementExecutor:
         if self._exists(node.path, node.if_not_exists):
             return TableResult()
         owner = None if node.temporary else self._owner(node)
-        table = self._described(node, None if owner is None else owner.connector)
+        table = self._table_descriptor(node, None if owner is None else owner.connector)
         self._session.add_table(node.path, table, self._text, owner)
         if node.query is None:
             return TableResult()
         insert = Insert(node.path, node.query, position=node.position)
         return self._session.insert([self._insertion(insert)])
 
-    def _described(self, node: CreateTable, usual: str | None) -> TableDescriptor:
-        """Build the descriptor of a new table. `usual` is the default connector."""
+    def _table_descriptor(
+        self, node: CreateTable, default_connector: str | None
+    ) -> TableDescriptor:
+        """Build the descriptor of a new table. `default_connector` is the default connector."""
         columns, options = node.columns, dict(node.options)
         watermark, primary_key = node.watermark, node.primary_key
         partition_keys = node.partitioned_by
@@ -185,7 +189,7 @@ class StatementExecutor:
             like_table = self._catalogs.find(node.like, self._text, node.position)
             if not isinstance(like_table, TableDescriptor):
                 raise self._text.error("LIKE requires a table, not a view", node.position)
-            excluded = _LEFT_OUT if "ALL" in node.excluded else node.excluded
+            excluded = _EXCLUDABLE_PARTS if "ALL" in node.excluded else node.excluded
             like_columns = like_table.schema.columns
             inherited = [
                 column
@@ -208,8 +212,8 @@ class StatementExecutor:
         if node.query is not None and not columns:
             fields = self._relation(node.query).fields
             columns = tuple([Column(column.name, column.data_type) for column in fields])
-        options = renewed(options)
-        connector = options.pop("connector", usual)
+        options = upgrade_options(options)
+        connector = options.pop("connector", default_connector)
         if connector is None:
             raise self._text.error(
                 "a table requires a connector", node.position, "WITH ('connector' = '...', ...)"
@@ -395,10 +399,10 @@ class StatementExecutor:
         configuration = self._environment.get_config().get_configuration()
         if node.key is None:
             values = hide_secrets(configuration.to_dict())
-            return TableResult.of_texts(["key", "value"], sorted(values.items()))
+            return TableResult.of_strings(["key", "value"], sorted(values.items()))
         checked = {node.key: node.value or ""}
         # Options that have no effect are not validated. Each job warns about them instead.
-        if left_out_because(node.key, node.value or "") is None:
+        if ignored_option_reason(node.key, node.value or "") is None:
             checked, _ = check(checked)
         for key, value in checked.items():
             configuration.set_string(key, value)
@@ -423,13 +427,13 @@ class StatementExecutor:
     @_run.register
     def _(self, node: Show) -> TableResult:
         environment = self._environment
-        if node.what.startswith("CREATE"):
-            return _text(self._created(node))
+        if node.subject.startswith("CREATE"):
+            return _text(self._show_create(node))
         matches = _condition(node)
-        if node.what == "COLUMNS":
+        if node.subject == "COLUMNS":
             result = self._run(Describe(node.path, position=node.position))
             rows = [[*item] for item in result.collect() if matches(item[0])]
-            return TableResult.of_texts([item.name for item in result.fields], rows)
+            return TableResult.of_strings([item.name for item in result.fields], rows)
         listings = {
             "CATALOGS": ("catalog name", environment.list_catalogs),
             "CURRENT CATALOG": (
@@ -447,10 +451,12 @@ class StatementExecutor:
             "USER FUNCTIONS": ("function name", environment.list_user_defined_functions),
             "VIEWS": ("view name", lambda: self._names_in(node, View)),
         }
-        if node.what not in listings:
-            raise self._text.error(f"SHOW {node.what} is not supported", node.position, "flow list")
-        name, names = listings[node.what]
-        return TableResult.of_texts([name], [[item] for item in names() if matches(item)])
+        if node.subject not in listings:
+            raise self._text.error(
+                f"SHOW {node.subject} is not supported", node.position, "flow list"
+            )
+        name, names = listings[node.subject]
+        return TableResult.of_strings([name], [[item] for item in names() if matches(item)])
 
     def _databases_in(self, node: Show) -> list[str]:
         if len(node.path) > 1:
@@ -471,7 +477,7 @@ class StatementExecutor:
         names = set(map(str.lower, function_names()))
         return sorted(names | set(self._environment.list_user_defined_functions()))
 
-    def _created(self, node: Show) -> str:
+    def _show_create(self, node: Show) -> str:
         entry = self._catalogs.find(node.path, self._text, node.position)
         name = quoted(*self._catalogs.path(node.path))
         if isinstance(entry, View):
@@ -514,4 +520,4 @@ class StatementExecutor:
                     else None,
                 ]
             )
-        return TableResult.of_texts(["name", "type", "null", "key", "extras", "watermark"], rows)
+        return TableResult.of_strings(["name", "type", "null", "key", "extras", "watermark"], rows)

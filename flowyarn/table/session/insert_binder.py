@@ -114,9 +114,9 @@ class InsertBinder:
             columns.append((field.name, value))
         return project(rows, columns)
 
-    def _no_column(self, name: str, node: Insert, known: Sequence[str]) -> SqlError:
+    def _no_column(self, name: str, node: Insert, column_names: Sequence[str]) -> SqlError:
         return self._text.error(
             f"the table {node.path[-1]!r} has no column {name!r}",
             node.position,
-            nearest(name, known),
+            nearest(name, column_names),
         )

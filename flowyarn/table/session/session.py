@@ -21,7 +21,7 @@ from flowyarn.table.catalog_backend import WritableCatalogBackend
 from flowyarn.table.catalog_store import CatalogStore
 from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.expression import Expression, named_functions, with_users_operators
-from flowyarn.table.functions.external_conversion import as_local, replaced
+from flowyarn.table.functions.external_conversion import as_local, map_leaf_types
 from flowyarn.table.functions.type_inference import without_names
 from flowyarn.table.plan.relations import Relation
 from flowyarn.table.runtime.evaluation.calculation import time_zone
@@ -96,7 +96,7 @@ class TableSession:
         """
         settings = self.config.settings
         zone = time_zone(settings.zone)
-        self.catalogs.settled(zone, settings.batch)
+        self.catalogs.apply_settings(zone, settings.batch)
         try:
             return QueryBinder(text, self.catalogs, zone, batch=settings.batch).query(query)
         except RecursionError:
@@ -159,7 +159,7 @@ class TableSession:
 
     def collect(self, relation: Relation) -> TableResult:
         """Start a query and return a result that provides its rows."""
-        localized = _as_clocks_show(relation)
+        localized = _in_session_time_zone(relation)
         constant = constant_rows(localized, self.config.settings)
         width = self.config.get_configuration().get(options.TABLE_COLUMN_WIDTH)
         if constant is not None:
@@ -219,13 +219,13 @@ class TableSession:
         return plan
 
 
-def _as_clocks_show(relation: Relation) -> Relation:
+def _in_session_time_zone(relation: Relation) -> Relation:
     """Convert a relation's instants to local timestamps in the session time zone."""
     columns = zip(relation.names, relation.references(), strict=True)
     return project(
         relation,
         [
-            (name, adapted(reference, replaced(reference.data_type, as_local)))
+            (name, adapted(reference, map_leaf_types(reference.data_type, as_local)))
             for name, reference in columns
         ],
     )

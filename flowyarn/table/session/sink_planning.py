@@ -13,7 +13,7 @@ from flowyarn.table import connectors
 from flowyarn.table.binder.builder import filtered, project
 from flowyarn.table.binder.expression_binder import adapted
 from flowyarn.table.connectors.base import SINK_PARALLELISM, SinkChangelogMode
-from flowyarn.table.functions.external_conversion import as_text, changes, replaced
+from flowyarn.table.functions.external_conversion import as_text, changes, map_leaf_types
 from flowyarn.table.functions.type_rules import (
     BYTES,
     TEXTS,
@@ -29,7 +29,7 @@ from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn.table.translation import Translation
 
 _TEXT: Final = DataTypes.STRING(False)
-_TRUTH: Final = DataTypes.BOOLEAN(False)
+_BOOLEAN: Final = DataTypes.BOOLEAN(False)
 
 
 @dataclass(frozen=True)
@@ -94,8 +94,8 @@ def sink_rows(
         takes_null = sink_type.nullable and field.name not in keys
         if not takes_null and fitted.data_type.nullable:
             if drops_nulls:
-                is_null = Apply(_TRUTH, "IS NULL", (source_column,))
-                tests.append(Apply(_TRUTH, "NOT", (is_null,)))
+                is_null = Apply(_BOOLEAN, "IS NULL", (source_column,))
+                tests.append(Apply(_BOOLEAN, "NOT", (is_null,)))
             column = Constant(DataTypes.STRING(False), field.name)
             fitted = Apply(with_nullability(sink_type, False), "$NOT_NULL", (fitted, column))
         columns.append((field.name, fitted))
@@ -103,7 +103,7 @@ def sink_rows(
 
 
 @dataclass(frozen=True)
-class Written:
+class SinkInput:
     """The input of a sink, which may identify rows by a key.
 
     Attributes:
@@ -130,15 +130,18 @@ def write(translation: Translation, insertions: Sequence[Insertion]) -> None:
         _write(translation, insertion, rows)
 
 
-def _breadth(given: Written) -> float:
-    key_columns = None if isinstance(given.rows, Upserts) else given.needs.by
+def _breadth(sink_input: SinkInput) -> float:
+    key_columns = None if isinstance(sink_input.rows, Upserts) else sink_input.needs.by
     return math.inf if key_columns is None else len(key_columns)
 
 
-def _write(translation: Translation, insertion: Insertion, given: Written) -> None:
+def _write(translation: Translation, insertion: Insertion, sink_input: SinkInput) -> None:
     table, name = insertion.table, insertion.name
     stream = translation.rows(
-        given.rows, given.needs, local_times=connectors.prints(table), keys=given.keys
+        sink_input.rows,
+        sink_input.needs,
+        local_times=connectors.prints(table),
+        keys=sink_input.keys,
     )
     if insertion.overwrites:
         sink = connectors.overwrite(stream, table, name, insertion.partition)
@@ -147,7 +150,7 @@ def _write(translation: Translation, insertion: Insertion, given: Written) -> No
     sink.uid(translation.uid(f"Sink-{name}", insertion.relation))
 
 
-def written(settings: Settings, insertion: Insertion) -> Written:
+def written(settings: Settings, insertion: Insertion) -> SinkInput:
     """Plan the sink input for an insertion.
 
     Raises:
@@ -181,20 +184,20 @@ def written(settings: Settings, insertion: Insertion) -> Written:
             f"{SINK_PARALLELISM} of {name!r} could reorder the updates of a row",
             hint="declare PRIMARY KEY (column) NOT ENFORCED",
         )
-    sink_input = Written(rows)
+    sink_input = SinkInput(rows)
     if keys:
-        sink_input = found_by(settings, rows, [rows.names.index(name) for name in keys])
+        sink_input = upsert_input(settings, rows, [rows.names.index(name) for name in keys])
     if accepts is SinkChangelogMode.REPLACED:
         sink_input = replace(sink_input, needs=EVERYTHING)
-    separator = connectors.between_times(table)
+    separator = connectors.date_time_separator(table)
     return (
         sink_input
         if separator is None
-        else replace(sink_input, rows=_with_texts(sink_input.rows, separator))
+        else replace(sink_input, rows=_with_string_timestamps(sink_input.rows, separator))
     )
 
 
-def found_by(settings: Settings, rows: Relation, key: Sequence[int]) -> Written:
+def upsert_input(settings: Settings, rows: Relation, key: Sequence[int]) -> SinkInput:
     """Plan the input of an upsert consumer, which retains only the latest row per key.
 
     Args:
@@ -206,17 +209,17 @@ def found_by(settings: Settings, rows: Relation, key: Sequence[int]) -> Written:
     if settings.batch or not rows.is_updating:
         # Unless the key is unique, later rows replace earlier ones, so all rows with the same key
         # must be sent to the same subtask.
-        return Written(rows, keys=() if is_key else key)
+        return SinkInput(rows, keys=() if is_key else key)
     if not (is_key and holds_for(rows.traits.order, key)):
         rows = Upserts(rows, tuple(key))
-    return Written(rows, RequiredTraits(frozenset(key)), key)
+    return SinkInput(rows, RequiredTraits(frozenset(key)), key)
 
 
-def _with_texts(relation: Relation, between: str) -> Relation:
-    """Format timestamps as strings, with `between` separating the date and the time."""
-    function = f"$TO_TEXT{between}"
+def _with_string_timestamps(relation: Relation, separator: str) -> Relation:
+    """Format timestamps as strings, with `separator` separating the date and the time."""
+    function = f"$TO_TEXT{separator}"
     columns = [
-        (name, Apply(replaced(reference.data_type, as_text), function, (reference,)))
+        (name, Apply(map_leaf_types(reference.data_type, as_text), function, (reference,)))
         if changes(function, reference.data_type)
         else (name, reference)
         for name, reference in zip(relation.names, relation.references(), strict=True)

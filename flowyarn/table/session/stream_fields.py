@@ -24,7 +24,7 @@ _TIMES: Final = {"$WINDOW_ROWTIME": ROWTIME, "$WINDOW_PROCTIME": PROCTIME}
 
 
 @dataclass(frozen=True)
-class _Wanted:
+class _RequestedColumn:
     """A requested column. `time` is ROWTIME, PROCTIME, or "" for a regular field."""
 
     name: str
@@ -33,19 +33,19 @@ class _Wanted:
 
 
 def stream_columns(
-    fields: Sequence[RowField], given: Sequence[Expression], *, is_composite: bool
+    fields: Sequence[RowField], expressions: Sequence[Expression], *, is_composite: bool
 ) -> tuple[Column, ...]:
     """Return the table columns, defined in terms of a stream's fields and `TIMESTAMP`.
 
     Args:
         fields: The fields of the stream's records.
-        given: The column expressions that the program passed.
+        expressions: The column expressions that the program passed.
         is_composite: Whether the records are tuples or rows rather than single unnamed values.
 
     Raises:
         ProgramError: If a column is not a field of the stream or is not a valid time attribute.
     """
-    requested = list(map(_wanted, given))
+    requested = list(map(_requested_column, expressions))
     fields_by_name = {item.name: item for item in fields}
     by_name = any(
         item.time != PROCTIME
@@ -66,11 +66,11 @@ def stream_columns(
             is_value = not item.time and all(preceding.time for preceding in requested[:index])
             field = fields[0] if is_value else None
         columns.append(_column(item, field, fields, by_name))
-    _check_once(columns, requested)
+    _check_unique(columns, requested)
     return tuple(columns)
 
 
-def _wanted(expression: Expression) -> _Wanted:
+def _requested_column(expression: Expression) -> _RequestedColumn:
     node: Node = expression.node
     time = _TIMES.get(node.name, "") if isinstance(node, Call) else ""
     if time:
@@ -81,11 +81,11 @@ def _wanted(expression: Expression) -> _Wanted:
             hint='use col("a"), col("a").alias("b") or col("ts").rowtime; compute other columns '
             "with select(...)",
         )
-    return _Wanted(node.parts[0], expression.given_name, time)
+    return _RequestedColumn(node.parts[0], expression.given_name, time)
 
 
 def _column(
-    wanted: _Wanted, field: RowField | None, fields: Sequence[RowField], by_name: bool
+    requested: _RequestedColumn, field: RowField | None, fields: Sequence[RowField], by_name: bool
 ) -> Column:
     """Return the table column for a requested column.
 
@@ -94,23 +94,23 @@ def _column(
             there is no such field.
     """
     name, names = (
-        wanted.alias or wanted.name,
+        requested.alias or requested.name,
         ", ".join([stream_field.name for stream_field in fields]),
     )
-    if wanted.time == PROCTIME:
+    if requested.time == PROCTIME:
         if field is not None:
             raise ProgramError(
-                f"the processing time {wanted.name!r} would replace the field {field.name!r}",
+                f"the processing time {requested.name!r} would replace the field {field.name!r}",
                 hint="add the processing time as a separate column with a new name, after the "
                 "fields",
             )
         return Column(name, expression=Call("PROCTIME"))
-    if field is None and by_name and (not wanted.time or wanted.alias is not None):
+    if field is None and by_name and (not requested.time or requested.alias is not None):
         raise ProgramError(
-            f"the stream has no field {wanted.name!r}",
-            hint=nearest(wanted.name, names.split(", ")) or f"available fields: {names}",
+            f"the stream has no field {requested.name!r}",
+            hint=nearest(requested.name, names.split(", ")) or f"available fields: {names}",
         )
-    if wanted.time == ROWTIME:
+    if requested.time == ROWTIME:
         if field is not None and field.data_type.name not in ("BIGINT", *TIMES):
             raise ProgramError(
                 f"the event time {name!r} would replace the field {field.name!r}, which is "
@@ -125,12 +125,12 @@ def _column(
     return Column(name, expression=Name((field.name,)))
 
 
-def _check_once(columns: Sequence[Column], wanted: Sequence[_Wanted]) -> None:
+def _check_unique(columns: Sequence[Column], requested: Sequence[_RequestedColumn]) -> None:
     """Reject duplicate column names and multiple time attributes of the same kind."""
     names = [column.name for column in columns]
     for name in names:
         if names.count(name) > 1:
             raise ProgramError(f"duplicate column name {name!r}", hint="use alias(...)")
     for time_kind, label in ((ROWTIME, "event time"), (PROCTIME, "processing time")):
-        if [request.time for request in wanted].count(time_kind) > 1:
+        if [request.time for request in requested].count(time_kind) > 1:
             raise ProgramError(f"a table can have at most one {label} attribute")

@@ -20,7 +20,7 @@ from flowyarn.table.plan.relations import ROWTIME, Relation, StreamScan
 from flowyarn.table.plan.traits import holds_for
 from flowyarn.table.schema import Schema
 from flowyarn.table.session.session import TableSession
-from flowyarn.table.session.sink_planning import Written, found_by, sink_rows
+from flowyarn.table.session.sink_planning import SinkInput, sink_rows, upsert_input
 from flowyarn.table.session.stream_fields import TIMESTAMP, stream_columns
 from flowyarn.table.sql.nodes import Call, Column, Name, Watermark
 from flowyarn.table.sql.tokens import SqlText
@@ -59,7 +59,7 @@ def relation_with_schema(
     schema: Schema,
     *,
     are_changes: bool,
-    latest_of: Sequence[str] = (),
+    upsert_key: Sequence[str] = (),
 ) -> Relation:
     """Convert a stream to a relation with the columns of a schema.
 
@@ -68,7 +68,7 @@ def relation_with_schema(
         stream: The input stream.
         schema: The schema of the table.
         are_changes: Whether the stream is a changelog whose row kinds are applied.
-        latest_of: The upsert key, if a row replaces the previous row without a retraction.
+        upsert_key: The upsert key, if a row replaces the previous row without a retraction.
     """
     rows = _as_rows(stream)
     fields = _fields_of(rows)
@@ -104,9 +104,9 @@ def relation_with_schema(
             for name, reference in references
         ],
     )
-    if latest_of:
+    if upsert_key:
         relation = ChangelogNormalize(
-            relation, tuple([relation.names.index(name) for name in latest_of])
+            relation, tuple([relation.names.index(name) for name in upsert_key])
         )
     return with_schema(relation, columns, schema.watermark, session.catalogs, SqlText(""))
 
@@ -138,9 +138,9 @@ def changes_of(
         relation = _without_timestamp(
             sink_rows(relation, TableDescriptor("stream", schema), "stream"), schema
         )
-    changes = Written(relation)
+    changes = SinkInput(relation)
     if not mode.before and relation.is_updating:
-        changes = found_by(session.config.settings, relation, _key_of(relation, schema))
+        changes = upsert_input(session.config.settings, relation, _key_of(relation, schema))
     return session.translation().rows(
         changes.rows, changes.needs, local_times=True, keys=changes.keys
     )

@@ -228,13 +228,13 @@ class ExpressionParser(TokenReader):
         token = self.token
         position, keyword, following = token.position, token.keyword, self.ahead().keyword
         if token.kind is TokenKind.NUMBER:
-            return self._written_number()
+            return self._number_literal()
         if token.kind is TokenKind.STRING:
             return text_literal(self.string(), position)
         if self.take("*"):
             return Star(position=position)
         if keyword == "(":
-            return self._in_round_brackets()
+            return self._parenthesized()
         if token.kind not in (TokenKind.WORD, TokenKind.QUOTED):
             self.fail("an expression")
         if keyword in ("NULL", "TRUE", "FALSE"):
@@ -287,7 +287,7 @@ class ExpressionParser(TokenReader):
             return Star(tuple(parts), position=position)
         return Name(tuple(parts), position=position)
 
-    def _written_number(self) -> Node:
+    def _number_literal(self) -> Node:
         token = self.advance()
         if len(token.text) > DECIMAL_DIGITS_MAX:
             raise self.source.error("the number has too many digits", token.position)
@@ -296,7 +296,7 @@ class ExpressionParser(TokenReader):
         value = Decimal(token.text) if "." in token.text else int(token.text)
         return _number(value, token.position)
 
-    def _in_round_brackets(self) -> Node:
+    def _parenthesized(self) -> Node:
         position = self.token.position
         if self.starts_query():
             return ScalarQuery(self.in_brackets(self.query), position=position)

@@ -11,12 +11,12 @@ if TYPE_CHECKING:
     from flowyarn.table.sql.expressions import ExpressionParser
 
 _TEXT: Final = DataTypes.STRING()
-_OF_VALUES: Final = ("NULL", "ERROR", "DEFAULT")
-_OF_QUERIES: Final = ("NULL", "ERROR", "EMPTY")
+_VALUE_BEHAVIORS: Final = ("NULL", "ERROR", "DEFAULT")
+_QUERY_BEHAVIORS: Final = ("NULL", "ERROR", "EMPTY")
 #: Functions that return JSON, which is embedded in other JSON without string quoting.
-_MAKERS: Final = ("JSON_OBJECT", "JSON_ARRAY")
+_CONSTRUCTORS: Final = ("JSON_OBJECT", "JSON_ARRAY")
 
-JSON_CALLS: Final = frozenset(("JSON_VALUE", "JSON_QUERY", "JSON_EXISTS", *_MAKERS))
+JSON_CALLS: Final = frozenset(("JSON_VALUE", "JSON_QUERY", "JSON_EXISTS", *_CONSTRUCTORS))
 
 
 def json_call(reader: ExpressionParser, name: str, position: int) -> Node:
@@ -24,7 +24,11 @@ def json_call(reader: ExpressionParser, name: str, position: int) -> Node:
     if name == "JSON_OBJECT":
         return Call(name, _pairs(reader), position=position)
     if name == "JSON_ARRAY":
-        values = [] if _ends(reader) else reader.several(lambda: json_part(reader.expression()))
+        values = (
+            []
+            if _at_arguments_end(reader)
+            else reader.several(lambda: json_part(reader.expression()))
+        )
         return Call(name, (Word(_on_null(reader, "ABSENT")), *values), position=position)
     text = reader.expression()
     reader.need(",")
@@ -35,10 +39,10 @@ def json_call(reader: ExpressionParser, name: str, position: int) -> Node:
             reader.need("ON", "ERROR")
             arguments.append(Word(behavior))
     elif name == "JSON_QUERY":
-        arguments += [Word(_wrapper(reader)), *_behaviors(reader, _OF_QUERIES)]
+        arguments += [Word(_wrapper(reader)), *_behaviors(reader, _QUERY_BEHAVIORS)]
     else:
         returning = reader.data_type() if reader.take("RETURNING") else None
-        arguments += _behaviors(reader, _OF_VALUES)
+        arguments += _behaviors(reader, _VALUE_BEHAVIORS)
         if returning is not None:
             return Cast(Call(name, tuple(arguments), position=position), returning)
     return Call(name, tuple(arguments), position=position)
@@ -53,10 +57,10 @@ def json_aggregate(reader: ExpressionParser, name: str) -> tuple[Node, ...]:
         if not reader.take("VALUE") and not reader.take(":"):
             reader.fail("VALUE")
     value = reader.expression()
-    return *key, kept_json(value, _on_null(reader, "NULL" if key else "ABSENT"))
+    return *key, json_aggregate_value(value, _on_null(reader, "NULL" if key else "ABSENT"))
 
 
-def kept_json(value: Node, on_null: str) -> Node:
+def json_aggregate_value(value: Node, on_null: str) -> Node:
     """Return an expression that converts a value to the JSON that an aggregate stores.
 
     NULL stays NULL with ABSENT ON NULL and becomes the JSON `null` otherwise.
@@ -67,20 +71,20 @@ def kept_json(value: Node, on_null: str) -> Node:
     return Call("COALESCE", (serialized, Literal("null", _TEXT)), position=value.position)
 
 
-def _ends(reader: ExpressionParser) -> bool:
+def _at_arguments_end(reader: ExpressionParser) -> bool:
     return reader.at(")") or reader.at("NULL", "ON") or reader.at("ABSENT", "ON")
 
 
 def json_part(value: Node) -> Node:
     """Mark a nested JSON constructor call as raw JSON; return other arguments unchanged."""
-    if isinstance(value, Call) and value.name in _MAKERS:
+    if isinstance(value, Call) and value.name in _CONSTRUCTORS:
         return Call("$JSON", (value,), position=value.position)
     return value
 
 
 def _pairs(reader: ExpressionParser) -> tuple[Node, ...]:
     pairs: list[Node] = []
-    while not _ends(reader):
+    while not _at_arguments_end(reader):
         reader.take("KEY")
         pairs.append(reader.expression())
         if not reader.take("VALUE") and not reader.take(":"):
@@ -124,9 +128,9 @@ def _behaviors(reader: ExpressionParser, words: tuple[str, ...]) -> list[Node]:
         reader.need("ON")
         behavior_word = Word(behavior)
         behaviors[reader.need_one(("EMPTY", "ERROR"))] = (
-            [behavior_word, default] if words is _OF_VALUES else [behavior_word]
+            [behavior_word, default] if words is _VALUE_BEHAVIORS else [behavior_word]
         )
     default_behavior: list[Node] = [Word("NULL")]
-    if words is _OF_VALUES:
+    if words is _VALUE_BEHAVIORS:
         default_behavior.append(Literal(None, DataType("NULL")))
     return [*behaviors.get("EMPTY", default_behavior), *behaviors.get("ERROR", default_behavior)]

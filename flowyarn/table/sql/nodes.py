@@ -220,7 +220,7 @@ class Subquery(Node):
 
 
 @dataclass(frozen=True)
-class KeptTable(Node):
+class TableWithTtl(Node):
     """A table in FROM whose state time-to-live is set by a STATE_TTL hint."""
 
     table: Node
@@ -571,7 +571,7 @@ class Show(Node):
         negated: Whether the match is negated (NOT LIKE).
     """
 
-    what: str
+    subject: str
     path: tuple[str, ...] = ()
     pattern: str | None = None
     any_case: bool = False

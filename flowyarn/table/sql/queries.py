@@ -14,7 +14,6 @@ from flowyarn.table.sql.nodes import (
     Call,
     GroupingSets,
     Join,
-    KeptTable,
     MatchRecognize,
     Node,
     Over,
@@ -26,6 +25,7 @@ from flowyarn.table.sql.nodes import (
     Subquery,
     TableFunction,
     TableName,
+    TableWithTtl,
     Values,
 )
 from flowyarn.table.sql.reader import RESERVED
@@ -36,7 +36,7 @@ from flowyarn.table.sql.tokens import SqlText, TokenKind
 _STRATEGIES: Final = {"BROADCAST", "SHUFFLE_HASH", "SHUFFLE_MERGE", "NEST_LOOP"}
 #: LOOKUP hint options for asynchronous lookups. They are ignored because they do not affect
 #: results.
-_WAITING: Final = {"table", "async", "output-mode", "capacity", "timeout"}
+_ASYNC_LOOKUP_OPTIONS: Final = {"table", "async", "output-mode", "capacity", "timeout"}
 #: LOOKUP hint options that enable retries, with their only supported values.
 _RETRY: Final = {"retry-predicate": "lookup_miss", "retry-strategy": "fixed_delay"}
 _JOINS: Final = ("JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS", "NATURAL")
@@ -164,8 +164,8 @@ class QueryParser(ExpressionParser):
             inner.take(",")
         return hints
 
-    def _lookup_hint(self, options: dict[str, str], found: _Hints, position: int) -> None:
-        retry_keys = options.keys() - _WAITING
+    def _lookup_hint(self, options: dict[str, str], hints: _Hints, position: int) -> None:
+        retry_keys = options.keys() - _ASYNC_LOOKUP_OPTIONS
         if not retry_keys:
             return
         times = {"fixed-delay", "max-attempts"}
@@ -181,7 +181,7 @@ class QueryParser(ExpressionParser):
         if not options["max-attempts"].isdecimal():
             raise self.source.error("max-attempts must be a non-negative integer", position)
         delay_ms = self._duration_ms(options["fixed-delay"], position)
-        found.retries[options["table"]] = int(options["max-attempts"]), delay_ms
+        hints.retries[options["table"]] = int(options["max-attempts"]), delay_ms
 
     def _duration_ms(self, text: str, position: int) -> int:
         try:
@@ -428,4 +428,4 @@ def _hinted(node: Node, hints: _Hints) -> Node:
     if isinstance(node, TableName) and node.as_of is not None:
         return replace(node, retry=hints.retries.pop(name, None))
     ttl = hints.ttls.pop(name, None)
-    return node if ttl is None else KeptTable(node, ttl, position=node.position)
+    return node if ttl is None else TableWithTtl(node, ttl, position=node.position)

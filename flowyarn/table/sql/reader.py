@@ -139,10 +139,12 @@ class TokenReader:
             hint = f"{token.keyword} is a reserved word; to use it as a name, write `{token.text}`"
         raise self.source.error(f"expected {expected}, got {actual}", token.position, hint)
 
-    def refuse(self, what: str, position: int | None = None, hint: str | None = None) -> NoReturn:
+    def refuse(
+        self, feature: str, position: int | None = None, hint: str | None = None
+    ) -> NoReturn:
         """Raise a `SqlError` for valid SQL that is not supported."""
         where = self.token.position if position is None else position
-        raise self.source.error(f"{what} is not supported", where, hint)
+        raise self.source.error(f"{feature} is not supported", where, hint)
 
     # ------------------------------------------------------------------------------- keywords
 
@@ -206,11 +208,11 @@ class TokenReader:
 
     # ---------------------------------------------------------------------------------- lists
 
-    def several(self, one: Callable[[], T]) -> list[T]:
+    def several(self, parse_item: Callable[[], T]) -> list[T]:
         """Parse a comma-separated list of one or more items."""
-        items = [one()]
+        items = [parse_item()]
         while self.take(","):
-            items.append(one())
+            items.append(parse_item())
         return items
 
     def in_brackets(self, content: Callable[[], T]) -> T:

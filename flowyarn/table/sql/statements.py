@@ -35,7 +35,7 @@ from flowyarn.table.sql.queries import QueryParser
 from flowyarn.table.sql.tokens import SqlText, TokenKind
 
 #: The supported subjects of SHOW.
-_SHOWN: Final = (
+_SHOW_SUBJECTS: Final = (
     "CATALOGS",
     "COLUMNS",
     "CURRENT CATALOG",
@@ -49,7 +49,7 @@ _SHOWN: Final = (
     "VIEWS",
 )
 #: The subjects of SHOW that accept a catalog, database or table with FROM or IN.
-_IN_PLACES: Final = ("COLUMNS", "DATABASES", "TABLES", "VIEWS")
+_SCOPED_SHOW_SUBJECTS: Final = ("COLUMNS", "DATABASES", "TABLES", "VIEWS")
 #: Patterns for unquoted option keys and values in SET.
 _BARE_KEY: Final = re.compile(r"[^\s='\";]+")
 _BARE_VALUE: Final = re.compile(r"[^\s'\";]+")
@@ -324,8 +324,8 @@ class StatementParser(QueryParser):
             return ("PRIMARY KEY",)
         return self.names() if self.at("(") else (self.name(),)
 
-    def _with_parts(self, made: AlterTable) -> AlterTable:
-        table = CreateTable(made.path)
+    def _with_parts(self, statement: AlterTable) -> AlterTable:
+        table = CreateTable(statement.path)
         places: list[tuple[str, str | None]] = []
         parenthesized = self.take("(")
         while True:
@@ -338,7 +338,7 @@ class StatementParser(QueryParser):
                 break
         if parenthesized:
             self.need(")")
-        return replace(made, parts=table, places=tuple(places))
+        return replace(statement, parts=table, places=tuple(places))
 
     # ---------------------------------------------------------------------------- other statements
 
@@ -382,23 +382,25 @@ class StatementParser(QueryParser):
         if self.take("CREATE"):
             kind = self.need_one(("TABLE", "VIEW"))
             return Show(f"CREATE {kind}", self.path(), position=position)
-        for subject in _SHOWN:
+        for subject in _SHOW_SUBJECTS:
             if self.take(*subject.split()):
                 return self._filtered(Show(subject, position=position))
-        self.fail(" or ".join(_SHOWN))
+        self.fail(" or ".join(_SHOW_SUBJECTS))
 
-    def _filtered(self, made: Show) -> Show:
+    def _filtered(self, statement: Show) -> Show:
         """Parse the FROM or IN clause and the LIKE filter of a SHOW statement."""
-        if made.what == "COLUMNS" and not (self.at("FROM") or self.at("IN")):
+        if statement.subject == "COLUMNS" and not (self.at("FROM") or self.at("IN")):
             self.fail("FROM")
-        if made.what in _IN_PLACES and self.take_one(("FROM", "IN")):
-            made = replace(made, path=self.path())
+        if statement.subject in _SCOPED_SHOW_SUBJECTS and self.take_one(("FROM", "IN")):
+            statement = replace(statement, path=self.path())
         negated = self.take("NOT")
         if like := self.take_one(("LIKE", "ILIKE")):
-            return replace(made, pattern=self.string(), any_case=like == "ILIKE", negated=negated)
+            return replace(
+                statement, pattern=self.string(), any_case=like == "ILIKE", negated=negated
+            )
         if negated or not self._at_end():
             self.fail("LIKE or the end of the statement")
-        return made
+        return statement
 
 
 def parse_statements(text: str) -> list[Node]:

@@ -21,11 +21,11 @@ from flowyarn.table.sql.nodes import (
     Word,
 )
 
-_BETWEEN: Final = frozenset(
+_INFIX_OPERATORS: Final = frozenset(
     ["+", "-", "*", "/", "%", "||", "=", "<>", "<", "<=", ">", ">=", "AND", "OR", "LIKE"]
     + ["SIMILAR TO", "IS DISTINCT FROM", "IS NOT DISTINCT FROM"]
 )
-_BEHIND: Final = ("IS NULL", "IS TRUE", "IS FALSE")
+_POSTFIX_OPERATORS: Final = ("IS NULL", "IS TRUE", "IS FALSE")
 
 
 def written(node: Node) -> str:
@@ -67,9 +67,9 @@ def _call(node: Call) -> str:
     arguments = list(map(written, node.arguments))
     if node.name == PLUS:
         return f"({arguments[0]} + {arguments[1]})"
-    if node.name in _BETWEEN and len(arguments) == 2:
+    if node.name in _INFIX_OPERATORS and len(arguments) == 2:
         return f"({arguments[0]} {node.name} {arguments[1]})"
-    if node.name in _BEHIND:
+    if node.name in _POSTFIX_OPERATORS:
         return f"({arguments[0]} {node.name})"
     if node.name in ("NOT", "NEGATE"):
         return f"({'NOT ' if node.name == 'NOT' else '- '}{arguments[0]})"

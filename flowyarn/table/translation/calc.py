@@ -38,13 +38,13 @@ def computed(
     rows: TypeInformation | None = None,
 ) -> DataStream:
     """Return the stream of a `Calc`; see `Translation.calc` for the last two arguments."""
-    if _forgets(translation, calc, needs):
-        stream = translation.remembered(calc, ComputedRows(_calculation(translation, calc)))
+    if _needs_materialization(translation, calc, needs):
+        stream = translation.materialized(calc, ComputedRows(_calculation(translation, calc)))
         return translation.calc(calc, stream, None, identity(calc), time_field, rows)
     calc = replace(calc, input=translation.narrowed(calc.input, conjuncts(calc.condition)))
-    input_needs, input_relation = _needs_below(calc, needs), calc.input
+    input_needs, input_relation = _input_needs(calc, needs), calc.input
     expressions = [*[column for _, column in calc.columns], *conjuncts(calc.condition)]
-    if any(map(_asks_watermark, expressions)):
+    if any(map(_uses_watermark, expressions)):
         stream = translation.in_place(
             translation.stream(input_relation, input_needs),
             lambda branch: branch.process(_WithWatermark()),
@@ -67,7 +67,7 @@ def _calculation(translation: Translation, calc: Calc) -> Calculation:
     return Calculation(calc.condition, columns, translation.settings.zone)
 
 
-def _needs_below(calc: Calc, needs: RequiredTraits) -> RequiredTraits:
+def _input_needs(calc: Calc, needs: RequiredTraits) -> RequiredTraits:
     """Return the traits that a `Calc` requires of its input."""
     if needs.by is None or calc.condition is not None:
         # If an updated row no longer passes the condition, its old version must be deleted.
@@ -76,7 +76,7 @@ def _needs_below(calc: Calc, needs: RequiredTraits) -> RequiredTraits:
     return RequiredTraits(frozenset().union(*used))
 
 
-def _forgets(translation: Translation, calc: Calc, needs: RequiredTraits) -> bool:
+def _needs_materialization(translation: Translation, calc: Calc, needs: RequiredTraits) -> bool:
     """Return whether a retraction could differ from its insertion in a way that matters.
 
     This happens if the input is updating and the condition or a required column is
@@ -100,15 +100,15 @@ class _WithWatermark(ProcessFunction):
         return [(*value, None if time_ms == NO_TIMESTAMP else to_time(time_ms))]
 
 
-def _asks_watermark(expression: Expression) -> bool:
+def _uses_watermark(expression: Expression) -> bool:
     return any(isinstance(node, Apply) and node.function == WATERMARK for node in walk(expression))
 
 
 def _watermark_from(expression: Expression, place: int) -> Expression:
     """Replace calls for the current watermark with a reference to the column at `place`."""
 
-    def change(one: Expression) -> Expression | None:
-        is_watermark = isinstance(one, Apply) and one.function == WATERMARK
-        return Reference(one.data_type, place) if is_watermark else None
+    def change(node: Expression) -> Expression | None:
+        is_watermark = isinstance(node, Apply) and node.function == WATERMARK
+        return Reference(node.data_type, place) if is_watermark else None
 
     return rewrite(expression, change)

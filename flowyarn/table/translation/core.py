@@ -22,7 +22,7 @@ from flowyarn.datastream.output_types import OutputType
 from flowyarn.datastream.transformations import (
     Transformation,
     UnionTransformation,
-    parallelism_behind,
+    forward_parallelism,
 )
 from flowyarn.records.data_types import DataType, DataTypes
 from flowyarn.table import connectors
@@ -30,7 +30,14 @@ from flowyarn.table.binder.builder import identity, project
 from flowyarn.table.functions.external_conversion import changes
 from flowyarn.table.functions.type_rules import FLOATS
 from flowyarn.table.plan.expressions import Apply, Expression, Reference, hidden_constants
-from flowyarn.table.plan.relations import Calc, Relation, StateTtl, StreamScan, TableScan, all_of
+from flowyarn.table.plan.relations import (
+    Calc,
+    Relation,
+    StateTtl,
+    StreamScan,
+    TableScan,
+    walk_relations,
+)
 from flowyarn.table.plan.settings import Settings
 from flowyarn.table.plan.traits import EVERYTHING, RequiredTraits
 from flowyarn.table.plan.windows import WindowColumns
@@ -63,9 +70,9 @@ class Translation:
         self.env = env
         self.settings = settings
         self._uids = uids
-        self._made: defaultdict[int, dict[RequiredTraits, DataStream]] = defaultdict(dict)
-        #: Keeps the relations cached in `_made` alive, so that their `id` values are not reused.
-        self._kept: list[Relation] = []
+        self._streams: defaultdict[int, dict[RequiredTraits, DataStream]] = defaultdict(dict)
+        #: Keeps the relations cached in `_streams` alive, so that their `id` values are not reused.
+        self._cached_relations: list[Relation] = []
         self._narrowed: list[TableScan] = []
 
     def updates(self, relation: Relation) -> bool:
@@ -83,11 +90,11 @@ class Translation:
         """Return the relation's stream, leaving a source's records in their original form."""
         if isinstance(relation, TableScan | StreamScan):
             needs = EVERYTHING
-        streams = self._made[id(relation)]
+        streams = self._streams[id(relation)]
         for cached_needs, stream in streams.items():
             if cached_needs.cover(needs):
                 return stream
-        self._kept.append(relation)
+        self._cached_relations.append(relation)
         streams[needs] = translate(relation, self, needs)
         return streams[needs]
 
@@ -131,7 +138,7 @@ class Translation:
         stream = described(computed(self, calc, needs, rows=kind), relation)
         if keys:
             return stream.key_by(*keys)._plain()
-        branches = _ways(stream)
+        branches = _split_by_parallelism(stream)
         if in_one_place and len(branches) == 1:
             return stream.set_parallelism(1)
         if len(branches) > 1 and (in_one_place or self.updates(relation)):
@@ -148,9 +155,9 @@ class Translation:
         If the inputs of a union differ in parallelism, each parallelism gets its own operator.
         """
         outputs = []
-        for branch in _ways(stream):
+        for branch in _split_by_parallelism(stream):
             output = step(branch)
-            output._transformation.parallelism = parallelism_behind(branch._transformation)
+            output._transformation.parallelism = forward_parallelism(branch._transformation)
             outputs.append(output)
         return outputs[0].union(*outputs[1:])
 
@@ -218,13 +225,13 @@ class Translation:
 
     def uid(self, name: str, relation: Relation) -> str:
         """Return an operator uid that is unique in the job and stable for the same query."""
-        lines = [f"{part.summary} {part.types}" for part in all_of(relation)]
+        lines = [f"{part.summary} {part.types}" for part in walk_relations(relation)]
         digest = hashlib.sha256("\n".join(lines).encode()).hexdigest()
         uid = f"{name}-{digest[:16]}"
         self._uids[uid] += 1
         return f"{uid}-{self._uids[uid]}"
 
-    def remembered(self, relation: Relation, rows_of: RowExpander) -> DataStream:
+    def materialized(self, relation: Relation, rows_of: RowExpander) -> DataStream:
         """Apply a non-deterministic function to each row of the relation's only input.
 
         The results are stored in state, so that retractions repeat the emitted values.
@@ -327,19 +334,19 @@ def _itself(record: Any) -> Any:
     return record
 
 
-def _ways(stream: DataStream) -> list[DataStream]:
+def _split_by_parallelism(stream: DataStream) -> list[DataStream]:
     """Split a union into one stream per parallelism, so that no records are redistributed."""
     parts: dict[int | None, list[DataStream]] = {}
-    for part in _united(stream._transformation):
-        parts.setdefault(parallelism_behind(part), []).append(DataStream(stream._env, part))
+    for part in _union_inputs(stream._transformation):
+        parts.setdefault(forward_parallelism(part), []).append(DataStream(stream._env, part))
     if len(parts) == 1:
         return [stream]
     return [first.union(*others) for first, *others in parts.values()]
 
 
-def _united(step: Transformation) -> Iterator[Transformation]:
+def _union_inputs(step: Transformation) -> Iterator[Transformation]:
     if isinstance(step, UnionTransformation):
         for part in step.inputs:
-            yield from _united(part)
+            yield from _union_inputs(part)
     else:
         yield step

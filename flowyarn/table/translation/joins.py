@@ -36,17 +36,21 @@ def _(relation: Join, translation: Translation, needs: RequiredTraits) -> DataSt
     interval = None if translation.settings.batch else relation.interval
     times = (None, None) if interval is None else (interval.left, interval.right)
     keyed = [
-        _by_keys(side, translation, [pair[n] for pair in equal], relation.kind == "INNER", times[n])
+        _key_input(
+            side, translation, [pair[n] for pair in equal], relation.kind == "INNER", times[n]
+        )
         for n, side in enumerate(relation.inputs)
     ]
     if interval is not None:
-        joined = _joined_by_interval(relation, interval, matching, keyed)
+        joined = _interval_join(relation, interval, matching, keyed)
     else:
         function = _join_function(relation, translation, matching)
         spec: specs.OperatorSpec = specs.CoProcessSpec(function=function, keyed=True)
         if isinstance(function, WindowQueryFunction):
             spec = specs.WindowTablesSpec(function=function)
-        joined = keyed[0]._with_second(keyed[1], relation.summary.partition("(")[0], spec, UNKNOWN)
+        joined = keyed[0]._two_input_operator(
+            keyed[1], relation.summary.partition("(")[0], spec, UNKNOWN
+        )
     joined = translation.with_state(joined, relation, in_one_place=not equal)
     if interval is None:
         return joined
@@ -54,7 +58,7 @@ def _(relation: Join, translation: Translation, needs: RequiredTraits) -> DataSt
     return translation.in_place(joined, lambda way: way._operator("DelayWatermarks", delay))
 
 
-def _joined_by_interval(
+def _interval_join(
     relation: Join, interval: Interval, matching: JoinCondition, keyed: Sequence[KeyedStream]
 ) -> DataStream:
     """Build an interval join.
@@ -68,7 +72,7 @@ def _joined_by_interval(
         return joined
     function = OuterIntervalJoin(relation.kind, matching, interval)
     spec = specs.CoProcessSpec(function=function, keyed=True)
-    return keyed[0]._with_second(keyed[1], "IntervalJoin", spec, UNKNOWN)
+    return keyed[0]._two_input_operator(keyed[1], "IntervalJoin", spec, UNKNOWN)
 
 
 @translate.register
@@ -76,7 +80,7 @@ def _(relation: TemporalJoin, translation: Translation, needs: RequiredTraits) -
     widths = len(relation.left.fields), len(relation.right.fields)
     matching = JoinCondition(widths, relation.condition, translation.settings.zone)
     keyed = [
-        _by_keys(side, translation, [pair[n] for pair in relation.keys], False)
+        _key_input(side, translation, [pair[n] for pair in relation.keys], False)
         for n, side in enumerate(relation.inputs)
     ]
     function = TemporalRowTimeJoin(
@@ -87,7 +91,7 @@ def _(relation: TemporalJoin, translation: Translation, needs: RequiredTraits) -
         translation.changes(relation),
     )
     spec = specs.CoProcessSpec(function=function, keyed=True)
-    joined = keyed[0]._with_second(keyed[1], "TemporalJoin", spec, UNKNOWN)
+    joined = keyed[0]._two_input_operator(keyed[1], "TemporalJoin", spec, UNKNOWN)
     return translation.with_state(joined, relation)
 
 
@@ -127,7 +131,7 @@ def _join_function(relation: Join, translation: Translation, matching: JoinCondi
     return RegularJoin(relation.kind, matching, kinds, changes, ttls_ms)
 
 
-def _by_keys(
+def _key_input(
     relation: Relation,
     translation: Translation,
     keys: Sequence[Expression],

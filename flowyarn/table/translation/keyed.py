@@ -45,7 +45,7 @@ from flowyarn.table.runtime.vectorized.local_aggregate import LocalAggregate, ma
 from flowyarn.table.translation.core import Translation, one_key, translate
 
 #: In BATCH mode, a Top-N up to this size is maintained incrementally instead of by a full sort.
-_PLACES_MAX: Final = 1_000
+_INCREMENTAL_TOP_N_MAX: Final = 1_000
 _ROW_NUMBER: Final = Aggregate("COUNT", (), DataTypes.BIGINT(False))
 
 
@@ -58,7 +58,7 @@ def _(relation: WindowAggregate, translation: Translation, needs: RequiredTraits
     zone = translation.window_zone(relation.window)
     stream = translation.stream(relation.input)
     if relation.in_event_time and windows is not None and zone in (None, "UTC"):
-        stream = _combined(relation, translation, stream, windows, relation.time)
+        stream = _with_local_aggregate(relation, translation, stream, windows, relation.time)
     arguments = relation.keys, relation.aggregates, relation.time, zone, changes
     function: Any
     if relation.in_event_time and windows and windows.kind == "TUMBLE" and not changes.at_end:
@@ -72,7 +72,7 @@ def _(relation: WindowAggregate, translation: Translation, needs: RequiredTraits
 def _(relation: RowWindowAggregate, translation: Translation, needs: RequiredTraits) -> DataStream:
     if translation.updates(relation.input):
         raise SqlError("row-count windows are not supported on an updating table")
-    time = None if relation.as_they_come else relation.time
+    time = None if relation.in_arrival_order else relation.time
     if time is not None and not translation.settings.batch:
         raise SqlError(
             "row-count windows require processing time in streaming mode",
@@ -98,7 +98,7 @@ def _(relation: GroupAggregate, translation: Translation, needs: RequiredTraits)
     function = GroupAggregation(relation.keys, relation.aggregates, changes)
     stream = translation.stream(relation.input)
     if settings.batch or settings.combines:
-        stream = _combined(relation, translation, stream)
+        stream = _with_local_aggregate(relation, translation, stream)
     if settings.batch and not relation.keys:
         # An aggregate without GROUP BY has a result even if there are no rows, so one empty record
         # is added.
@@ -109,7 +109,7 @@ def _(relation: GroupAggregate, translation: Translation, needs: RequiredTraits)
     return translation.keyed(relation, stream, relation.keys, function, by_batch)
 
 
-def _combined(
+def _with_local_aggregate(
     relation: GroupAggregate | WindowAggregate,
     translation: Translation,
     stream: DataStream,
@@ -139,7 +139,7 @@ def _(relation: Rank, translation: Translation, needs: RequiredTraits) -> DataSt
         return _ranked_by_time(relation, translation)
     changes = translation.changes(relation, needs, (*relation.keys, place))
     stream = translation.stream(relation.input)
-    if batch and (relation.last is None or relation.last > _PLACES_MAX):
+    if batch and (relation.last is None or relation.last > _INCREMENTAL_TOP_N_MAX):
         everything = BatchSort(
             relation.order,
             changes,
@@ -185,13 +185,13 @@ def _ranked_by_time(relation: Rank, translation: Translation) -> DataStream:
         return stream
     numbered_relation = replace(relation, first=1, last=None, numbered=True)
     row_number = numbered_relation.reference(len(input_relation.fields))
-    bounds: list[Expression] = [_compared(">=", row_number, relation.first)]
+    bounds: list[Expression] = [_comparison(">=", row_number, relation.first)]
     if relation.last is not None:
-        bounds.append(_compared("<=", row_number, relation.last))
+        bounds.append(_comparison("<=", row_number, relation.last))
     return translation.calc(numbered_relation, stream, conjunction(bounds), identity(relation))
 
 
-def _compared(sign: str, value: Expression, number: int) -> Expression:
+def _comparison(sign: str, value: Expression, number: int) -> Expression:
     constant = Constant(DataTypes.BIGINT(False), number)
     return Apply(DataTypes.BOOLEAN(False), sign, (value, constant))
 

@@ -65,7 +65,7 @@ def _(relation: Correlate, translation: Translation, needs: RequiredTraits) -> D
     )
     varies = not relation.function.is_deterministic() or any(map(is_volatile, relation.arguments))
     if varies and translation.updates(relation):
-        return translation.remembered(relation, function)
+        return translation.materialized(relation, function)
     spec = specs.FlatMapSpec(function=function)
     stream = translation.in_place(
         translation.stream(relation.input), lambda way: way._operator("Correlate", spec)

@@ -32,7 +32,7 @@ from flowyarn.table.translation.core import Translation, changed, described, tra
 
 @translate.register
 def _(relation: TableScan, translation: Translation, needs: RequiredTraits) -> DataStream:
-    typed = connectors.gives_typed_values(relation.table)
+    typed = connectors.emits_typed_values(relation.table)
     columns = changed("$FROM_TYPED_RECORD" if typed else "$FROM_RECORD", relation)
     strategy = _watermarks(relation, translation, columns)
     stream = connectors.read(translation.env, relation.table, relation.name, strategy)

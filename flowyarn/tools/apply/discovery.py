@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import asdict
 
-from flowyarn.client.latest_checkpoint import kept_state
+from flowyarn.client.latest_checkpoint import latest_snapshot_path
 from flowyarn.client.rest_client import RestClient
 from flowyarn.common.configuration import Configuration
 from flowyarn.common.job_status import JobStatus
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
 
-def found_jobs(rest: RestClient, directory_name: str) -> Iterator[ObservedJob]:
+def discover_jobs(rest: RestClient, directory_name: str) -> Iterator[ObservedJob]:
     """Yield the manifest's jobs on a cluster, including terminated jobs.
 
     Args:
@@ -38,7 +38,7 @@ def found_jobs(rest: RestClient, directory_name: str) -> Iterator[ObservedJob]:
         status, state_path = JobStatus(job["state"]), None
         if status.is_terminal_state():
             checkpoints = rest.get(f"/jobs/{job['jid']}/checkpoints")
-            state_path = kept_state(status, checkpoints["latest"])
+            state_path = latest_snapshot_path(status, checkpoints["latest"])
             if status is not JobStatus.FINISHED and not checkpoints["counts"]["completed"]:
                 # Without a completed checkpoint, the state that the job started from is still the
                 # latest.
@@ -93,9 +93,9 @@ def describe(changes: list[Change]) -> list[str]:
     """Format the plan as a table with one line per job."""
     rows = [("JOB", "ACTION", "WHY")]
     for change in changes:
-        reason = change.why
-        if change.begins_from:
-            reason += f", from {change.begins_from}"
+        reason = change.reason
+        if change.restore_path:
+            reason += f", from {change.restore_path}"
         rows.append((change.name, change.action.value, reason))
     widths = [max(len(row[column]) for row in rows) for column in (0, 1)]
     return [f"{name:{widths[0]}}  {action:{widths[1]}}  {reason}" for name, action, reason in rows]

@@ -113,16 +113,16 @@ class _Reader:
         self._file = file
 
     def fields(
-        self, node: Any, known: Mapping[str, Callable[[_Reader, Any], Any]]
+        self, node: Any, parsers: Mapping[str, Callable[[_Reader, Any], Any]]
     ) -> dict[str, Any]:
         """Parse a mapping with one parser per allowed key."""
         values: dict[str, Any] = {}
         for name, key, value in self.entries(node):
-            if name not in known:
-                self.refuse(key, f"unknown key {name!r}", f"valid keys are {', '.join(known)}")
-            values[name] = known[name](self, value)
-        if known is _MANIFEST and "jobs" not in values:
-            self.refuse(
+            if name not in parsers:
+                self.fail(key, f"unknown key {name!r}", f"valid keys are {', '.join(parsers)}")
+            values[name] = parsers[name](self, value)
+        if parsers is _MANIFEST and "jobs" not in values:
+            self.fail(
                 node,
                 "`jobs` is missing",
                 "add a `jobs` mapping with the name and program of each job",
@@ -131,11 +131,11 @@ class _Reader:
 
     def job(self, name: str, key: Any, node: Any, common: Mapping[str, str]) -> JobSpec:
         """Parse an entry of `jobs`, which is either a mapping or just the program."""
-        if _is_text(node):
+        if _is_scalar(node):
             return JobSpec(name=name, program=self.text(node), configuration=common)
         values = self.fields(node, _JOB)
         if bool(values.get("program")) == bool(values.get("pyModule")):
-            self.refuse(key, f"{name}: exactly one of `program` and `pyModule` must be set")
+            self.fail(key, f"{name}: exactly one of `program` and `pyModule` must be set")
         configuration = {**common, **values.pop("configuration", {})}
         fields = {_snake(word): value for word, value in values.items()}
         return JobSpec(name=name, configuration=configuration, **fields)
@@ -145,22 +145,22 @@ class _Reader:
         import yaml
 
         if not isinstance(node, yaml.MappingNode):
-            self.refuse(node, "expected `key: value`")
+            self.fail(node, "expected `key: value`")
         entries: list[tuple[str, Any, Any]] = []
         for key, value in node.value:
             name = self.text(key)
             if any(name == other for other, _, _ in entries):
-                self.refuse(key, f"duplicate key {name!r}")
+                self.fail(key, f"duplicate key {name!r}")
             entries.append((name, key, value))
         return entries
 
     def text(self, node: Any) -> str:
         """Return a non-empty scalar verbatim."""
-        if not _is_text(node) or not node.value:
-            self.refuse(node, "expected a non-empty scalar value")
+        if not _is_scalar(node) or not node.value:
+            self.fail(node, "expected a non-empty scalar value")
         return str(node.value)
 
-    def texts(self, node: Any) -> tuple[str, ...]:
+    def strings(self, node: Any) -> tuple[str, ...]:
         """Parse a list of scalars or a single scalar."""
         import yaml
 
@@ -172,10 +172,10 @@ class _Reader:
         from flowyarn.config.check import check
 
         if prefix.count(".") > _NESTING_MAX:
-            self.refuse(node, "the options are nested too deeply", "remove the recursive anchor")
+            self.fail(node, "the options are nested too deeply", "remove the recursive anchor")
         values: dict[str, str] = {}
         for name, _, value in self.entries(node):
-            if _is_text(value):
+            if _is_scalar(value):
                 values[f"{prefix}{name}"] = self.text(value)
             else:
                 values.update(self.options(value, f"{prefix}{name}."))
@@ -183,17 +183,17 @@ class _Reader:
             return values
         checked, warnings = check(values, str(self._file))
         if warnings:
-            self.refuse(node, warnings[0])
+            self.fail(node, warnings[0])
         return checked
 
     def number(self, node: Any) -> int:
         """Parse a positive integer."""
         text = self.text(node)
         if not (text.isascii() and text.isdecimal()) or len(text) > 9 or not int(text):
-            self.refuse(node, f"expected a positive integer, got {text!r}")
+            self.fail(node, f"expected a positive integer, got {text!r}")
         return int(text)
 
-    def truth(self, node: Any) -> bool:
+    def boolean(self, node: Any) -> bool:
         """Parse `true` or `false`."""
         return self.one_of("true", "false")(self, node) == "true"
 
@@ -204,18 +204,18 @@ class _Reader:
         def read(reader: _Reader, node: Any) -> str:
             text = reader.text(node)
             if text.lower() not in words:
-                reader.refuse(node, f"{text!r} is not one of {', '.join(words)}")
+                reader.fail(node, f"{text!r} is not one of {', '.join(words)}")
             return text.lower()
 
         return read
 
-    def refuse(self, node: Any, why: str, hint: str | None = None) -> NoReturn:
+    def fail(self, node: Any, message: str, hint: str | None = None) -> NoReturn:
         """Raise a `ConfigurationError` with the file name and the node's line number."""
         line = f", line {node.start_mark.line + 1}" if node is not None else ""
-        raise ConfigurationError(f"{self._file}{line}: {why}", hint=hint)
+        raise ConfigurationError(f"{self._file}{line}: {message}", hint=hint)
 
 
-def _is_text(node: Any) -> bool:
+def _is_scalar(node: Any) -> bool:
     import yaml
 
     return isinstance(node, yaml.ScalarNode)
@@ -233,16 +233,16 @@ _MANIFEST: Final[Mapping[str, Callable[[_Reader, Any], Any]]] = {
 }
 _JOB: Final[Mapping[str, Callable[[_Reader, Any], Any]]] = {
     "program": _Reader.text,
-    "args": _Reader.texts,
+    "args": _Reader.strings,
     "entryClass": _Reader.text,
     "pyModule": _Reader.text,
-    "pyFiles": _Reader.texts,
-    "pyArchives": _Reader.texts,
+    "pyFiles": _Reader.strings,
+    "pyArchives": _Reader.strings,
     "pyRequirements": _Reader.text,
     "parallelism": _Reader.number,
     "configuration": _Reader.options,
     "upgradeMode": _Reader.one_of(SAVEPOINT, STATELESS),
     "state": _Reader.one_of(RUNNING, SUSPENDED),
     "initialSavepointPath": _Reader.text,
-    "allowNonRestoredState": _Reader.truth,
+    "allowNonRestoredState": _Reader.boolean,
 }

@@ -24,8 +24,8 @@ class ObservedJob(Struct, frozen=True):
     """A running or terminated job that belongs to a manifest entry.
 
     Attributes:
-        kept: For a terminated job, the path of its final savepoint or last checkpoint. None if no
-            state was retained.
+        state_path: For a terminated job, the path of its final savepoint or last checkpoint. None
+            if no state was retained.
         is_lost: Whether the job ended because its YARN application did.
     """
 
@@ -34,7 +34,7 @@ class ObservedJob(Struct, frozen=True):
     version: Version
     status: JobStatus
     start_ms: int
-    kept: str | None = None
+    state_path: str | None = None
     is_lost: bool = False
 
 
@@ -51,28 +51,29 @@ class Change(Struct, frozen=True):
     """The planned change for one job.
 
     Attributes:
-        why: The explanation shown in the plan table.
+        reason: The explanation shown in the plan table.
         job: The currently running job, if any.
-        begins_from: The savepoint or checkpoint to restore when starting the job.
+        restore_path: The savepoint or checkpoint to restore when starting the job.
     """
 
     name: str
     action: Action
-    why: str
+    reason: str
     job: ObservedJob | None = None
-    begins_from: str | None = None
+    restore_path: str | None = None
 
 
 def decide(
-    wanted: Iterable[DesiredJob], found: Sequence[ObservedJob], *, prune: bool = False
+    desired: Iterable[DesiredJob], observed: Sequence[ObservedJob], *, prune: bool = False
 ) -> list[Change]:
     """Return the changes that lead from the observed jobs to the desired jobs.
 
     The manifest's jobs are listed first, in manifest order.
 
     Args:
-        wanted: The jobs in the manifest.
-        found: The cluster's jobs that were started from this manifest, including terminated jobs.
+        desired: The jobs in the manifest.
+        observed: The cluster's jobs that were started from this manifest, including terminated
+            jobs.
         prune: Whether to stop jobs that are no longer in the manifest.
 
     Raises:
@@ -80,12 +81,12 @@ def decide(
     """
     changes = []
     names = set()
-    for entry in wanted:
+    for entry in desired:
         names.add(entry.spec.name)
-        jobs = [job for job in found if job.name == entry.spec.name]
+        jobs = [job for job in observed if job.name == entry.spec.name]
         changes.append(_change(entry, _running(jobs), max(jobs, key=_start_ms, default=None)))
-    for name in dict.fromkeys(job.name for job in found if job.name not in names):
-        job = _running([entry for entry in found if entry.name == name])
+    for name in dict.fromkeys(job.name for job in observed if job.name not in names):
+        job = _running([entry for entry in observed if entry.name == name])
         if job is not None and prune:
             changes.append(Change(name, Action.STOP, "not in the directory any more", job))
         elif job is not None:
@@ -109,34 +110,34 @@ def _running(jobs: Sequence[ObservedJob]) -> ObservedJob | None:
     return running[0] if running else None
 
 
-def _change(wanted: DesiredJob, running: ObservedJob | None, last: ObservedJob | None) -> Change:
+def _change(desired: DesiredJob, running: ObservedJob | None, last: ObservedJob | None) -> Change:
     """Plan the change for one manifest entry.
 
     Args:
         running: The entry's running job, if any.
         last: The entry's most recently started job, if any.
     """
-    spec = wanted.spec
+    spec = desired.spec
     if spec.state == SUSPENDED:
         if running is None:
             return Change(spec.name, Action.KEEP, "suspended")
         return Change(spec.name, Action.STOP, "to be suspended", running)
     if running is not None:
-        parts = wanted.version.changed_since(running.version)
+        parts = desired.version.changed_since(running.version)
         if not parts:
             return Change(spec.name, Action.KEEP, "unchanged", running)
         verb = "has" if len(parts) == 1 and parts[0] != "options" else "have"
         return Change(spec.name, Action.UPGRADE, f"{' and '.join(parts)} {verb} changed", running)
     if last is None:
-        return Change(spec.name, Action.START, "new", begins_from=spec.initial_savepoint_path)
-    if last.status is JobStatus.FINISHED and last.kept is None:
-        if not wanted.version.changed_since(last.version):
+        return Change(spec.name, Action.START, "new", restore_path=spec.initial_savepoint_path)
+    if last.status is JobStatus.FINISHED and last.state_path is None:
+        if not desired.version.changed_since(last.version):
             return Change(spec.name, Action.KEEP, "finished")
         return Change(spec.name, Action.START, "finished, and changed since then")
-    restore_path = None if spec.upgrade_mode == STATELESS else last.kept
+    restore_path = None if spec.upgrade_mode == STATELESS else last.state_path
     last_status = "stopped" if last.status is JobStatus.FINISHED else last.status.value.lower()
     last_status = "lost with its application" if last.is_lost else last_status
     next_action = "resuming" if restore_path else "starting without state"
     return Change(
-        spec.name, Action.START, f"was {last_status}; {next_action}", begins_from=restore_path
+        spec.name, Action.START, f"was {last_status}; {next_action}", restore_path=restore_path
     )

@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING, Final
 
 from flowyarn.client.job_client import RestJobClient
 from flowyarn.client.latest_checkpoint import NO_INTERVAL_MS
-from flowyarn.client.operations import POLL_GROWTH, POLL_LAST_S, begin, carry_out
+from flowyarn.client.operations import POLL_GROWTH, POLL_LAST_S, begin, run_operation
 from flowyarn.client.rest_client import RestClient
 from flowyarn.deployment.program.interrupts import postponed_interrupts
 from flowyarn.errors import ClusterError, FlowyarnError, JobCancelledError
 from flowyarn.io.filesystems import absolute
 from flowyarn.system.ids import random_id
-from flowyarn.system.termination import ending_in_order
+from flowyarn.system.termination import graceful_termination
 from flowyarn.tools.launch import Submission
 from flowyarn_engine.graph.job_file import APPLIED, read_job
 
@@ -41,7 +41,7 @@ class Upgrades:
     Args:
         rest: The cluster's REST client.
         timeout_s: The maximum time for a job to become ready, in seconds.
-        say: A callback that receives one-line progress messages.
+        report: A callback that receives one-line progress messages.
         sleep: The function that waits between polls.
     """
 
@@ -50,30 +50,30 @@ class Upgrades:
         rest: RestClient,
         *,
         timeout_s: float,
-        say: Callable[[str], None],
+        report: Callable[[str], None],
         sleep: Callable[[float], None] = time.sleep,
     ) -> None:
         self._rest = rest
         self._timeout_s = timeout_s
-        self._say = say
+        self._report = report
         self._sleep = sleep
 
-    def start(self, name: str, new: Submission, begins_from: str | None) -> None:
+    def start(self, name: str, new: Submission, restore_path: str | None) -> None:
         """Start a job and wait until it is ready.
 
         Args:
             name: The job's name in messages.
             new: The job to submit.
-            begins_from: The savepoint or checkpoint to restore, if any.
+            restore_path: The savepoint or checkpoint to restore, if any.
 
         Raises:
             FlowyarnError: If the job does not become ready. The job is then canceled.
         """
-        job_id = self._submit(new, begins_from)
-        suffix = f" from {begins_from}" if begins_from else ""
-        self._say(f"{name}: started job {job_id}{suffix}")
+        job_id = self._submit(new, restore_path)
+        suffix = f" from {restore_path}" if restore_path else ""
+        self._report(f"{name}: started job {job_id}{suffix}")
         try:
-            self._wait_up(RestJobClient(self._rest, job_id, sleep=self._sleep))
+            self._wait_until_ready(RestJobClient(self._rest, job_id, sleep=self._sleep))
         except BaseException:
             with suppress(FlowyarnError):  # the job may have terminated already
                 self._cancel(job_id)
@@ -94,9 +94,9 @@ class Upgrades:
         """
         old = self._submission(old_id)
         on_interrupt = partial(
-            self._say, f"{name}: waiting for the job to stop; it will then be restarted"
+            self._report, f"{name}: waiting for the job to stop; it will then be restarted"
         )
-        with ending_in_order():  # CI systems and schedulers stop commands with SIGTERM
+        with graceful_termination():  # CI systems and schedulers stop commands with SIGTERM
             # A stop cannot be undone, and the old version needs the resulting savepoint to resume.
             with postponed_interrupts(on_interrupt) as interrupted:
                 savepoint = self.stop(name, old_id, stateless=stateless)
@@ -105,7 +105,7 @@ class Upgrades:
                     raise KeyboardInterrupt
                 self.start(name, new, savepoint)
             except BaseException as error:
-                self._say(f"{name}: the new version did not become ready; rolling back")
+                self._report(f"{name}: the new version did not become ready; rolling back")
                 job_id = self._submit(old, savepoint)
                 hint = (
                     f"the old version is running as job {job_id}; fix the new version and try again"
@@ -122,11 +122,11 @@ class Upgrades:
         """
         if stateless:
             self._cancel(job_id)
-            self._say(f"{name}: canceled job {job_id}")
+            self._report(f"{name}: canceled job {job_id}")
             return None
         path = f"/jobs/{job_id}"
-        done = carry_out(self._rest, f"{path}/stop", {"drain": False}, f"{path}/savepoints")
-        self._say(f"{name}: stopped job {job_id} with savepoint {done['location']}")
+        done = run_operation(self._rest, f"{path}/stop", {"drain": False}, f"{path}/savepoints")
+        self._report(f"{name}: stopped job {job_id} with savepoint {done['location']}")
         return str(done["location"])
 
     # -------------------------------------------------------------------------- Single-job helpers
@@ -136,12 +136,12 @@ class Upgrades:
         answer = self._rest.post(f"/jobs/{job_id}/job-file")
         return Submission(*read_job(io.BytesIO(answer.body)))
 
-    def _submit(self, job: Submission, begins_from: str | None) -> str:
+    def _submit(self, job: Submission, restore_path: str | None) -> str:
         """Submit a job under a new ID and return the ID."""
         job.graph.job_id = random_id()
-        job.graph.savepoint_path = absolute(begins_from) if begins_from else ""
+        job.graph.savepoint_path = absolute(restore_path) if restore_path else ""
         if applied := job.graph.configuration.get(APPLIED):
-            # Record the restore path for `found_jobs`, in case the job never completes a
+            # Record the restore path for `discover_jobs`, in case the job never completes a
             # checkpoint.
             tag = {**json.loads(applied), "begins_from": job.graph.savepoint_path or None}
             job.graph.configuration[APPLIED] = json.dumps(tag)
@@ -155,7 +155,7 @@ class Upgrades:
         with suppress(JobCancelledError):
             client.get_job_execution_result().result()
 
-    def _wait_up(self, job: RestJobClient) -> None:
+    def _wait_until_ready(self, job: RestJobClient) -> None:
         """Wait until a job completes a checkpoint or terminates.
 
         Raises:
@@ -179,7 +179,7 @@ class Upgrades:
                 raise cause
             if all(vertex.status in ("RUNNING", "FINISHED") for vertex in progress.vertices):
                 if ran_s >= RUNS_BEFORE_CHECKPOINT_S and not checkpoints["in_progress"]:
-                    if not self._takes_checkpoint(path):
+                    if not self._trigger_checkpoint(path):
                         return
                     ran_s = 0.0
                 ran_s += wait_s
@@ -193,7 +193,7 @@ class Upgrades:
             waited_s += wait_s
             wait_s = min(wait_s * POLL_GROWTH, POLL_LAST_S)
 
-    def _takes_checkpoint(self, path: str) -> bool:
+    def _trigger_checkpoint(self, path: str) -> bool:
         """Trigger a checkpoint if checkpointing is enabled, and return whether it is enabled."""
         if self._rest.get(f"{path}/checkpoints/config")["interval"] == NO_INTERVAL_MS:
             return False

@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from flowyarn.errors import ClusterError, UsageError
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.tools.options import ClusterOptions, YarnOptions
 
 
@@ -41,16 +41,16 @@ def directory_of(
 
     directory = _fetch(job, cluster, yarn, temporary)
     for path in namesakes_with_dead_letters(directory):
-        say(f"note: another job of this name has dead-letter records too: {path}")
+        print_to_stderr(f"note: another job of this name has dead-letter records too: {path}")
     return directory
 
 
 def _fetch(job: str | None, cluster: ClusterOptions, yarn: YarnOptions, temporary: Path) -> Path:
     from flowyarn.client.failed_calls import find_local, unpack
-    from flowyarn_engine.entrypoint.job_state import failed_calls_beside, local_failed_calls
+    from flowyarn_engine.entrypoint.job_state import local_failed_calls, stored_failed_calls
 
     if job is not None and is_path(job):
-        return unpack(failed_calls_beside(job), temporary / "job")
+        return unpack(stored_failed_calls(job), temporary / "job")
     directory = None if names_cluster(cluster, yarn) else find_local(job)
     if directory is not None and (archive := local_failed_calls(directory.name)) is not None:
         return unpack(archive, temporary / "job")
@@ -59,10 +59,10 @@ def _fetch(job: str | None, cluster: ClusterOptions, yarn: YarnOptions, temporar
             "no function has failed on this machine",
             hint="specify the job with `flow debug JOB`; `flow list -a` lists a cluster's jobs",
         )
-    return _bring(job, cluster, yarn, temporary / "job")
+    return _fetch_remote(job, cluster, yarn, temporary / "job")
 
 
-def _bring(job: str, cluster: ClusterOptions, yarn: YarnOptions, directory: Path) -> Path:
+def _fetch_remote(job: str, cluster: ClusterOptions, yarn: YarnOptions, directory: Path) -> Path:
     """Copy a job's failed calls and program into a directory, from its cluster or from storage.
 
     Raises:

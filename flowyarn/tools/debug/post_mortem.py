@@ -25,7 +25,7 @@ from flowyarn_engine.taskmanager.failures.error_report import (
 LISTEN_VARIABLE: Final = "FLOWYARN_DEBUG_LISTEN"
 
 
-class _AtUsersLine(Pdb):
+class _UserFramePdb(Pdb):
     """A pdb that starts in the innermost user frame rather than in library code."""
 
     def setup(self, f: FrameType | None, tb: TracebackType | None) -> None:
@@ -39,13 +39,13 @@ class _AtUsersLine(Pdb):
 
 
 def call_and_debug(
-    call: FailedCallReplay | SingleRecordRun, debugs: bool = True
+    call: FailedCallReplay | SingleRecordRun, interactive: bool = True
 ) -> tuple[bool, Any]:
     """Replay a call and print its result, or open pdb if it fails.
 
     Args:
         call: The call to replay.
-        debugs: Whether to open pdb on failure. If false, the traceback is printed.
+        interactive: Whether to open pdb on failure. If false, the traceback is printed.
 
     Returns:
         Whether the call succeeded, and its result converted to literals.
@@ -60,7 +60,7 @@ def call_and_debug(
     except Exception as error:  # usually raised by the user function being debugged
         if isinstance(error, FlowyarnError) and users_call(error)[0] is None:
             raise
-        if debugs:
+        if interactive:
             _debug(error)
         else:
             print(printable(user_traceback(error), lines=True))
@@ -76,7 +76,7 @@ def _debug(error: Exception) -> None:
     if port := os.environ.get(LISTEN_VARIABLE):
         _wait_for_editor(int(port), error.with_traceback(trace))
         return
-    debugger = _AtUsersLine()
+    debugger = _UserFramePdb()
     debugger.reset()
     debugger.interaction(None, trace)
 

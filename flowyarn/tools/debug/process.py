@@ -19,8 +19,8 @@ from flowyarn.records.failed_call import FailedCall
 from flowyarn.records.literals import read_literals
 from flowyarn.system.error_text import describe
 from flowyarn.system.read_only import enter_read_only_mode_if_requested, warn_about_blocked_effects
-from flowyarn.system.standard_streams import say
-from flowyarn.testing.failed_call_replay import FailedCallReplay, call_again
+from flowyarn.system.standard_streams import print_to_stderr
+from flowyarn.testing.failed_call_replay import FailedCallReplay, create_replay
 from flowyarn.tools.debug.post_mortem import call_and_debug
 from flowyarn.tools.debug.single_record import SingleRecordRequest, SingleRecordRun
 from flowyarn.tools.deployed_program import DeployedProgram
@@ -47,7 +47,7 @@ def debug_call(
     Args:
         path: A file with a failed call or a `SingleRecordRequest`. The result is written next to
             it.
-        graph, blob, files: See `call_again`.
+        graph, blob, files: See `create_replay`.
 
     Raises:
         FlowyarnError: If the job has no such function or the file does not contain a failed call.
@@ -58,10 +58,10 @@ def debug_call(
         "error" in fields
     ):  # every failed call has this key, so an untrusted case is never a `SingleRecordRequest`
         may_import = TRUSTED_VARIABLE in os.environ
-        call = call_again(FailedCall(fields), graph, blob, files, may_import=may_import)
+        call = create_replay(FailedCall(fields), graph, blob, files, may_import=may_import)
     else:
         call = SingleRecordRun(SingleRecordRequest(**fields), graph, blob, files)
-    succeeded, result = call_and_debug(call, debugs=ALONE_VARIABLE not in os.environ)
+    succeeded, result = call_and_debug(call, interactive=ALONE_VARIABLE not in os.environ)
     if succeeded:
         path.with_name(path.name + RESULT_SUFFIX).write_text(repr(result))
     return succeeded
@@ -88,7 +88,7 @@ def main() -> int:
             files = program.enter(Path(work_dir))
             debug_call(path, program.graph, program.blob, files)
         except FlowyarnError as error:
-            say(describe(error, verbose=False))
+            print_to_stderr(describe(error, verbose=False))
             return error.exit_code
         finally:
             warn_about_blocked_effects()

@@ -38,7 +38,7 @@ def test_of(
         program, arguments: The program that builds the job, and its arguments.
         result: The function's result as a literal, or None if the function failed.
     """
-    fields = call.said
+    fields = call.data
     function = fields["function"][0]
     name = fields["operator"] if "<" in function else function
     run = f"CALL.run({', '.join(['program', *map(repr, arguments)])})"

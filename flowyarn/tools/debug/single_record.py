@@ -36,10 +36,10 @@ from flowyarn.testing.harness import OperatorHarness
 from flowyarn_engine.checkpoint.metadata_pb2 import KEYED, CheckpointMetadata
 from flowyarn_engine.checkpoint.restore import Restore
 from flowyarn_engine.checkpoint.savepoint_directory import find_savepoint
-from flowyarn_engine.entrypoint.job_state import steady
+from flowyarn_engine.entrypoint.job_state import stable_snapshot
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph, JobVertex, OperatorDescriptor
 from flowyarn_engine.keys.groups import MAX_PARALLELISM_DEFAULT_MIN, key_group
-from flowyarn_engine.keys.validation import usable
+from flowyarn_engine.keys.validation import normalize_key
 from flowyarn_engine.operators.functions.function_operator import key_reader
 from flowyarn_engine.state.key_state import state_of_key
 from flowyarn_engine.state.pickling import find_class_of_data
@@ -50,7 +50,7 @@ from flowyarn_engine.taskmanager.snapshot.state_reader import read_state
 
 #: Options that are ignored here, because the directories belong to the cluster and failures must be
 #: raised.
-_NOT_HERE: Final = (options.ROCKSDB_LOCAL_DIR, options.TMP_DIRS, options.FAILED_RECORDS)
+_IGNORED_OPTIONS: Final = (options.ROCKSDB_LOCAL_DIR, options.TMP_DIRS, options.FAILED_RECORDS)
 #: The clock advance that fires all processing-time windows, in milliseconds.
 _CENTURY_MS: Final = 100 * 365 * 24 * 3600 * 1000
 
@@ -82,7 +82,7 @@ class SingleRecordRun:
     functions.
 
     Args:
-        given: The record, the operator and the state to use.
+        request: The record, the operator and the state to use.
         graph: The job graph, either as deployed or as built by the current program.
         load_blob: A function that returns a blob of the job by its digest.
         files: The paths of the job's cached files, by name.
@@ -94,21 +94,23 @@ class SingleRecordRun:
 
     def __init__(
         self,
-        given: SingleRecordRequest,
+        request: SingleRecordRequest,
         graph: JobGraph,
         load_blob: Callable[[str], bytes],
         files: Mapping[str, str] = {},
     ) -> None:
-        vertex, operator = _find(graph, given.operator)
-        self._given, self._name = given, operator.uid or operator.name
+        vertex, operator = _find(graph, request.operator)
+        self._request, self._name = request, operator.uid or operator.name
         self._blob: OperatorBlob = loads(load_blob(operator.blob))
-        _check_takes_records(operator, self._blob, given.input_index)
-        self._record = _value("--record", given.record, self._blob.input_type(given.input_index))
-        self._keyed = bool(self._blob.keys) and self._blob.keys[given.input_index] is not None
+        _check_takes_records(operator, self._blob, request.input_index)
+        self._record = _value(
+            "--record", request.record, self._blob.input_type(request.input_index)
+        )
+        self._keyed = bool(self._blob.keys) and self._blob.keys[request.input_index] is not None
         self._key = self._find_key()
         self._has_windows = isinstance(self._blob.spec, WindowSpec | WindowJoinSpec)
         group, groups, self._pieces, self._watermark_ms = self._read(vertex, operator)
-        ignored_keys = {option.key for option in _NOT_HERE}
+        ignored_keys = {option.key for option in _IGNORED_OPTIONS}
         self._harness = OperatorHarness(
             self._blob.spec,
             keys=self._blob.keys,
@@ -124,7 +126,7 @@ class SingleRecordRun:
 
     def _find_key(self) -> Any:
         """Return the specified key, or else the record's key. Return None for a non-keyed input."""
-        text, index = self._given.key, self._given.input_index
+        text, index = self._request.key, self._request.input_index
         if not self._keyed:
             if text is not None:
                 raise InputError(f"the input of {self._name} is not keyed", hint="omit --key")
@@ -145,14 +147,16 @@ class SingleRecordRun:
                 return key
         declared = self._blob.key_types[index] if self._blob.key_types else None
         key = _value("--key", text, declared)
-        return usable(tuple(key) if type(key) is list else key)
+        return normalize_key(tuple(key) if type(key) is list else key)
 
     def _read(
         self, vertex: JobVertex, operator: OperatorDescriptor
     ) -> tuple[int, int, list[Piece] | None, int | None]:
         """Return the key group, the number of key groups, the group's state and the watermark."""
         narrow = partial(self._narrow, operator.id)
-        path, description = steady(self._given.savepoint, Path(self._given.copy), narrow)
+        path, description = stable_snapshot(
+            self._request.savepoint, Path(self._request.copy), narrow
+        )
         print(printable(f"Using state from {description}:"))
         directory, content = find_savepoint(path)
         group, groups = self._group(operator.id, content)
@@ -162,7 +166,7 @@ class SingleRecordRun:
             id=vertex.id, parallelism=groups, max_parallelism=groups, max_parallelism_set=True
         )
         local_vertex.operators.add().CopyFrom(operator)
-        restore = Restore(content, directory, local_graph).of(local_vertex, group)
+        restore = Restore(content, directory, local_graph).for_subtask(local_vertex, group)
         if restore is None:
             print(
                 f"  (no state found for {printable(self._name)}; has the operator's uid changed?)"
@@ -214,7 +218,7 @@ class SingleRecordRun:
         return self._call
 
     def _call(self) -> list[Any]:
-        harness, time_ms = self._harness, self._given.timestamp_ms
+        harness, time_ms = self._harness, self._request.timestamp_ms
         if time_ms is None and self._watermark_ms not in (None, NO_TIMESTAMP):
             time_ms = self._watermark_ms + 1
         batch = RecordBatch.from_rows(
@@ -223,9 +227,9 @@ class SingleRecordRun:
         before = len(harness.records)
         try:
             batch = batch.with_keys([self._key]) if self._keyed else batch
-            harness.process_batch(batch, self._given.input_index)
+            harness.process_batch(batch, self._request.input_index)
             if self._has_windows:
-                return self._of_windows()
+                return self._fire_windows()
             if isinstance(self._blob.spec, AsyncWaitSpec):
                 harness.end_input()  # waits for the asynchronous result
         except Exception as error:  # the record is arbitrary user input
@@ -240,7 +244,7 @@ class SingleRecordRun:
                 print(printable(f"side output {tag}: {short(side_records)}"))
         return harness.records[before:]
 
-    def _of_windows(self) -> list[Any]:
+    def _fire_windows(self) -> list[Any]:
         """Return the output of the record's windows, assuming that no further record arrives.
 
         All windows of the key group fire, so results that also appear without the record are
@@ -279,7 +283,7 @@ class SingleRecordRun:
 
     def _describe_new_key(self) -> str:
         text = "  state     none: the job has no state for this key"
-        if self._given.key is not None and isinstance(self._key, int | float):
+        if self._request.key is not None and isinstance(self._key, int | float):
             return f"""{text} (parsed as a number; for a string, use --key '"{self._key}"')"""
         return text
 

@@ -9,8 +9,8 @@ from typing import Any, Final
 import click
 
 from flowyarn.client.failed_calls import calls_of, fetch, fetch_program, find_job, find_local
-from flowyarn.client.latest_checkpoint import NO_INTERVAL_MS, kept_state
-from flowyarn.client.operations import carry_out
+from flowyarn.client.latest_checkpoint import NO_INTERVAL_MS, latest_snapshot_path
+from flowyarn.client.operations import run_operation
 from flowyarn.client.rest_client import RestClient
 from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import ClusterError, FlowyarnError, ProgramError, StateError, UsageError
@@ -20,7 +20,7 @@ from flowyarn.tools.debug.failed_jobs import directory_of, is_path, names_cluste
 from flowyarn.tools.options import ClusterOptions, YarnOptions
 from flowyarn.tools.rehearse.runner import RehearsalRunner, Version
 from flowyarn.tools.targets import cluster_client
-from flowyarn_engine.entrypoint.job_state import job_directory, last_checkpoint, steady
+from flowyarn_engine.entrypoint.job_state import job_directory, last_checkpoint, stable_snapshot
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
 #: Configuration for a replay. In the second attempt, the key's state is as it was before the call.
@@ -75,24 +75,24 @@ class DebuggedJob:
         with suppress(ClusterError):  # a terminated job's program is retained if a function failed
             self.program = fetch(rest, job_id, temporary / "job")
 
-    def own_record(self, since: str | None, **given: Any) -> str:
+    def own_record(self, since: str | None, **fields: Any) -> str:
         """Return the fields of a `flowyarn.tools.debug.single_record.Given` as a dict literal.
 
         Args:
             since: The savepoint or checkpoint to read state from. None selects the job's latest.
-            given: The fields other than `savepoint` and `copy`.
+            fields: The fields other than `savepoint` and `copy`.
 
         Raises:
             FlowyarnError: If the job has no state.
         """
-        path = since or self._newest(of_now=True)
+        path = since or self._latest_state_path(trigger_checkpoint=True)
         if not path:
             raise StateError(
                 "cannot read the job's state because it has no checkpoint",
                 hint="specify a savepoint with --fromSavepoint; a job that runs with "
                 "execution.checkpointing.interval retains its last checkpoint when it fails",
             )
-        return repr({**given, "savepoint": absolute(path), "copy": str(self._temporary / "state")})
+        return repr({**fields, "savepoint": absolute(path), "copy": str(self._temporary / "state")})
 
     def replay(self, version: Version, since: str | None, allowed: tuple[str, ...]) -> Path | None:
         """Replay the input with sinks disabled, up to its current end or until a function fails.
@@ -107,10 +107,10 @@ class DebuggedJob:
         Raises:
             ProgramError: If the replay failed for a reason other than a failed call.
         """
-        path = since or self._newest(of_now=False)
+        path = since or self._latest_state_path(trigger_checkpoint=False)
         savepoint, origin = "", "the beginning (the job has no checkpoint)"
         if path:
-            savepoint, origin = steady(path, self._temporary / "state")
+            savepoint, origin = stable_snapshot(path, self._temporary / "state")
         click.echo(printable(f"Replaying from {origin} with sinks disabled ..."))
         runs = self._temporary / "run"
         runner = RehearsalRunner(
@@ -129,12 +129,12 @@ class DebuggedJob:
                 return calls.parent
         raise ProgramError("the replay failed", detail=failure)
 
-    def _newest(self, *, of_now: bool) -> str | None:
+    def _latest_state_path(self, *, trigger_checkpoint: bool) -> str | None:
         """Return the path of the job's latest state, falling back to its initial savepoint.
 
         Args:
-            of_now: Whether to trigger a checkpoint if the job is running and has no periodic
-                checkpoints or has not completed any yet.
+            trigger_checkpoint: Whether to trigger a checkpoint if the job is running and has no
+                periodic checkpoints or has not completed any yet.
         """
         if self._job is not None and is_path(self._job):
             return self._job
@@ -146,12 +146,12 @@ class DebuggedJob:
         checkpoints = f"{self._path}/checkpoints"
         latest = self._rest.get(checkpoints)["latest"]
         if self._status.is_terminal_state():
-            return kept_state(self._status, latest) or graph.savepoint_path
-        if of_now and self._status is JobStatus.RUNNING:
+            return latest_snapshot_path(self._status, latest) or graph.savepoint_path
+        if trigger_checkpoint and self._status is JobStatus.RUNNING:
             interval_ms = self._rest.get(f"{checkpoints}/config")["interval"]
             if interval_ms == NO_INTERVAL_MS or not latest["completed"]:
-                carry_out(self._rest, checkpoints, {})
+                run_operation(self._rest, checkpoints, {})
                 latest = self._rest.get(checkpoints)["latest"]
-        last = kept_state(self._status, {**latest, "savepoint": None})
+        last = latest_snapshot_path(self._status, {**latest, "savepoint": None})
         # Return the job's directory, because the checkpoint may be deleted before it is read.
         return job_directory(last) if last else graph.savepoint_path

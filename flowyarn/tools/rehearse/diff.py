@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final
 
-from flowyarn.records.literals import read_literals, shown
+from flowyarn.records.literals import format_literals, read_literals
 
 #: Maximum number of differences to show, and of rows per difference.
 SHOWN_MAX: Final = 10
@@ -33,9 +33,9 @@ class Differences:
     Attributes:
         same: The number of unchanged rows.
         noise: The number of rows that differ between the two runs of the old version.
-        gone: The removed rows in order, grouped by key.
-        came: The added rows in order, grouped by key.
-        met: The key fields that were found in at least one row.
+        removed: The removed rows in order, grouped by key.
+        added: The added rows in order, grouped by key.
+        seen_fields: The key fields that were found in at least one row.
     """
 
     def __init__(self, runs: Sequence[Iterable[str]], by: Sequence[str] = ()) -> None:
@@ -43,16 +43,16 @@ class Differences:
         always, ever = first & second, first | second
         noise = ever - always
         self._by = by
-        self.met: set[str] = set()
+        self.seen_fields: set[str] = set()
         self.same = (always & new).total()
         self.noise = noise.total()
         noisy = {self._key(row) for row in noise} if by else set()
-        self.gone = self._grouped(always - new, noisy)
-        self.came = self._grouped(new - ever, noisy)
+        self.removed = self._grouped(always - new, noisy)
+        self.added = self._grouped(new - ever, noisy)
 
     def __bool__(self) -> bool:
         """Return whether there are differences other than noise."""
-        return bool(self.gone or self.came)
+        return bool(self.removed or self.added)
 
     def _grouped(self, rows: Counter[str], noisy: set[_Key]) -> dict[_Key, list[str]]:
         groups: dict[_Key, list[str]] = {}
@@ -79,18 +79,18 @@ class Differences:
             row = {str(index): value for index, value in enumerate(row)}
         if not isinstance(row, dict) or name not in row:
             return None
-        self.met.add(name)
+        self.seen_fields.add(name)
         return repr(row[name])
 
     # ---------------------------------------------------------------------------------- formatting
 
     def describe(self, sink: str) -> Iterator[str]:
         """Yield a summary line with the counts, followed by the differences."""
-        removed, added = (sum(map(len, rows.values())) for rows in (self.gone, self.came))
+        removed, added = (sum(map(len, rows.values())) for rows in (self.removed, self.added))
         changed = 0
         if self._by:
             changed = sum(
-                min(len(old), len(self.came.get(key, ()))) for key, old in self.gone.items()
+                min(len(old), len(self.added.get(key, ()))) for key, old in self.removed.items()
             )
         yield (
             f"{sink}: {self.same:,} rows unchanged, {changed:,} changed, {removed - changed:,} "
@@ -100,18 +100,20 @@ class Differences:
             yield f"  {self.noise:,} rows differ between two runs of the old version" + (
                 "" if self._by else ": use --key FIELDS to distinguish them from changes"
             )
-        keys = [*self.gone, *(key for key in self.came if key not in self.gone)]
+        keys = [*self.removed, *(key for key in self.added if key not in self.removed)]
         for key in keys[:SHOWN_MAX]:
-            old, new = self.gone.get(key, []), self.came.get(key, [])
+            old, new = self.removed.get(key, []), self.added.get(key, [])
             if self._by:
                 named = [pair for pair in zip(self._by, key, strict=True) if pair[1] is not None]
                 if named:  # a sink's rows may lack key fields that other sinks have
-                    labels = (f"{name} {shown(read_literals(value))}" for name, value in named)
+                    labels = (
+                        f"{name} {format_literals(read_literals(value))}" for name, value in named
+                    )
                     yield "  " + ", ".join(labels)
             for sign, rows in (("-", old), ("+", new)):
                 max_rows = ROWS_SHOWN_MAX if self._by else SHOWN_MAX
                 for row in islice(rows, max_rows):
-                    yield f"    {sign} {shown(read_literals(row))}"
+                    yield f"    {sign} {format_literals(read_literals(row))}"
                 if len(rows) > max_rows:
                     yield f"    {sign} ... {len(rows) - max_rows:,} more"
         if len(keys) > SHOWN_MAX:

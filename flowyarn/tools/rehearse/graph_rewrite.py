@@ -28,7 +28,7 @@ from flowyarn.datastream.operator_specs import (
 )
 from flowyarn.errors import ProgramError
 from flowyarn.io.base import Sink, SinkWriter, SinkWriterContext
-from flowyarn.io.filesystems import create_anew, join, write_all
+from flowyarn.io.filesystems import join, recreate, write_all
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.literals import plain
 from flowyarn.system.cloudpickle_io import dumps, loads
@@ -42,12 +42,12 @@ from flowyarn_engine.graph.rehearsal import REHEARSED, RehearsalConfig
 
 #: Options to remove. With them, the rehearsal would leave data behind or `flow apply` would mistake
 #: it for the real job.
-_NOT_HERE: Final = (
+_EXCLUDED_OPTIONS: Final = (
     *(options.CHECKPOINT_INTERVAL.key, options.CHECKPOINT_DIR.key, options.SAVEPOINT_DIR.key),
     *(options.RECOVERY_PATH.key, APPLIED),
 )
 #: Options that refer to directories on the cluster's machines.
-_OF_THE_CLUSTER: Final = (options.ROCKSDB_LOCAL_DIR.key, options.TMP_DIRS.key)
+_CLUSTER_PATH_OPTIONS: Final = (options.ROCKSDB_LOCAL_DIR.key, options.TMP_DIRS.key)
 #: The operator kind of the replacement sinks. No savepoint contains state for this kind.
 _KIND: Final = "RehearsedSink"
 #: Operator kinds whose records leave the job. Includes `_KIND`, so that a failed rehearsal can be
@@ -58,14 +58,14 @@ _SINKS: Final = frozenset(
 ) | {_KIND}
 #: The uid of a query's sink. It contains the table name, whereas the sink is named after its
 #: connector.
-_OF_TABLE: Final = re.compile(r"Sink-(.+)-[0-9a-f]{16}-\d+")
+_TABLE_SINK_UID: Final = re.compile(r"Sink-(.+)-[0-9a-f]{16}-\d+")
 
 
 class RehearsedJob:
     """Rewriter that turns a real job into a rehearsal job.
 
     Args:
-        trial: The specification of the run.
+        rehearsal: The specification of the run.
         graph: The graph of the real job, which is modified in place.
         load_blob: A function that returns one of the job's blobs by digest.
         ends: The end positions of the input. See `Source.bounded_replay`.
@@ -73,12 +73,12 @@ class RehearsedJob:
 
     def __init__(
         self,
-        trial: RehearsalSpec,
+        rehearsal: RehearsalSpec,
         graph: JobGraph,
         load_blob: Callable[[str], bytes],
         ends: dict[str, Any],
     ) -> None:
-        self._trial = trial
+        self._rehearsal = rehearsal
         self._graph = graph
         self._ends = ends
         self._blobs = {digest: load_blob(digest) for digest in graph.blobs}
@@ -93,25 +93,25 @@ class RehearsedJob:
             ProgramError: If a source cannot be replayed.
             StateError: If the savepoint contains state that the job does not restore.
         """
-        graph, spec = self._graph, self._trial
+        graph, spec = self._graph, self._rehearsal
         graph.job_id = random_id()
         # Commands look up jobs by name and must not confuse this job with the real job.
         graph.name = f"{graph.name} (rehearsal: {spec.name})"
-        for key in _NOT_HERE:
+        for key in _EXCLUDED_OPTIONS:
             graph.configuration.pop(key, None)
         config = RehearsalConfig(directory=spec.directory, allowed=spec.allowed)
         graph.configuration[REHEARSED] = msgspec.json.encode(config).decode()
         graph.configuration.update({options.RESTART_STRATEGY.key: "none", **spec.options})
         graph.cancel_on_client_exit = bool(spec.job_file)
-        self._begin_with(spec.savepoint)
+        self._set_savepoint(spec.savepoint)
         if not spec.job_file:
             self._fit_into_this_process()
         for vertex in graph.vertices:
-            self._change(vertex)
+            self._rewrite_vertex(vertex)
         graph.blobs[:] = sorted(self._blobs)
         return BuiltJob(graph=graph, blobs=self._blobs, collect_ids={})
 
-    def _begin_with(self, savepoint: str) -> None:
+    def _set_savepoint(self, savepoint: str) -> None:
         graph = self._graph
         graph.savepoint_path = savepoint
         if savepoint:
@@ -125,13 +125,13 @@ class RehearsedJob:
         # The process already runs in the job's environment.
         for name in ("python_files", "requirements", "python_executable"):
             graph.environment.ClearField(name)
-        for key in _OF_THE_CLUSTER:
+        for key in _CLUSTER_PATH_OPTIONS:
             graph.configuration.pop(key, None)
         for vertex in graph.vertices:
             vertex.parallelism = 1
             vertex.slot_sharing_group = "default"
 
-    def _change(self, vertex: JobVertex) -> None:
+    def _rewrite_vertex(self, vertex: JobVertex) -> None:
         """Make the vertex's source bounded and replace its sinks with file sinks."""
         for index, operator in enumerate(vertex.operators):
             is_source = vertex.is_source and index == 0
@@ -144,19 +144,19 @@ class RehearsedJob:
                 spec = replace(blob.spec, source=blob.spec.source.bounded_replay(self._ends))
                 changed = replace(blob, spec=spec)
             else:
-                changed = replace(blob, spec=SinkSpec(sink=self._rows_of(operator)))
+                changed = replace(blob, spec=SinkSpec(sink=self._replacement_sink(operator)))
                 operator.kind, operator.has_coordinator = _KIND, False
             data = dumps(changed, f'operator "{operator.name}"')
             operator.blob = hashlib.sha256(data).hexdigest()
             self._blobs[operator.blob] = data
 
-    def _rows_of(self, sink: OperatorDescriptor) -> Rows:
+    def _replacement_sink(self, sink: OperatorDescriptor) -> Rows:
         """Return the file sink that replaces `sink`. Duplicate names are numbered in order."""
-        table = _OF_TABLE.fullmatch(sink.uid)
+        table = _TABLE_SINK_UID.fullmatch(sink.uid)
         name = re.sub("[/:]", "_", table[1] if table else sink.name.removeprefix("Sink: "))[:100]
         self._names[name] += 1
         number = f" {self._names[name]}" if self._names[name] > 1 else ""
-        return Rows(join(self._trial.directory, f"{name}{number}{ROWS_SUFFIX}"))
+        return Rows(join(self._rehearsal.directory, f"{name}{number}{ROWS_SUFFIX}"))
 
 
 class Rows(Sink):
@@ -181,7 +181,7 @@ class Rows(Sink):
 
 class _RowsWriter(SinkWriter):
     def __init__(self, path: str) -> None:
-        self._file = create_anew(path)
+        self._file = recreate(path)
 
     def write_batch(self, batch: RecordBatch, watermark: int) -> None:
         write_all(self._file, "".join([f"{plain(row)!r}\n" for row in batch.rows()]).encode())

@@ -18,7 +18,7 @@ from flowyarn.client.job import build_job
 from flowyarn.errors import FlowyarnError, ProgramError
 from flowyarn.system.error_text import describe
 from flowyarn.system.read_only import enter_read_only_mode
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.tools.deployed_program import DeployedProgram
 from flowyarn.tools.rehearse.graph_rewrite import RehearsedJob
 from flowyarn.tools.rehearse.spec import RehearsalSpec
@@ -36,26 +36,26 @@ def rehearse_pipeline(pipeline: Pipeline) -> None:
         FlowyarnError: If the job cannot be rehearsed or fails.
     """
     built = build_job(pipeline, embedded=True)
-    _rehearse(RehearsalSpec.of_this_process(), built.graph, built.blobs.__getitem__)
+    _rehearse(RehearsalSpec.from_environment(), built.graph, built.blobs.__getitem__)
 
 
-def _rehearse(trial: RehearsalSpec, graph: JobGraph, load_blob: Callable[[str], bytes]) -> None:
+def _rehearse(spec: RehearsalSpec, graph: JobGraph, load_blob: Callable[[str], bytes]) -> None:
     from flowyarn_engine.entrypoint.minicluster import MiniCluster
 
-    if graph.environment.archives and not trial.job_file:
+    if graph.environment.archives and not spec.job_file:
         raise ProgramError(
             "a job with archives (-pyarch) cannot be rehearsed locally",
             hint="use `flow rehearse --on-cluster`",
         )
-    ends_file = Path(trial.ends_file)
+    ends_file = Path(spec.ends_file)
     ends = json.loads(ends_file.read_text()) if ends_file.exists() else {}
-    built = RehearsedJob(trial, graph, load_blob, ends).job()
+    built = RehearsedJob(spec, graph, load_blob, ends).job()
     ends_file.write_text(json.dumps(ends))
-    if trial.job_file:
-        write_job(Path(trial.job_file), built.graph, built.blobs)
+    if spec.job_file:
+        write_job(Path(spec.job_file), built.graph, built.blobs)
         return
-    if trial.run_dir:
-        os.environ["FLOW_RUN_DIR"] = trial.run_dir
+    if spec.run_dir:
+        os.environ["FLOW_RUN_DIR"] = spec.run_dir
     cluster = MiniCluster(dict(graph.configuration))
     cluster.submit(built, attached=True).get_job_execution_result().result()
 
@@ -63,7 +63,7 @@ def _rehearse(trial: RehearsalSpec, graph: JobGraph, load_blob: Callable[[str], 
 def main() -> int:
     """Rehearse the deployed program in the directory `sys.argv[1]` and return the exit code."""
     spec = (
-        RehearsalSpec.of_this_process()
+        RehearsalSpec.from_environment()
     )  # the program's environment variables will replace those of this process
     enter_read_only_mode(spec.allowed)
     with tempfile.TemporaryDirectory(prefix="flowyarn-rehearsal-") as work_dir:
@@ -72,7 +72,7 @@ def main() -> int:
             program.enter(Path(work_dir))
             _rehearse(spec, program.graph, program.blob)
         except FlowyarnError as error:
-            say(describe(error, verbose=False))
+            print_to_stderr(describe(error, verbose=False))
             return error.exit_code
     return 0
 

@@ -54,7 +54,7 @@ def show_rows(directory: Path, by: Sequence[str]) -> bool:
         runs = [directory / run / name for run in RUNS]
         lines = [path.read_text("utf-8").splitlines() if path.exists() else [] for path in runs]
         diffs_by_sink[name.removesuffix(ROWS_SUFFIX)] = Differences(lines, by)
-    seen_fields = set().union(*(diff.met for diff in diffs_by_sink.values()))
+    seen_fields = set().union(*(diff.seen_fields for diff in diffs_by_sink.values()))
     if any(diffs_by_sink.values()) and (missing := set(by) - seen_fields):
         raise UsageError(f"--key: no row has a field named {', '.join(sorted(missing))}")
     for sink, differences in diffs_by_sink.items():

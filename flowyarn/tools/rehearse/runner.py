@@ -46,7 +46,7 @@ Version = ProgramOptions | Path
 #: The file in a run's directory that receives the output of the child process.
 _LOG_FILE: Final = "log"
 #: Interval in seconds for polling what a job on the cluster is waiting for.
-_LOOK_S: Final = 3.0
+_POLL_INTERVAL_S: Final = 3.0
 #: Timeout in seconds for canceling a job on the cluster after Ctrl-C.
 _CANCEL_S: Final = 30.0
 
@@ -122,17 +122,17 @@ class RehearsalRunner:
         run = self._on_cluster if self.shared else self._in_child
         with _environment({REHEARSAL_VARIABLE: "1"}):
             failure = run(version, spec, directory)
-        reports = _take_notes(directory)
-        _report_refusals(reports)
+        reports = _collect_reports(directory)
+        _raise_if_blocked(reports)
         if failure is None and not reports:
             failure = "the program did not start a job"
         return RehearsalResult(failure, reports)
 
-    def _in_child(self, version: Version, trial: RehearsalSpec, directory: Path) -> str | None:
+    def _in_child(self, version: Version, spec: RehearsalSpec, directory: Path) -> str | None:
         """Run the rehearsal's child process. Return its output if it fails, otherwise None."""
         # A fixed hash seed keeps the iteration order of sets the same in all runs.
         variables = {
-            REHEARSAL_SPEC_VARIABLE: msgspec.json.encode(trial).decode(),
+            REHEARSAL_SPEC_VARIABLE: msgspec.json.encode(spec).decode(),
             "PYTHONHASHSEED": "0",
         }
         log = directory / _LOG_FILE
@@ -151,7 +151,7 @@ class RehearsalRunner:
                 code = launch(version, local, self.yarn, plan_only="text", allowed=self.allowed)
         return log.read_text(errors="replace").strip() if code else None
 
-    def _on_cluster(self, version: Version, trial: RehearsalSpec, directory: Path) -> str | None:
+    def _on_cluster(self, version: Version, spec: RehearsalSpec, directory: Path) -> str | None:
         """Run the job on the cluster and download its output. Return the error if it fails."""
         with (
             tempfile.TemporaryDirectory(prefix="flowyarn-rehearse-") as temporary,
@@ -161,11 +161,11 @@ class RehearsalRunner:
             if not isinstance(version, Path):
                 build_submission(version, self.cluster, self.yarn, real, self.allowed)
                 version = unpack(real.read_bytes(), Path(temporary, "program"))
-            trial = msgspec.structs.replace(trial, directory=shared.path, job_file=str(changed))
-            failure = self._in_child(version, trial, directory)
+            spec = msgspec.structs.replace(spec, directory=shared.path, job_file=str(changed))
+            failure = self._in_child(version, spec, directory)
             if failure is None:
-                failure = self._submit(trial.name, changed)
-                shared.bring(directory)
+                failure = self._submit(spec.name, changed)
+                shared.download(directory)
                 _join_rows(directory)
         return failure
 
@@ -176,7 +176,7 @@ class RehearsalRunner:
         rest.submit(graph.SerializeToString(), blobs)
         job = RestJobClient(rest, graph.job_id)
         interval = Configuration(dict(graph.configuration)).get(CLIENT_HEARTBEAT_INTERVAL)
-        job.stay_in_touch(interval.to_seconds())
+        job.start_heartbeats(interval.to_seconds())
         click.echo(f"{name}: submitted job {graph.job_id} to the cluster ...")
         end = job.get_job_execution_result()
         try:
@@ -202,7 +202,7 @@ def _wait(job: RestJobClient, end: CompletableFuture[JobExecutionResult]) -> Non
     last_message = ""
     while True:
         with suppress(TimeoutError):
-            end.result(_LOOK_S)
+            end.result(_POLL_INTERVAL_S)
             return
         with suppress(ClusterUnreachableError):  # `end` fails if the JobManager stays unreachable
             waiting = job.progress().waiting
@@ -211,7 +211,7 @@ def _wait(job: RestJobClient, end: CompletableFuture[JobExecutionResult]) -> Non
             last_message = waiting
 
 
-def _take_notes(directory: Path) -> list[RehearsalReport]:
+def _collect_reports(directory: Path) -> list[RehearsalReport]:
     """Read the reports of a run's subtasks and delete their files."""
     reports = []
     for path in directory.glob(f"*{NOTES_SUFFIX}"):
@@ -221,7 +221,7 @@ def _take_notes(directory: Path) -> list[RehearsalReport]:
     return reports
 
 
-def _report_refusals(notes: Sequence[RehearsalReport]) -> None:
+def _raise_if_blocked(notes: Sequence[RehearsalReport]) -> None:
     """Report blocked access attempts, even if the user function caught the error.
 
     Raises:

@@ -40,6 +40,6 @@ class RehearsalSpec(msgspec.Struct, frozen=True, kw_only=True):
     run_dir: str = ""
 
     @classmethod
-    def of_this_process(cls) -> RehearsalSpec:
+    def from_environment(cls) -> RehearsalSpec:
         """Return the specification from this process's environment."""
         return msgspec.json.decode(os.environ[REHEARSAL_SPEC_VARIABLE], type=cls)

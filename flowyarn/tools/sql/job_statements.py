@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime
 
-from flowyarn.client.operations import carry_out
+from flowyarn.client.operations import run_operation
 from flowyarn.client.rest_client import RestClient
 from flowyarn.table import TableResult
 from flowyarn.table.sql.nodes import StopJob
@@ -19,7 +19,7 @@ def show_jobs(cluster: RestClient) -> TableResult:
     for job in cluster.get("/jobs/overview")["jobs"]:
         start = datetime.datetime.fromtimestamp(job["start-time"] / 1000)
         rows.append([job["jid"], job["name"], job["state"], f"{start:%Y-%m-%dT%H:%M:%S}"])
-    return TableResult.of_texts(JOB_COLUMNS, rows)
+    return TableResult.of_strings(JOB_COLUMNS, rows)
 
 
 def stop_job(cluster: RestClient, node: StopJob, directory: str | None) -> TableResult:
@@ -35,5 +35,5 @@ def stop_job(cluster: RestClient, node: StopJob, directory: str | None) -> Table
         cluster.patch(f"{path}?mode=cancel")
         return TableResult()
     body = {"targetDirectory": directory, "drain": node.with_drain}
-    done = carry_out(cluster, f"{path}/stop", body, f"{path}/savepoints")
-    return TableResult.of_texts(["savepoint path"], [[done["location"]]])
+    done = run_operation(cluster, f"{path}/stop", body, f"{path}/savepoints")
+    return TableResult.of_strings(["savepoint path"], [[done["location"]]])

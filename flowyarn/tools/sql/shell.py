@@ -21,7 +21,7 @@ from flowyarn.errors import FlowyarnError, SqlError
 from flowyarn.formats.json.format import encode
 from flowyarn.records.data_types import DataType, DataTypes, RowType
 from flowyarn.system.error_text import describe
-from flowyarn.system.standard_streams import say
+from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.table import EnvironmentSettings, TableEnvironment, TableResult
 from flowyarn.table.functions.analytic import function_names
 from flowyarn.table.session.executor import StatementExecutor
@@ -99,21 +99,21 @@ class Shell:
 
     def _run_one(self, node: Node, source: SqlText) -> None:
         if isinstance(node, StopJob):
-            result = self._stopped(node)
-        elif isinstance(node, Show) and node.what == "JOBS":
-            result = self._jobs_shown()
+            result = self._stop_job(node)
+        elif isinstance(node, Show) and node.subject == "JOBS":
+            result = self._show_jobs()
         else:
             result = self._statements.run(node, source)
         self._show(node, result)
 
-    def _jobs_shown(self) -> TableResult:
+    def _show_jobs(self) -> TableResult:
         """Return the result of SHOW JOBS. An embedded shell lists only the jobs that it started."""
         if self._is_embedded:
             rows = [(str(job.get_job_id()), "", _state(job).name, "") for job in self._jobs]
-            return TableResult.of_texts(JOB_COLUMNS, rows)
+            return TableResult.of_strings(JOB_COLUMNS, rows)
         return show_jobs(self._cluster())
 
-    def _stopped(self, node: StopJob) -> TableResult:
+    def _stop_job(self, node: StopJob) -> TableResult:
         directory = self._environment.get_config().get_configuration().get(options.SAVEPOINT_DIR)
         if not self._is_embedded:
             return stop_job(self._cluster(), node, directory)
@@ -124,14 +124,14 @@ class Shell:
             matches[0].cancel().result()
             return TableResult()
         savepoint = matches[0].stop_with_savepoint(node.with_drain, directory).result()
-        return TableResult.of_texts(["savepoint path"], [[savepoint]])
+        return TableResult.of_strings(["savepoint path"], [[savepoint]])
 
     def _show(self, node: Node, result: TableResult) -> None:
         client = result.get_job_client()
         if isinstance(node, Insert | StatementSet) or (client and not result.fields):
             assert client is not None, "an INSERT always starts a job"
             self._jobs.append(client)
-            say(f"Job ID: {client.get_job_id()}")
+            print_to_stderr(f"Job ID: {client.get_job_id()}")
         elif self._as_json and not result.is_text:
             with result.collect() as rows:
                 for line in _json_lines(result, rows):
@@ -152,7 +152,7 @@ class Shell:
         """Read and execute statements until the end of input, and return the exit code."""
         is_terminal = sys.stdin.isatty()
         if is_terminal:
-            self._edit_lines()
+            self._enable_readline()
             click.echo("flowyarn SQL. Type `help;` for help, or press Ctrl-D to exit.")
         for text in _statements_of(_lines(is_terminal)):
             if text.strip(" \t\n;").lower() in ("quit", "exit"):
@@ -165,17 +165,17 @@ class Shell:
             except KeyboardInterrupt:
                 click.echo()
             except FlowyarnError as error:
-                say(describe(error, verbose=self._verbose))
+                print_to_stderr(describe(error, verbose=self._verbose))
                 if not is_terminal:
                     return error.exit_code
-            self._tell_failures()
+            self._report_failures()
         if not is_terminal:
             return self.wait()
-        self._tell_failures()
+        self._report_failures()
         running = [client for client in self._jobs if not _state(client).is_terminal_state()]
         if self._is_embedded and running:
             count = len(running)
-            say(
+            print_to_stderr(
                 f"canceling this shell's jobs: {count} (use a cluster, -m host:port, to keep "
                 "jobs running)"
             )
@@ -183,16 +183,16 @@ class Shell:
                 job.cancel().result()
         return 0
 
-    def _tell_failures(self) -> None:
+    def _report_failures(self) -> None:
         """Print the error of each failed background job once."""
         for job in [client for client in self._jobs if _state(client) is JobStatus.FAILED]:
             self._jobs.remove(job)
             try:
                 job.get_job_execution_result().result()
             except FlowyarnError as error:
-                say(describe(error, verbose=self._verbose))
+                print_to_stderr(describe(error, verbose=self._verbose))
 
-    def _edit_lines(self) -> None:
+    def _enable_readline(self) -> None:
         """Enable history and tab completion if `readline` is available."""
         try:
             import atexit
@@ -207,12 +207,12 @@ class Shell:
         readline.set_completer(self._completion)
         readline.parse_and_bind("tab: complete")
 
-    def _completion(self, begun: str, number: int) -> str | None:
+    def _completion(self, prefix: str, number: int) -> str | None:
         """Return the completion with index `number` for a prefix, or None if there are no more."""
         names = [*self._environment.list_tables(), *self._environment.list_user_defined_functions()]
         words = [*RESERVED, *function_names()]
-        matches = [name for name in names if name.startswith(begun)]
-        matches += [word for word in sorted(words) if begun and word.startswith(begun.upper())]
+        matches = [name for name in names if name.startswith(prefix)]
+        matches += [word for word in sorted(words) if prefix and word.startswith(prefix.upper())]
         return matches[number] if number < len(matches) else None
 
 
@@ -249,14 +249,14 @@ def _statements_of(lines: Iterable[str]) -> Iterator[str]:
             statement = ""
             continue
         statement += line
-        if line.rstrip().endswith(";") and _is_whole(statement):
+        if line.rstrip().endswith(";") and _is_complete(statement):
             yield statement
             statement = ""
     if statement.strip():
         yield statement
 
 
-def _is_whole(text: str) -> bool:
+def _is_complete(text: str) -> bool:
     """Return whether all quotes and comments in `text` are closed."""
     try:
         SqlText(text).tokens()

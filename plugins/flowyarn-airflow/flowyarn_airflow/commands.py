@@ -17,7 +17,7 @@ from typing import Any
 from airflow.exceptions import AirflowException
 
 #: Terminal job states.
-OVER = ("FINISHED", "FAILED", "CANCELED", "SUSPENDED")
+TERMINAL_STATES = ("FINISHED", "FAILED", "CANCELED", "SUSPENDED")
 
 _SUBMITTED = re.compile(r"^Job has been submitted with JobID ([0-9a-f]{32})$", re.M)
 _CLUSTER = re.compile(r"^Output: flow logs (.*) [0-9a-f]{32}$", re.M)
@@ -54,7 +54,7 @@ class Job:
         """Return the Flink job status, such as "RUNNING"."""
         return state_of(call(self.command("info", "--json"), self.env))
 
-    def why(self) -> str:
+    def describe(self) -> str:
         """Return the output of `flow info`, which includes the user's traceback if the job
         failed.
         """
@@ -96,10 +96,10 @@ def call(command: Sequence[str], env: Mapping[str, str]) -> str:
         raise AirflowException(
             f"cannot run {command[0]}: {error.strerror}; set `flow` to the executable's path"
         ) from error
-    return _said(command, process.returncode, process.stdout, process.stderr)
+    return _check_output(command, process.returncode, process.stdout, process.stderr)
 
 
-async def call_without_waiting(command: Sequence[str], env: Mapping[str, str]) -> str:
+async def call_async(command: Sequence[str], env: Mapping[str, str]) -> str:
     """Run a command like `call`, without blocking the event loop."""
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(
@@ -110,10 +110,10 @@ async def call_without_waiting(command: Sequence[str], env: Mapping[str, str]) -
     except asyncio.CancelledError:
         process.kill()
         raise
-    return _said(command, process.returncode or 0, out.decode(), err.decode())
+    return _check_output(command, process.returncode or 0, out.decode(), err.decode())
 
 
-def _said(command: Sequence[str], code: int, out: str, err: str) -> str:
+def _check_output(command: Sequence[str], code: int, out: str, err: str) -> str:
     if code:
         raise AirflowException(f"{' '.join(command)} exited with code {code}:\n{err or out}")
     return out

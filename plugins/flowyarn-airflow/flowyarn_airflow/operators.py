@@ -10,11 +10,11 @@ from typing import Any
 from airflow.exceptions import AirflowException
 from airflow.sdk import BaseOperator, BaseOperatorLink
 
-from flowyarn_airflow.commands import OVER, Job, call, submitted
+from flowyarn_airflow.commands import TERMINAL_STATES, Job, call, submitted
 from flowyarn_airflow.triggers import JobTrigger
 
 #: Per-job targets. Their cluster shuts down with the job, so the result cannot be polled later.
-_OF_ONE_JOB = ("yarn-cluster", "yarn-per-job")
+_PER_JOB_TARGETS = ("yarn-cluster", "yarn-per-job")
 
 
 class JobLink(BaseOperatorLink):
@@ -78,7 +78,7 @@ class FlowRunOperator(BaseOperator):
 
     def execute(self, context: Any) -> str:
         """Submit the job, wait for it if `wait` is set, and return the job ID."""
-        is_per_job = not set(self.options).isdisjoint(_OF_ONE_JOB)
+        is_per_job = not set(self.options).isdisjoint(_PER_JOB_TARGETS)
         detached = [] if is_per_job and self.wait else ["-d"]
         command = [self.flow, "run", *detached, *self.options, self.program, *self.arguments]
         output = call(command, self.env)
@@ -93,9 +93,9 @@ class FlowRunOperator(BaseOperator):
         if self.deferrable:
             trigger = JobTrigger(job_fields, self.poll_interval, stops=self.stop_on_kill)
             self.defer(trigger=trigger, method_name="ended")
-        while (state := job.state()) not in OVER:
+        while (state := job.state()) not in TERMINAL_STATES:
             time.sleep(self.poll_interval)
-        return self.ended(context, {"job_id": job.job_id, "state": state, "why": job.why()})
+        return self.ended(context, {"job_id": job.job_id, "state": state, "why": job.describe()})
 
     def ended(self, context: Any, event: Mapping[str, str]) -> str:
         """Return the ID of a finished job, or fail the task with the job's state and traceback."""

@@ -9,7 +9,7 @@ from typing import Any
 from airflow.exceptions import AirflowException
 from airflow.sdk import BaseSensorOperator
 
-from flowyarn_airflow.commands import OVER, Job
+from flowyarn_airflow.commands import TERMINAL_STATES, Job
 from flowyarn_airflow.triggers import JobTrigger
 
 
@@ -55,8 +55,8 @@ class FlowJobSensor(BaseSensorOperator):
         """Return whether the job is in one of `states`, or raise if it ended in another state."""
         job = self._job()
         state = job.state()
-        if state in OVER and state not in self.states:
-            raise AirflowException(f"job {self.job_id} is {state}\n{job.why()}")
+        if state in TERMINAL_STATES and state not in self.states:
+            raise AirflowException(f"job {self.job_id} is {state}\n{job.describe()}")
         return state in self.states
 
     def came(self, context: Any, event: Mapping[str, str]) -> None:

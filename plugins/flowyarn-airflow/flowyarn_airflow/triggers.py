@@ -10,10 +10,10 @@ from typing import Any
 from airflow.exceptions import AirflowException
 from airflow.triggers.base import BaseTrigger, TriggerEvent
 
-from flowyarn_airflow.commands import OVER, Job, call_without_waiting, state_of
+from flowyarn_airflow.commands import TERMINAL_STATES, Job, call_async, state_of
 
 #: Consecutive failed status checks before giving up. The JobManager may be restarting.
-SILENT_MAX = 10
+MAX_POLL_FAILURES = 10
 
 
 class JobTrigger(BaseTrigger):
@@ -36,7 +36,7 @@ class JobTrigger(BaseTrigger):
         super().__init__()
         self.job = Job(**{**job, "cluster": tuple(job["cluster"])})
         self.poll_interval = poll_interval
-        self.states = states or list(OVER)
+        self.states = states or list(TERMINAL_STATES)
         self.stops = stops
 
     def serialize(self) -> tuple[str, dict[str, Any]]:
@@ -48,33 +48,34 @@ class JobTrigger(BaseTrigger):
     async def run(self) -> AsyncIterator[TriggerEvent]:
         """Poll the job and yield one event when it reaches one of `states` or ends.
 
-        After `SILENT_MAX` consecutive failed status checks, the event has the state "UNKNOWN".
+        After `MAX_POLL_FAILURES` consecutive failed status checks, the event has the state
+        "UNKNOWN".
         """
         failures = 0
         while True:
             try:
-                text = await call_without_waiting(self.job.command("info", "--json"), self.job.env)
+                text = await call_async(self.job.command("info", "--json"), self.job.env)
             except AirflowException as error:
                 failures += 1
-                if failures >= SILENT_MAX:
+                if failures >= MAX_POLL_FAILURES:
                     yield self._event("UNKNOWN", str(error))
                     return
             else:
                 failures, state = 0, state_of(text)
-                if state in self.states or state in OVER:
-                    yield self._event(state, await self._why(state))
+                if state in self.states or state in TERMINAL_STATES:
+                    yield self._event(state, await self._failure_details(state))
                     return
             await asyncio.sleep(self.poll_interval)
 
-    def _event(self, state: str, why: str) -> TriggerEvent:
-        return TriggerEvent({"job_id": self.job.job_id, "state": state, "why": why})
+    def _event(self, state: str, details: str) -> TriggerEvent:
+        return TriggerEvent({"job_id": self.job.job_id, "state": state, "why": details})
 
-    async def _why(self, state: str) -> str:
-        if state not in OVER or state == "FINISHED":
+    async def _failure_details(self, state: str) -> str:
+        if state not in TERMINAL_STATES or state == "FINISHED":
             return ""
-        return await call_without_waiting(self.job.command("info"), self.job.env)
+        return await call_async(self.job.command("info"), self.job.env)
 
     async def on_kill(self) -> None:
         """Stop the job with a savepoint if `stops` is set and a user kills the task."""
         if self.stops:
-            await call_without_waiting(self.job.command("stop"), self.job.env)
+            await call_async(self.job.command("stop"), self.job.env)

@@ -20,12 +20,14 @@ T = TypeVar("T")
 TIMEOUT_S: Final = 300.0
 
 #: Codes of transient errors, such as an overloaded server, too many parts or a Keeper outage.
-_PASSING: Final = frozenset({159, 202, 203, 209, 210, 236, 241, 242, 252, 279, 319, 999})
+_TRANSIENT_ERROR_CODES: Final = frozenset(
+    {159, 202, 203, 209, 210, 236, 241, 242, 252, 279, 319, 999}
+)
 
 _outages: Final = OutageLog(logging.getLogger(__name__))
 
 
-class RefusedError(Exception):
+class QueryRejectedError(Exception):
     """The server rejected a query.
 
     Attributes:
@@ -88,7 +90,7 @@ class ClickHouse:
             )
         if response.status != 200:
             with response:
-                raise RefusedError(response.read().decode(errors="replace").strip())
+                raise QueryRejectedError(response.read().decode(errors="replace").strip())
         return response
 
     def lines(self, query: str) -> list[str]:
@@ -114,16 +116,17 @@ class ClickHouse:
         try:
             return retry(
                 action,
-                (RefusedError, OSError),
+                (QueryRejectedError, OSError),
                 Backoff(retry_timeout_s),
                 is_transient=lambda error: (
-                    not isinstance(error, RefusedError) or error.code in _PASSING
+                    not isinstance(error, QueryRejectedError)
+                    or error.code in _TRANSIENT_ERROR_CODES
                 ),
                 on_retry=lambda error: _outages.warn(
                     "Request to ClickHouse at %s failed; retrying reason=%s", self.url, error
                 ),
             )
-        except RefusedError as error:
+        except QueryRejectedError as error:
             message = f"ClickHouse at {self.url} rejected the request"
             raise kind(message, detail=str(error)) from error
         except OSError as error:

@@ -22,7 +22,7 @@ from flowyarn_clickhouse.server import ClickHouse, literal, quoted
 
 #: Maximum number of keys per DELETE statement.
 _KEYS_MAX: Final = 1_000
-_GONE: Final = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
+_RETRACTION_KINDS: Final = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
 
 
 class ClickHouseSink(Sink):
@@ -145,7 +145,7 @@ class _KeyedWriter(_Writer):
     def write_batch(self, batch: RecordBatch, watermark: int) -> None:
         for row in batch.rows():
             key = tuple([row[index] for index in self._sink.key])
-            self._latest[key] = None if row.get_row_kind() in _GONE else tuple(row)
+            self._latest[key] = None if row.get_row_kind() in _RETRACTION_KINDS else tuple(row)
         if len(self._latest) >= self._sink.batch_rows:
             self.flush(False)
 

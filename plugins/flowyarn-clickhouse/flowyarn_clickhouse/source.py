@@ -151,7 +151,7 @@ class _PartitionReader(SplitReader[Partition]):
         self._source = source
         self._split = split
         self._rows = split.position or 0
-        self._answer: Response | None = None
+        self._response: Response | None = None
         self._batches: Any = None
 
     def fetch(self) -> Block:
@@ -171,12 +171,12 @@ class _PartitionReader(SplitReader[Partition]):
     def _next(self) -> pa.RecordBatch | None:
         try:
             if self._batches is None:
-                self._answer = self._source.server.ask(
+                self._response = self._source.server.ask(
                     self._query(),
                     output_format_arrow_string_as_string=1,
                     output_format_arrow_compression_method="none",
                 )
-                self._batches = pa.ipc.open_stream(self._answer)
+                self._batches = pa.ipc.open_stream(self._response)
             return next(self._batches, None)
         except (OSError, pa.ArrowInvalid) as error:
             self.close()
@@ -198,6 +198,6 @@ class _PartitionReader(SplitReader[Partition]):
         return f"SELECT {columns} FROM {table}{final}{where} {order}"
 
     def close(self) -> None:
-        response, self._answer, self._batches = self._answer, None, None
+        response, self._response, self._batches = self._response, None, None
         if response is not None:
             response.close()

@@ -20,7 +20,9 @@ T = TypeVar("T")
 _SELECTION_MS: Final = 5_000
 
 #: Codes of transient server errors, such as a primary election or a shutdown.
-_PASSING: Final = frozenset({6, 7, 89, 91, 189, 262, 9001, 10107, 11600, 11602, 13435, 13436})
+_TRANSIENT_ERROR_CODES: Final = frozenset(
+    {6, 7, 89, 91, 189, 262, 9001, 10107, 11600, 11602, 13435, 13436}
+)
 
 _outages: Final = OutageLog(logging.getLogger(__name__))
 
@@ -81,9 +83,9 @@ class MongoCollection:
                 action,
                 PyMongoError,
                 Backoff(retry_timeout_s),
-                is_transient=_passes,
+                is_transient=_is_transient,
                 on_retry=lambda error: _outages.warn(
-                    "Request to MongoDB failed; retrying reason=%s", _told(error)
+                    "Request to MongoDB failed; retrying reason=%s", _summarize_error(error)
                 ),
             )
         except PyMongoError as error:
@@ -91,23 +93,25 @@ class MongoCollection:
             problem = "cannot be reached" if is_down else "rejected the request"
             raise kind(
                 f"MongoDB {problem}: collection {self.database}.{self.name}",
-                detail=_told(error),
-                hint="check the URI and that the server is running" if _passes(error) else None,
+                detail=_summarize_error(error),
+                hint="check the URI and that the server is running"
+                if _is_transient(error)
+                else None,
             ) from error
 
 
-def _passes(error: PyMongoError) -> bool:
+def _is_transient(error: PyMongoError) -> bool:
     """Return whether the error is transient, so that a retry may succeed."""
     if isinstance(error, BulkWriteError):
         return bool(error.details and error.details.get("writeConcernErrors")) and not (
             error.details.get("writeErrors")
         )
     if isinstance(error, OperationFailure):
-        return error.code in _PASSING
+        return error.code in _TRANSIENT_ERROR_CODES
     return isinstance(error, ConnectionFailure)
 
 
-def _told(error: PyMongoError) -> str:
+def _summarize_error(error: PyMongoError) -> str:
     """Return a short error summary; a full bulk write error quotes all its documents."""
     if isinstance(error, BulkWriteError) and (failed := (error.details or {}).get("writeErrors")):
         return f"{len(failed)} writes failed; first error: {failed[0].get('errmsg')}"

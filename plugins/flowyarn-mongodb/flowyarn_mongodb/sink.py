@@ -16,7 +16,7 @@ from flowyarn.records.batch import RecordBatch
 from flowyarn_mongodb.server import MongoCollection
 from flowyarn_mongodb.values import to_document
 
-_GONE = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
+_RETRACTION_KINDS = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
 
 
 class MongoSink(Sink):
@@ -83,7 +83,7 @@ class _Writer(SinkWriter):
         for row in batch.rows():
             fields = {name: to_document(value) for name, value in row.as_dict().items()}
             document_id = self._id_of(fields)
-            if self._sink.key and row.get_row_kind() in _GONE:
+            if self._sink.key and row.get_row_kind() in _RETRACTION_KINDS:
                 self._changes[repr(document_id)] = DeleteOne({"_id": document_id})
             else:
                 fields.pop("_id", None)

@@ -19,8 +19,8 @@ from flowyarn.errors import ConfigurationError, InputError, OutputError
 from flowyarn.records.data_types import DataType, RowType
 
 #: SQL types that have no MongoDB equivalent.
-_UNKNOWN: Final = ("TIME", "INTERVAL_DAY_TIME", "INTERVAL_YEAR_MONTH", "MULTISET")
-_WHOLE: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
+_UNSUPPORTED_TYPES: Final = ("TIME", "INTERVAL_DAY_TIME", "INTERVAL_YEAR_MONTH", "MULTISET")
+_INTEGER_TYPES: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
 
 
 def document_reader(row_type: RowType) -> Callable[[Sequence[Mapping[str, Any]]], list[Row]]:
@@ -57,28 +57,29 @@ def document_reader(row_type: RowType) -> Callable[[Sequence[Mapping[str, Any]]]
 def _converter(data_type: DataType) -> Callable[[Any], Any]:
     """Return a function that converts a non-null document value to `data_type`."""
     name = data_type.name
-    if name in _UNKNOWN:
+    if name in _UNSUPPORTED_TYPES:
         raise ConfigurationError(f"the MongoDB connector does not support type {data_type}")
     if isinstance(data_type, RowType):
         read = document_reader(data_type)
-        return lambda value: read([_of(Mapping, value)])[0]
+        return lambda value: read([_require_type(Mapping, value)])[0]
     if name == "ARRAY":
         convert_element = _converter(data_type.parameters[0])
         return lambda value: [
-            None if element is None else convert_element(element) for element in _of(list, value)
+            None if element is None else convert_element(element)
+            for element in _require_type(list, value)
         ]
     if name == "MAP":
         convert_element = _converter(data_type.parameters[1])
         return lambda value: {
             key: None if element is None else convert_element(element)
-            for key, element in _of(Mapping, value).items()
+            for key, element in _require_type(Mapping, value).items()
         }
-    if name in _WHOLE:
+    if name in _INTEGER_TYPES:
         return _to_int
     return _SIMPLE[name]
 
 
-def _of(kind: Any, value: Any) -> Any:
+def _require_type(kind: Any, value: Any) -> Any:
     if not isinstance(value, kind):
         raise TypeError(f"expected a value of type {kind.__name__.lower()}")
     return value
@@ -122,21 +123,21 @@ def _to_text(value: Any) -> str:
 
 
 def _to_instant(value: Any) -> Instant:
-    moment: datetime.datetime = _of(datetime.datetime, value).replace(tzinfo=datetime.UTC)
+    moment: datetime.datetime = _require_type(datetime.datetime, value).replace(tzinfo=datetime.UTC)
     return Instant.of_epoch_milli(round(moment.timestamp() * 1000))
 
 
 _SIMPLE: Final[dict[str, Callable[[Any], Any]]] = {
-    "BOOLEAN": lambda value: _of(bool, value),
+    "BOOLEAN": lambda value: _require_type(bool, value),
     "FLOAT": _to_float,
     "DOUBLE": _to_float,
     "DECIMAL": _to_decimal,
     "CHAR": _to_text,
     "VARCHAR": _to_text,
-    "BINARY": lambda value: bytes(_of(bytes, value)),
-    "VARBINARY": lambda value: bytes(_of(bytes, value)),
-    "DATE": lambda value: _of(datetime.datetime, value).date(),
-    "TIMESTAMP": lambda value: _of(datetime.datetime, value),
+    "BINARY": lambda value: bytes(_require_type(bytes, value)),
+    "VARBINARY": lambda value: bytes(_require_type(bytes, value)),
+    "DATE": lambda value: _require_type(datetime.datetime, value).date(),
+    "TIMESTAMP": lambda value: _require_type(datetime.datetime, value),
     "TIMESTAMP_LTZ": _to_instant,
 }
 

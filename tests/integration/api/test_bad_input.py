@@ -37,7 +37,7 @@ class Ended:
     out: str
     err: str
 
-    def told(self, *parts: str, code: int = 1) -> str:
+    def assert_error(self, *parts: str, code: int = 1) -> str:
         """Assert that the command failed with `code` and printed `parts`. Return the primary
         line.
         """
@@ -146,17 +146,19 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Commands]:
 
 
 def test_missing_program_is_reported(run: Commands) -> None:
-    assert run.flow("run", "nope.py").told("Hint: ") == "error: program not found: nope.py"
+    assert run.flow("run", "nope.py").assert_error("Hint: ") == "error: program not found: nope.py"
 
 
 def test_missing_or_invalid_entry_point_is_reported(run: Commands) -> None:
     run.write("app/jobs.py", "def main(): pass\nclass Job: pass\n")
-    run.flow("run", "app").told("has no entry point", "contains: jobs", "Hint: ")
-    run.flow("run", "-c", "nope:main", "app").told("no module nope", "modules: jobs", "Hint: ")
-    run.flow("run", "-c", "jobs:nope", "app").told(
+    run.flow("run", "app").assert_error("has no entry point", "contains: jobs", "Hint: ")
+    run.flow("run", "-c", "nope:main", "app").assert_error(
+        "no module nope", "modules: jobs", "Hint: "
+    )
+    run.flow("run", "-c", "jobs:nope", "app").assert_error(
         "has no attribute nope", "it defines: Job, main", "Hint: "
     )
-    run.flow("run", "-c", "jobs:Job", "app").told("Job has no method main", "Hint: ")
+    run.flow("run", "-c", "jobs:Job", "app").assert_error("Job has no method main", "Hint: ")
 
 
 @pytest.mark.parametrize(
@@ -172,7 +174,7 @@ def test_missing_or_invalid_entry_point_is_reported(run: Commands) -> None:
     ],
 )
 def test_usage_errors_exit_with_code_2(run: Commands, line: str, parts: list[str]) -> None:
-    run.flow(*line.split()).told(*parts, code=2)
+    run.flow(*line.split()).assert_error(*parts, code=2)
 
 
 def test_unknown_unsupported_and_invalid_config_options_are_reported(run: Commands) -> None:
@@ -185,16 +187,18 @@ def test_unknown_unsupported_and_invalid_config_options_are_reported(run: Comman
     )
     known = "state.backend.rocksdb.memory.managed"
     done = run.job(text, "-t", "local", "-D", f"{known}=true")
-    done.told(f"{known} is a Flink option", "Hint: ")
-    run.job(text, "-t", "local", "-D", "parallelism.default=many").told("'many'", "Hint: ")
+    done.assert_error(f"{known} is a Flink option", "Hint: ")
+    run.job(text, "-t", "local", "-D", "parallelism.default=many").assert_error("'many'", "Hint: ")
 
 
 def test_unreachable_job_manager_is_reported(run: Commands) -> None:
     where = f"127.0.0.1:{free_port()}"
     done = run.job("env.from_collection([1]).print()\nenv.execute()", "-m", where)
-    done.told(f"the JobManager at {where} cannot be reached", "connection refused", "Hint: ")
-    run.flow("list", "-m", where).told("cannot be reached")
-    run.flow("list").told("no cluster is specified, and none is running", "Hint: ")
+    done.assert_error(
+        f"the JobManager at {where} cannot be reached", "connection refused", "Hint: "
+    )
+    run.flow("list", "-m", where).assert_error("cannot be reached")
+    run.flow("list").assert_error("no cluster is specified, and none is running", "Hint: ")
 
 
 def test_ports_in_use_are_reported(cluster: Commands, run: Commands) -> None:
@@ -215,7 +219,7 @@ def test_ports_in_use_are_reported(cluster: Commands, run: Commands) -> None:
 def test_parallelism_exceeding_slots_is_reported(cluster: Commands) -> None:
     text = "env.from_collection([1]).rebalance().map(lambda n: n).print()\nenv.execute()"
     done = cluster.job(text, "-p", "5")
-    done.told("asked for 5 slots, 2 free", "waited 1 s (slot.request.timeout)", "Hint: ")
+    done.assert_error("asked for 5 slots, 2 free", "waited 1 s (slot.request.timeout)", "Hint: ")
 
 
 # ------------------------------------------------------------------------------ the program
@@ -223,7 +227,7 @@ def test_parallelism_exceeding_slots_is_reported(cluster: Commands) -> None:
 
 def test_programs_that_exit_without_job_are_reported(run: Commands) -> None:
     run.write("nothing.py", "x = 1\n")
-    run.flow("run", "nothing.py").told("never called execute()", "Hint: ")
+    run.flow("run", "nothing.py").assert_error("never called execute()", "Hint: ")
     run.write("exits.py", "import sys\nsys.exit(3)\n")
     done = run.flow("run", "exits.py")
     assert (done.code, done.err) == (3, "")
@@ -282,9 +286,9 @@ def test_unpicklable_function_error_names_captured_object(run: Commands, case: s
     text, parts = CAPTURED[case]
     text = textwrap.dedent(text) + "env.execute()\n"
     done = run.job(text, "-t", "local")
-    assert "cannot be pickled" in done.told(*parts, "Hint: create objects such as")
+    assert "cannot be pickled" in done.assert_error(*parts, "Hint: create objects such as")
     by_itself = run(sys.executable, "job.py")
-    by_itself.told(*parts)
+    by_itself.assert_error(*parts)
     assert by_itself.out == ""
 
 
@@ -296,7 +300,7 @@ def test_record_not_matching_declared_type_is_reported(run: Commands, parallelis
     env.execute()
     """
     done = run.job(text, "-t", "local", "-p", parallelism)
-    done.told("operator 'Names'", "'n1' (str) is not of type Integer", "Hint: ")
+    done.assert_error("operator 'Names'", "'n1' (str) is not of type Integer", "Hint: ")
     assert not (run.directory / "out.txt").is_file()
 
 
@@ -315,7 +319,7 @@ env.execute()
 def test_corrupt_csv_line_is_reported(run: Commands, parallelism: str) -> None:
     run.write("bad.csv", "a,1\nb,2\nc,x\nd,4\n")
     done = run.job(CSV, "-t", "local", "-p", parallelism)
-    primary = done.told("line: c,x", "expected: k: String, v: Long", "Hint: ")
+    primary = done.assert_error("line: c,x", "expected: k: String, v: Long", "Hint: ")
     assert "bad.csv: line 3" in primary
     assert "Traceback" not in done.err
 
@@ -323,7 +327,7 @@ def test_corrupt_csv_line_is_reported(run: Commands, parallelism: str) -> None:
 @pytest.mark.parametrize("what", ["file.txt", "directory/"])
 def test_missing_input_path_is_reported(run: Commands, what: str) -> None:
     done = run.job(f"env.read_text_file({what!r}).print()\nenv.execute()", "-t", "local")
-    primary = done.told("Hint: ")
+    primary = done.assert_error("Hint: ")
     assert what.rstrip("/") in primary and "does not exist" in primary
     assert "Traceback" not in done.err
 
@@ -332,7 +336,7 @@ def test_missing_input_path_is_reported(run: Commands, what: str) -> None:
 def test_unwritable_output_path_is_reported(run: Commands, parallelism: str) -> None:
     text = "env.from_collection([1, 2]).write_as_text('/proc/nope/out')\nenv.execute()"
     done = run.job(text, "-t", "local", "-p", parallelism)
-    assert "/proc/nope" in done.told("Hint: ") and "inprogress" not in done.err
+    assert "/proc/nope" in done.assert_error("Hint: ") and "inprogress" not in done.err
     assert "Traceback" not in done.err
 
 
@@ -391,7 +395,7 @@ PLACES = ["map", "filter", "flat_map", "reduce", "key", "source", "open", "sink"
 def check_raised(run: Commands, place: str, *options: str) -> None:
     run.write("job.py", BEGIN + RAISING)
     done = run.flow("run", *options, "job.py", place)
-    primary = done.told(f'job.py", line {LINE}, in boom', "in operator ")
+    primary = done.assert_error(f'job.py", line {LINE}, in boom', "in operator ")
     assert done.err.startswith("Traceback (most recent call last):\n")
     assert primary.endswith(f": ValueError: boom in {place}")
     out = run.directory / "out"
@@ -421,14 +425,14 @@ def test_user_function_error_is_reported_from_local_slots(run: Commands, place: 
 
 def test_stop_iteration_in_user_function_fails_job(run: Commands) -> None:
     run.write("job.py", BEGIN + RAISING)
-    primary = run.flow("run", "-t", "local", "job.py", "stop").told("in operator Map")
+    primary = run.flow("run", "-t", "local", "job.py", "stop").assert_error("in operator Map")
     assert primary.endswith("StopIteration")
 
 
 def test_program_run_directly_with_python_reports_same_error(run: Commands) -> None:
     run.write("job.py", BEGIN + RAISING)
     done = run(sys.executable, "job.py", "map")
-    assert done.told(f'job.py", line {LINE}, in boom').endswith("ValueError: boom in map")
+    assert done.assert_error(f'job.py", line {LINE}, in boom').endswith("ValueError: boom in map")
 
 
 def test_verbose_includes_internal_frames(run: Commands) -> None:
@@ -463,5 +467,5 @@ def test_unshipped_module_is_named_in_error(cluster: Commands) -> None:
     env.execute()
     """
     done = cluster.job(text)
-    primary = done.told("Hint: ", "-pyfs")
+    primary = done.assert_error("Hint: ", "-pyfs")
     assert primary.endswith("ModuleNotFoundError: No module named 'beside'")

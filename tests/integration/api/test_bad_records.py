@@ -49,7 +49,7 @@ def keyed(key: Callable[[Any], Any], parallelism: int) -> DataStream:
     return records(parallelism).key_by(key).reduce(lambda one, other: (one[0], one[1] + other[1]))
 
 
-def check_told(stream: DataStream, *parts: str) -> None:
+def assert_job_fails_with(stream: DataStream, *parts: str) -> None:
     with pytest.raises(JobFailedError) as raised:
         list(stream.execute_and_collect())
     text = str(raised.value)
@@ -64,10 +64,14 @@ def test_event_time_operators_reject_records_without_timestamps() -> None:
     plain = records().key_by(lambda record: record[0])
     parts = ("without timestamp", "the record: ('a', 1)", "in operator ", "Hint: ")
     windows = plain.window(TEN_MS)
-    check_told(windows.reduce(lambda one, other: one), "TumblingEventTimeWindows", *parts)
+    assert_job_fails_with(
+        windows.reduce(lambda one, other: one), "TumblingEventTimeWindows", *parts
+    )
     joined = plain.interval_join(records().key_by(lambda record: record[0]))
     between = joined.between(Time.milliseconds(-1), Time.milliseconds(1))
-    check_told(between.process(lambda left, right, context: [left]), "an interval join", *parts)
+    assert_job_fails_with(
+        between.process(lambda left, right, context: [left]), "an interval join", *parts
+    )
 
 
 @pytest.mark.parametrize("wrong", [None, "now", 2**63, -(2**63) - 1, float("inf")])
@@ -78,7 +82,7 @@ def test_invalid_timestamp_is_rejected(wrong: Any) -> None:
         "the record: ('b', 2)",
         "in operator ",
     )
-    check_told(windows.reduce(lambda one, other: one), *parts)
+    assert_job_fails_with(windows.reduce(lambda one, other: one), *parts)
 
 
 @pytest.mark.parametrize("begin", [-15, -(2**63), 2**63 - 5])
@@ -100,7 +104,7 @@ def test_unsupported_key_types_are_rejected(parallelism: int) -> None:
         (lambda record: Row([1]), "contains a mutable value"),
     ):
         parts = (what, "the record: ('a', 1)", "in operator ", "Hint: ")
-        check_told(keyed(key, parallelism), *parts)
+        assert_job_fails_with(keyed(key, parallelism), *parts)
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
@@ -114,7 +118,7 @@ def test_lists_and_none_can_be_keys(parallelism: int, make: Callable[[Any], Any]
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_key_selector_error_names_record(parallelism: int) -> None:
     parts = ("ZeroDivisionError", "in operator ", "called with record=('b', 2)")
-    check_told(keyed(lambda record: 1 / (record[1] - 2), parallelism), *parts)
+    assert_job_fails_with(keyed(lambda record: 1 / (record[1] - 2), parallelism), *parts)
 
 
 # ---------------------------------------------------------------------------- functions, state
@@ -133,11 +137,17 @@ class BrokenProcess(KeyedProcessFunction):
 def test_function_error_includes_call_arguments() -> None:
     windows = timed().window(TEN_MS)
     called = "called with key='a', elements=[('a', 1), ('a', 3)]"
-    check_told(windows.process(BrokenWindow()), "ValueError: broken", "in operator ", called)
+    assert_job_fails_with(
+        windows.process(BrokenWindow()), "ValueError: broken", "in operator ", called
+    )
     called = "called with one=('a', 1), other=('a', 3)"
-    check_told(windows.reduce(lambda one, other: one / other), "TypeError", "in operator ", called)
+    assert_job_fails_with(
+        windows.reduce(lambda one, other: one / other), "TypeError", "in operator ", called
+    )
     called = "called with value=('a', 1), key='a'"
-    check_told(timed().process(BrokenProcess()), "ValueError: broken", "in operator ", called)
+    assert_job_fails_with(
+        timed().process(BrokenProcess()), "ValueError: broken", "in operator ", called
+    )
 
 
 class InOpen(KeyedProcessFunction):
@@ -175,9 +185,11 @@ OTHERS = {
 def test_state_and_timers_without_key_are_rejected() -> None:
     for in_open, what in ((True, "cannot access keyed state"), (False, "cannot use timers")):
         told = (what, "operator 'Nobody'", "whose input is not keyed", "Hint: ")
-        check_told(records().process(WithoutKey(in_open)).name("Nobody"), *told)
+        assert_job_fails_with(records().process(WithoutKey(in_open)).name("Nobody"), *told)
     used = InOpen(lambda context: context.get_state(COUNT).value())
-    check_told(timed().process(used), "there is no current key", "in operator ", "Hint: ")
+    assert_job_fails_with(
+        timed().process(used), "there is no current key", "in operator ", "Hint: "
+    )
 
 
 @pytest.mark.parametrize("other", OTHERS)
@@ -185,4 +197,4 @@ def test_conflicting_state_declarations_are_rejected(other: str) -> None:
     descriptor, what = OTHERS[other]
     again = "get_list_state" if other == "list" else "get_state"
     twice = InOpen(lambda context: (context.get_state(COUNT), getattr(context, again)(descriptor)))
-    check_told(timed().process(twice), "state 'count'", what, "in operator ", "Hint: ")
+    assert_job_fails_with(timed().process(twice), "state 'count'", what, "in operator ", "Hint: ")

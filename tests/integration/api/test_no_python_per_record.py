@@ -93,7 +93,7 @@ def large_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     """
     monkeypatch.setattr(number_seq, "BLOCK_ROWS", 100_000)
     monkeypatch.setattr(function_operator, "CHUNK_ROWS_MAX", 100_000)
-    monkeypatch.setattr(buffer_debloater, "HELD_S", 100.0)
+    monkeypatch.setattr(buffer_debloater, "DEBLOAT_TARGET_S", 100.0)
     monkeypatch.setattr(single_record_budget, "FIRST_S", 0.0)
     monkeypatch.setattr(single_record_budget, "CREDIT_S_MAX", 0.0)
 
@@ -188,7 +188,7 @@ class Reading(NamedTuple):
     temperature: float
 
 
-def anew(record: Any) -> Any:
+def fresh_record(record: Any) -> Any:
     """Return an equal record without calling into flowyarn.
 
     The engine would copy a mutable record that the function still references.
@@ -209,7 +209,7 @@ def records(rows: int, make_record: Callable[[str, int, float], Any]) -> DataStr
     """
     made = [make_record(f"sensor_{i % 200}", i, i / 10) for i in range(1000)]
     env = environment(reuse_objects=not all_immutable(made))
-    return env.generate_sequence(1, rows).map(lambda i: anew(made[i % 1000]))
+    return env.generate_sequence(1, rows).map(lambda i: fresh_record(made[i % 1000]))
 
 
 ROWS: dict[str, Callable[[str, int, float], Any]] = {

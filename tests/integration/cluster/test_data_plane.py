@@ -36,7 +36,7 @@ from flowyarn_engine.network.handshake import Handshake
 from flowyarn_engine.network.producers import InputChannel
 from flowyarn_engine.network.result_partition import ChannelResultPartition
 from flowyarn_engine.rpc import control_pb2 as pb
-from flowyarn_engine.rpc.certificates import certificates_of
+from flowyarn_engine.rpc.certificates import issue_certificates
 
 pytestmark = pytest.mark.integration
 
@@ -44,7 +44,7 @@ SECRET = b"s" * 32
 #: Transports between slots: Unix sockets on one machine, and TLS or plain TCP between machines.
 WAYS: dict[str, dict[str, Any]] = {
     "unix": {},
-    "tls": {"certificates": pb.Certificates(**vars(certificates_of(SECRET)))},
+    "tls": {"certificates": pb.Certificates(**vars(issue_certificates(SECRET)))},
     "tcp": {"bind_host": "127.1"},  # not recognized as a loopback address
 }
 TYPE = Types.ROW_NAMED(["k", "v"], [Types.STRING(), Types.LONG()])

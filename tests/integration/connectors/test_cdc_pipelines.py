@@ -212,5 +212,5 @@ def test_copies_sums_and_joins_match_table_despite_killed_slots(
     parallelism: int,
 ) -> None:
     database = request.getfixturevalue(server_name)
-    table = ChangingTable(database, ROWS, seed=parallelism, texts=parallelism == 3)
+    table = ChangingTable(database, ROWS, seed=parallelism, string_keys=parallelism == 3)
     copy_while_slots_die(cluster, table, tmp_path, parallelism, 1, random.Random(parallelism))

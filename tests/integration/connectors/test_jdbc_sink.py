@@ -108,17 +108,19 @@ def message(database: DatabaseServer, sink: JdbcSink) -> str:
 def test_errors_name_database_and_cause(
     database: DatabaseServer, make: Callable[..., JdbcSink]
 ) -> None:
-    def said(table: str, columns: str = "", options: JdbcConnectionOptions | None = None) -> str:
+    def error_message(
+        table: str, columns: str = "", options: JdbcConnectionOptions | None = None
+    ) -> str:
         sql = f"INSERT INTO {table}{columns} VALUES (?, ?)"
         found = message(database, make(sql, PAIR, options or database.options()))
         assert f"{database.kind} database 127.0.0.1:" in found
         return found
 
-    assert "rejected a statement" in said("nowhere")
+    assert "rejected a statement" in error_message("nowhere")
     table = database.new_table("number BIGINT, text VARCHAR(2)")
-    wrong_column = said(table, "(number, wrong)")
+    wrong_column = error_message(table, "(number, wrong)")
     assert "rejected a statement" in wrong_column and "wrong" in wrong_column
-    too_long = said(table)
+    too_long = error_message(table)
     assert f"statement: INSERT INTO {table} VALUES (?, ?)\nrecord: (100, '100')" in too_long
     assert database.query(f"SELECT count(*) FROM {table}") == [(0,)]
 
@@ -127,9 +129,9 @@ def test_errors_name_database_and_cause(
         builder.with_user_name(user).with_password("wrong")
         return builder.with_connection_check_timeout_seconds(1).build()
 
-    assert "refuses the connection" in said(table, "", options(database.url, "nobody"))
+    assert "refuses the connection" in error_message(table, "", options(database.url, "nobody"))
     nowhere = f"jdbc:{database.kind}://127.0.0.1:1/flow"
-    assert "is not responding" in said(table, "", options(nowhere, "flow"))
+    assert "is not responding" in error_message(table, "", options(nowhere, "flow"))
 
 
 # ------------------------------------------------------------------------------------ transactions

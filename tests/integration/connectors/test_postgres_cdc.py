@@ -23,7 +23,7 @@ from processes import await_condition
 
 from flowyarn.connectors.cdc.database import Change, Database, Start, Startup, StartupMode, Values
 from flowyarn.connectors.cdc.postgres.database import PostgresDatabase
-from flowyarn.connectors.cdc.postgres.log import Position, as_text
+from flowyarn.connectors.cdc.postgres.log import Position, format_lsn
 from flowyarn.connectors.cdc.postgres.server import Server
 from flowyarn.connectors.cdc.postgres.slot import ON_REQUEST, Slot
 from flowyarn.connectors.cdc.selection import Selection
@@ -166,7 +166,7 @@ def test_lost_changes_raise_input_lost_error(reader: Reader) -> None:
     _, position = logged(database, start, 1, confirmed=lambda position: position)
     confirmed = (
         f"SELECT 1 FROM pg_replication_slots WHERE slot_name = 's_{table}' "
-        f"AND confirmed_flush_lsn >= '{as_text(position.lsn)}'"
+        f"AND confirmed_flush_lsn >= '{format_lsn(position.lsn)}'"
     )
     await_condition(lambda: reader.server.query(confirmed))
     with pytest.raises(InputLostError, match=r"changes since .* are lost: .* has advanced to"):

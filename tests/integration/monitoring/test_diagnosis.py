@@ -274,12 +274,17 @@ def test_slot_with_memory_limit_reports_memory_usage(start_cluster: Any) -> None
     discard(env.add_source(Readings("north"), "north"))
     env.execute_async("readings")
 
-    def told(name: str) -> list[float]:
+    def metric_values(name: str) -> list[float]:
         with urllib.request.urlopen(f"http://localhost:{cluster.rest_port}/metrics") as answer:
             return Samples(answer.read().decode()).of(f"flink_taskmanager_job_task_{name}")
 
-    await_condition(lambda: told("slotMemoryUsed"), pause_s=0.05)
-    assert 10 << 20 < told("slotMemoryUsed")[0] < told("slotMemoryMax")[0] < 512 << 20
+    await_condition(lambda: metric_values("slotMemoryUsed"), pause_s=0.05)
+    assert (
+        10 << 20
+        < metric_values("slotMemoryUsed")[0]
+        < metric_values("slotMemoryMax")[0]
+        < 512 << 20
+    )
 
 
 def test_diagnosis_reports_unbounded_state_growth(
@@ -323,11 +328,11 @@ def test_diagnosis_reports_lagging_kafka_source(
     discard(source.map(score))
     job = start(env)
 
-    def is_told_of() -> bool:
+    def has_finding() -> bool:
         kafka.write(topic, ["/home"] * 500)  # two seconds of work, several times a second
         return bool(job()["diagnosis"])
 
-    await_condition(is_told_of)
+    await_condition(has_finding)
     found = finding_everywhere(job)
     assert found["rule"] == "falls-behind"
     assert re.match(

@@ -20,7 +20,7 @@ from starlette.types import Receive, Scope, Send
 
 from flowyarn_engine.rest import listener
 from flowyarn_engine.rest.listener import RestServer
-from flowyarn_engine.rpc.certificates import certificates_of
+from flowyarn_engine.rpc.certificates import issue_certificates
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -210,11 +210,11 @@ def test_stalled_tls_handshakes_do_not_block_other_clients(monkeypatch: pytest.M
     """Each handshake uses a file descriptor and a buffer, so the oldest handshake is evicted."""
     monkeypatch.setattr(listener, "HANDSHAKES_MAX", 4)
     secret = b"s" * 32
-    with running(monkeypatch, certificates_of(secret).server_context()) as port:
+    with running(monkeypatch, issue_certificates(secret).server_context()) as port:
         monkeypatch.setattr(listener, "HEAD_TIMEOUT_S", HOUR_S)
         silent = [connect(port) for _ in range(20)]
         assert [rest_of(one) for one in silent[:16]] == [b""] * 16
-        own = certificates_of(secret).client_context()
+        own = issue_certificates(secret).client_context()
         with own.wrap_socket(connect(port), server_hostname="flowyarn") as one:
             one.sendall(b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
             assert b"hello" in rest_of(one)

@@ -19,7 +19,7 @@ from deadline import DEADLINE_S
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.system.clock import SystemClock
-from flowyarn.system.run_directory import page_file
+from flowyarn.system.run_directory import web_ui_access_file
 from flowyarn_engine.checkpoint import messages as msg
 from flowyarn_engine.jobmanager.control.control_plane import HEARTBEAT_TIMER, SubmitJob, TimerFired
 from flowyarn_engine.jobmanager.job_manager import JobManager
@@ -63,7 +63,7 @@ class Site:
         self.cluster = cluster
         self.logs = logs
         #: The URL that `flow web` prints.
-        self.url: str = json.loads(page_file(cluster.rest_port).read_text())["page"]
+        self.url: str = json.loads(web_ui_access_file(cluster.rest_port).read_text())["page"]
 
 
 @pytest.fixture(scope="module")

@@ -66,7 +66,7 @@ def _services(directory: Path, *words: str, **settings: str) -> subprocess.Compl
     return result
 
 
-def _databases_as_told(told: str, directory: Path) -> str:
+def _databases_after_printed_commands(told: str, directory: Path) -> str:
     """Run the commands that `start` printed, then return the Metastore's databases."""
     commands = [line for line in told.splitlines() if line.startswith("    ")]
     (conf_dir,) = re.findall(r"'hive-conf-dir' = '(.*)'", told)
@@ -87,7 +87,7 @@ def test_single_command_starts_metastore_with_kerberos(tmp_path: Path) -> None:
             port = str(free_port(count=2))
             first = _services(directory, "start", name, "--kerberos", FLOW_SERVICES_PORT=port)
             assert first.returncode == 0, first.stderr
-            assert _databases_as_told(first.stdout, tmp_path) == "default"
+            assert _databases_after_printed_commands(first.stdout, tmp_path) == "default"
             assert "kinit" in _services(directory, "status", name).stdout
             other = _services(directory, "start", name, HIVE_VERSION="4.0.1")
             assert other.returncode == 1 and "created by Hive 3.1.3, not 4.0.1" in other.stderr
@@ -95,7 +95,7 @@ def test_single_command_starts_metastore_with_kerberos(tmp_path: Path) -> None:
                 assert "is stopped" in _services(directory, "stop", one).stdout
             later = _services(directory, "start", name)
             assert later.returncode == 0, later.stderr
-            assert _databases_as_told(later.stdout, tmp_path) == "default"
+            assert _databases_after_printed_commands(later.stdout, tmp_path) == "default"
         finally:
             for one in (name, "kerberos"):
                 _services(directory, "stop", one)

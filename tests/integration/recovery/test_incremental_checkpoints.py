@@ -106,14 +106,14 @@ class Job:
         """Wait for a new checkpoint that references files from earlier checkpoints."""
         before = (self.newest(client) or (0,))[0]
 
-        def is_there() -> bool:
+        def has_incremental_checkpoint() -> bool:
             found = self.newest(client)
             if found is None or found[0] <= before:
                 return False
             number, needed, _ = found
             return any(not file.startswith(f"{number}.") for file in needed)
 
-        await_condition(is_there)
+        await_condition(has_incremental_checkpoint)
 
     def check(self) -> None:
         """Assert that the output equals the output of an uninterrupted run."""

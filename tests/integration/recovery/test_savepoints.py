@@ -249,27 +249,29 @@ def test_cli_triggers_inspects_and_disposes_savepoints(
     job_id, where = str(client.get_job_id()), ["-m", f"localhost:{cluster.rest_port}"]
     job.await_more()
 
-    def said(*command: str) -> str:
+    def run_flow(*command: str) -> str:
         assert flow([command[0], *where, *command[1:]]) == 0, capsys.readouterr().err
         return capsys.readouterr().out
 
-    assert f"for job {job_id} completed" in said("checkpoint", job_id)
-    path = said("savepoint", job_id, job.savepoints).split("Path: ")[1].splitlines()[0]
+    assert f"for job {job_id} completed" in run_flow("checkpoint", job_id)
+    path = run_flow("savepoint", job_id, job.savepoints).split("Path: ")[1].splitlines()[0]
     assert (Path(path) / "_metadata").exists()
-    told = said("savepoint", "inspect", path)
+    told = run_flow("savepoint", "inspect", path)
     assert f"of counts ({job_id})" in told
     assert f"uid counts, parallelism 1 (max 128)\n    count (value by key): {KEYS}" in told
-    rows = said("savepoint", "inspect", path, "--operator", "counts", "--state", "count")
+    rows = run_flow("savepoint", "inspect", path, "--operator", "counts", "--state", "count")
     assert {json.loads(row)["key"] for row in rows.splitlines()} == set(range(KEYS))
     file = str(tmp_path / "count.parquet")
-    told = said("savepoint", "inspect", path, "--state", "count", "-o", file)
+    told = run_flow("savepoint", "inspect", path, "--state", "count", "-o", file)
     assert f"{KEYS} entries written to {file}" in told
     assert parquet.read_table(file).num_rows == KEYS
-    assert f"'{path}' disposed" in said("savepoint", "--dispose", path)
+    assert f"'{path}' disposed" in run_flow("savepoint", "--dispose", path)
     assert not Path(path).exists()
     assert flow(["savepoint", *where, job_id]) == 1
     assert "no savepoint directory is configured" in capsys.readouterr().err
-    path = said("cancel", "-s", job.savepoints, job_id).strip().split("stored in ")[1].rstrip(".")
+    path = (
+        run_flow("cancel", "-s", job.savepoints, job_id).strip().split("stored in ")[1].rstrip(".")
+    )
     with pytest.raises(JobCancelledError):
         client.get_job_execution_result().result(DEADLINE_S)
     job.go.touch()

@@ -422,7 +422,7 @@ def test_from_changelog_stream_exposes_timestamp_as_metadata_column(
     sink = CollectSink()
     streams.to_changelog_stream(table.select(col("large"), col("at"), col("f0"))).sink_to(sink)
     env.execute()
-    assert sorted(sink.texts()) == [
+    assert sorted(sink.strings()) == [
         "+I[A, 1970-01-01T00:00:00.001Z, 1]",
         "+I[B, 1970-01-01T00:00:00.100Z, 100]",
     ]

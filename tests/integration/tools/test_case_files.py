@@ -118,11 +118,11 @@ def test_mask_replaces_a_value_wherever_it_occurs(secret: Any) -> None:
     state = [("last", "value", False, [key])]
     call = masked(record, key=key, state=state, error=f"KeyError: {value!r}")
     assert str(value).lower() not in call.text.lower()
-    assert call.said["state"][0][3] == [call.said["key"]]
+    assert call.data["state"][0][3] == [call.data["key"]]
 
 
 def test_mask_does_not_replace_short_values_inside_words() -> None:
-    [record] = masked({"secret": "ann", "note": "ann plans an annual visit"}).said["arguments"]
+    [record] = masked({"secret": "ann", "note": "ann plans an annual visit"}).data["arguments"]
     assert record == {"secret": "secret-1", "note": "secret-1 plans an annual visit"}
 
 

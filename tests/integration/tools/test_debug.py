@@ -47,7 +47,7 @@ from flowyarn.table import AggregateFunction as TableAggregate
 from flowyarn.table import DataTypes, StreamTableEnvironment
 from flowyarn.table.udf import udaf, udf, udtf
 from flowyarn.testing import CollectSink
-from flowyarn.testing.failed_call_replay import call_again
+from flowyarn.testing.failed_call_replay import create_replay
 from flowyarn.tools.deployed_program import DeployedProgram
 from flowyarn_engine.entrypoint.job_state import local_failed_calls
 
@@ -80,13 +80,13 @@ class Usual(KeyedProcessFunction):
 
     def process_element(self, value, ctx):
         if not value["amount"]:
-            raise ValueError(self.said(ctx))
+            raise ValueError(self.describe_state(ctx))
         self.last.add(value["amount"])
         self.paid.update((self.paid.value() or 0) + value["amount"])
         self.days.put(value["amount"], value["day"])
         self.most.add(value["amount"])
 
-    def said(self, ctx):
+    def describe_state(self, ctx):
         days = sorted(self.days.items())
         return f"{ctx.get_current_key()} {list(self.last.get())} {self.paid.value()} {days}"
 
@@ -281,13 +281,13 @@ def check_fails_again(kind: str, told: str) -> FailedCall:
     program = DeployedProgram(directory)
     with (
         pytest.raises((ArithmeticError, ValueError)) as raised,
-        call_again(call, program.graph, program.blob) as again,
+        create_replay(call, program.graph, program.blob) as again,
     ):
         again.prepare()()
     assert str(raised.value) in told, "the replay raised a different error"
-    if call.said["line"]:
+    if call.data["line"]:
         last = traceback.extract_tb(raised.value.__traceback__)[-1]
-        assert (last.filename, last.lineno) == tuple(call.said["line"])
+        assert (last.filename, last.lineno) == tuple(call.data["line"])
     return call
 
 
@@ -298,9 +298,9 @@ def test_replayed_call_fails_with_same_error(kind: str, run_directory: Path) -> 
 
 def test_failed_call_captures_rocksdb_keyed_state_at_parallelism_2(run_directory: Path) -> None:
     call = check_fails_again("process", failed("process", parallelism=2, backend="rocksdb"))
-    state = {name: value for name, _, _, value in call.said["state"]}
+    state = {name: value for name, _, _, value in call.data["state"]}
     assert state["last"] == [1, 4, 7] and state["paid"] == 12 and state["most"] == 7
-    assert call.said["key"] == "c1"
+    assert call.data["key"] == "c1"
 
 
 def test_failed_call_files_are_accessible_only_to_owner(run_directory: Path) -> None:
@@ -319,7 +319,7 @@ def refunds() -> str:
 
 
 def flow(*arguments: str, said: str = "") -> str:
-    """Run `flow` on a pseudo-terminal, type `said`, and return the output."""
+    """Run `flow` on a pseudo-terminal, type `describe_state`, and return the output."""
     mine, its = pty.openpty()
     command = [sys.executable, "-m", "flowyarn.cli.main", *arguments]
     with subprocess.Popen(command, stdin=its, stdout=its, stderr=its) as process:
@@ -458,9 +458,9 @@ def test_records_are_dead_lettered_exactly_once(
         came = sorted(results)
     directory = calls_and_dead_letters("numbers", tmp_path)
     dead_letters = [
-        FailedCall.of_file(path) for path in calls_of(directory) if path.parent.name != "calls"
+        FailedCall.from_file(path) for path in calls_of(directory) if path.parent.name != "calls"
     ]
-    records = sorted(call.said["arguments"][0] for call in dead_letters)
+    records = sorted(call.data["arguments"][0] for call in dead_letters)
     assert records == [n for n in range(count) if n % 70 in (7, 14, 21)]
     assert came == [n for n in range(1, count) if n % 70 not in (7, 14, 21)]
 
@@ -568,7 +568,7 @@ def test_second_failure_captures_state_before_call(run_directory: Path) -> None:
         env.execute("hasty")
     directory = find_local("hasty")
     assert directory is not None
-    second, first = [FailedCall.of_file(path).said["state"][0][3] for path in calls_of(directory)]
+    second, first = [FailedCall.from_file(path).data["state"][0][3] for path in calls_of(directory)]
     assert (first, second) == ([1, 3, 5], [1, 3])
 
 

@@ -109,7 +109,7 @@ def test_rehearsal_compares_new_version_with_running_job(
     assert f"{same:,} rows unchanged, {changed:,} changed, {gone:,} removed, 0 new" in told
 
 
-def kept_rows(kept: Path, sink: str) -> list[Any]:
+def old_version_rows(kept: Path, sink: str) -> list[Any]:
     """Return the rows that the old version wrote to a sink in a rehearsal."""
     return [*map(ast.literal_eval, (kept / "old" / f"{sink}.rows").read_text().splitlines())]
 
@@ -154,7 +154,7 @@ def test_windowed_job_is_rehearsed_on_cluster(
     write(source, "c", sales(400, 401))
     await_condition(lambda: len(committed(sink)) == 25, 60, 0.05)
     live = [line for line in committed(sink) if json.loads(line)["minute"] > 0]
-    assert sorted(kept_rows(kept, "takings")) == sorted(live)
+    assert sorted(old_version_rows(kept, "takings")) == sorted(live)
 
 
 ALERTS = """
@@ -187,7 +187,7 @@ def test_rehearsal_of_sql_job_with_kafka_source(
     told = flow("rehearse", *where, *more, new, code=1)
     assert "alerts: 38 rows unchanged, 0 changed, 0 removed, 4 new" in told
     live = [list(one.values()) for one in map(json.loads, committed(sink)) if one["id"] >= 100]
-    assert sorted(list(row["$Row"]) for row in kept_rows(kept, "alerts")) == sorted(live)
+    assert sorted(list(row["$Row"]) for row in old_version_rows(kept, "alerts")) == sorted(live)
 
 
 @pytest.mark.slow

@@ -46,11 +46,11 @@ from flowyarn.kubernetes.pods import is_ready
 from flowyarn.system.clock import SystemClock
 from flowyarn_engine.entrypoint import job_manager as entry
 from flowyarn_engine.entrypoint.encryption import ANYWHERE
-from flowyarn_engine.entrypoint.kubernetes.lease import standing_for_lease
+from flowyarn_engine.entrypoint.kubernetes.lease import lease_election
 from flowyarn_engine.entrypoint.kubernetes.pod import KubernetesPod
 from flowyarn_engine.entrypoint.leader_election import Leadership
 from flowyarn_engine.entrypoint.modes import Outcome, mode_of
-from flowyarn_engine.entrypoint.process import go_on, run_process
+from flowyarn_engine.entrypoint.process import cancel_exit_deadline, run_process
 from flowyarn_engine.entrypoint.specification import Specification
 from flowyarn_engine.jobmanager.drivers.kubernetes import KubernetesDriver
 from flowyarn_engine.jobmanager.job_manager import JobManager
@@ -65,7 +65,7 @@ logger = logging.getLogger("flowyarn_engine.entrypoint.kubernetes.job_manager")
 CONNECT_ATTEMPTS: Final = 30
 RETRY_S: Final = 2.0
 #: Seconds to wait for Kubernetes to report this pod as ready.
-SEEN_S: Final = 15
+POD_READY_TIMEOUT_S: Final = 15
 #: Seconds between attempts to delete the Deployment, until this pod receives SIGTERM.
 DELETE_S: Final = 10.0
 #: Maximum length of a Kubernetes event message.
@@ -85,7 +85,7 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
         options.REST_BIND_ADDRESS.key: ANYWHERE,
         options.REST_PORT.key: str(REST_PORT),
         options.REST_BIND_PORT.key: str(REST_PORT),
-        options.SECRET_FILE.key: str(pod.own_secret()),
+        options.SECRET_FILE.key: str(pod.copy_secret()),
         options.TMP_DIRS.key: configuration.get(options.TMP_DIRS) or str(pod.directory),
     }
     if not configuration.contains(options.HA_CLUSTER_ID):
@@ -115,13 +115,11 @@ class _Cluster:
         self._selector = selector_of(self.id, "taskmanager")
         self._outcome: Outcome | None = None
         #: The file with the URL of a program that is too large to ship with the configuration.
-        self._elsewhere = pod.configuration / PROGRAM_URL_FILE
+        self._program_url_file = pod.configuration / PROGRAM_URL_FILE
         self._configuration = configuration
         self.election: Election | None = None
         if configuration.get(options.HA_TYPE) == "kubernetes":
-            self.election = partial(
-                standing_for_lease, self.api, self._owner, pod.name, configuration
-            )
+            self.election = partial(lease_election, self.api, self._owner, pod.name, configuration)
         specification = Specification.read(pod.configuration)
         if specification.mode == APPLICATION:
             self._unpack_program()
@@ -157,7 +155,9 @@ class _Cluster:
 
     async def run(self, job_manager: JobManager) -> None:
         # The program connects to localhost and uses that address to find the Unix socket.
-        self._outcome = await self._mode.run(job_manager, f"http://localhost:{REST_PORT}", _forget)
+        self._outcome = await self._mode.run(
+            job_manager, f"http://localhost:{REST_PORT}", _discard_result
+        )
         await asyncio.to_thread(self._wait_until_seen)
 
     def _wait_until_seen(self) -> None:
@@ -165,7 +165,7 @@ class _Cluster:
 
         A short program may end before Kubernetes, and therefore the client, sees the pod as ready.
         """
-        for _ in range(SEEN_S):
+        for _ in range(POD_READY_TIMEOUT_S):
             with contextlib.suppress(ClusterError):
                 pod = self.api.get("pod", self._pod.name)
                 if pod is None or is_ready(pod):
@@ -178,15 +178,15 @@ class _Cluster:
         """Delete the cluster and wait for SIGTERM, because exiting earlier would restart the
         pod.
         """
-        go_on()
+        cancel_exit_deadline()
         killed = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, killed.set)
         if self._outcome is not None:
             logger.info("Application ended: %s", self._outcome)
             await asyncio.to_thread(self._publish, self._outcome)
-        if self._elsewhere.exists():
+        if self._program_url_file.exists():
             with contextlib.suppress(FlowyarnError):
-                await asyncio.to_thread(remove, self._elsewhere.read_text())
+                await asyncio.to_thread(remove, self._program_url_file.read_text())
         sigterm_wait = asyncio.ensure_future(killed.wait())
         while not killed.is_set():
             try:
@@ -229,8 +229,8 @@ class _Cluster:
     def _unpack_program(self) -> None:
         """Extract the program packaged by `flow run` into the program directory."""
         path = str(self._pod.configuration / PROGRAM_FILE)
-        if self._elsewhere.exists():
-            path = self._elsewhere.read_text()
+        if self._program_url_file.exists():
+            path = self._program_url_file.read_text()
         with open_input(path) as file, zipfile.ZipFile(file) as archive:
             archive.extractall(self._pod.directory / PROGRAM_DIRECTORY)
 
@@ -243,7 +243,7 @@ def _shortened(text: str) -> str:
     return f"{first}\n...\n{text[-(_MESSAGE_CHARS_MAX - 205) :]}"
 
 
-async def _forget(job: JobView) -> None:
+async def _discard_result(job: JobView) -> None:
     """Discard a job's result. On Kubernetes, an event reports the application's outcome."""
 
 

@@ -75,7 +75,7 @@ class LeaseLeadership:
         address when they are started.
         """
 
-    async def lasts(self) -> bool:
+    async def is_still_leader(self) -> bool:
         """Return whether Kubernetes confirms that this process still holds the Lease."""
         try:
             lease = await asyncio.to_thread(self._api.get, "lease", self._name)
@@ -83,7 +83,7 @@ class LeaseLeadership:
             return False
         return lease is not None and lease["spec"].get("holderIdentity") == self._identity
 
-    async def let_go(self) -> None:
+    async def release(self) -> None:
         """Release the Lease so that another JobManager can take over immediately."""
         if self._renewing is None:
             return
@@ -150,7 +150,7 @@ class LeaseLeadership:
 
 
 @asynccontextmanager
-async def standing_for_lease(
+async def lease_election(
     api: KubernetesApi, owner: Mapping[str, str], identity: str, configuration: Configuration
 ) -> AsyncIterator[LeaseLeadership]:
     """Join the leader election, and release the Lease on exit."""
@@ -158,4 +158,4 @@ async def standing_for_lease(
     try:
         yield leadership
     finally:
-        await leadership.let_go()
+        await leadership.release()

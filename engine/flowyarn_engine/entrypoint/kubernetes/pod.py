@@ -45,7 +45,7 @@ class KubernetesPod:
                 hint="start a cluster with kubernetes-session",
             ) from error
 
-    def own_secret(self) -> Path:
+    def copy_secret(self) -> Path:
         """Copy the cluster secret to a file that only this user can read, and return its path.
 
         Cluster processes require a private file, but Kubernetes mounts a symlink owned by root.

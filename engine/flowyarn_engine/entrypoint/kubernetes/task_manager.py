@@ -15,7 +15,7 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
     """Run a TaskManager until `stop` is set, or its JobManager stops it or is lost."""
     pod = KubernetesPod.current()
     pod_configuration = task_manager.requested_by_job_manager(
-        configuration, host=pod.ip, directory=pod.directory, secret=pod.own_secret()
+        configuration, host=pod.ip, directory=pod.directory, secret=pod.copy_secret()
     )
     await task_manager.serve(pod_configuration, stop, near=False, is_alone=True)
 

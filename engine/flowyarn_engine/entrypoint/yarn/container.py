@@ -75,7 +75,7 @@ class YarnContainer:
                 "this process must be started by YARN", detail=f"{error.args[0]} is not set"
             ) from error
 
-    def settle_in(self, kind: str) -> None:
+    def set_up_process(self, kind: str) -> None:
         """Set up this process's logging, output and Hadoop environment.
 
         Logs are written to `<kind>.log`, and output to `<kind>.out` and `<kind>.err`, in YARN's log

@@ -65,7 +65,7 @@ from flowyarn_engine.entrypoint.process import log_file, run_process
 from flowyarn_engine.entrypoint.specification import Specification
 from flowyarn_engine.entrypoint.yarn.container import YarnContainer
 from flowyarn_engine.entrypoint.yarn.supervisor import RESTARTS_VARIABLE, write_outcome
-from flowyarn_engine.entrypoint.yarn.tokens import DelegationTokenManager, tokens_kept
+from flowyarn_engine.entrypoint.yarn.tokens import DelegationTokenManager, managed_tokens
 from flowyarn_engine.jobmanager.drivers import yarn_rest
 from flowyarn_engine.jobmanager.drivers.yarn import YarnApplication, YarnDriver
 from flowyarn_engine.jobmanager.job_manager import JobManager
@@ -103,7 +103,7 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
     _end_with_master(stop)
     yarn = YarnApplication()
     try:
-        async with tokens_kept(configuration, container) as tokens:
+        async with managed_tokens(configuration, container) as tokens:
             outcome = await _Attempt(configuration, container, yarn, stop, tokens).run()
     except FlowyarnError as error:
         if _is_successor(container):
@@ -186,7 +186,7 @@ class _Attempt:
         self._configuration = in_container(configuration, container)
         self._yarn = yarn
         self._killed = killed
-        self._told_to_stop = asyncio.Event()
+        self._stop_requested = asyncio.Event()
         self._specification = Specification.read(container.directory)
         self._secret = read_secret((container.directory / SECRET_FILE).resolve())
         self._token = configuration.get(options.REST_TOKEN) or rest_token(self._secret)
@@ -255,7 +255,7 @@ class _Attempt:
                 savepoints=f"{self._specification.base_url}/savepoints",
                 dead_letters=f"{self._specification.base_url}/{DEAD_LETTERS}",
             ),
-            kept=persistence,
+            persistence=persistence,
             driver=driver,
             workers=worker_settings(
                 configuration,
@@ -277,7 +277,7 @@ class _Attempt:
         rest_url = f"{scheme}://{container.host}:{rest_port}"
         accept: Acceptor = job_manager.connections.accept
         if self._tokens:
-            accept = self._tokens.passing_on(accept)
+            accept = self._tokens.wrap_acceptor(accept)
         job_manager.start()
         await job_manager.recover(is_failure=True)
         await control.start()
@@ -298,7 +298,9 @@ class _Attempt:
         outcome = None
         try:
             with watching_memory(configuration, SKEIN_BYTES):
-                outcome = await self._until_the_end(job_manager, persistence, address, proxied_port)
+                outcome = await self._wait_for_outcome(
+                    job_manager, persistence, address, proxied_port
+                )
             if outcome is not None:
                 write_outcome(container.directory, outcome.status, outcome.diagnostics)
             return outcome
@@ -366,10 +368,10 @@ class _Attempt:
         self,
         job_manager: JobManager,
         listeners: list[socket.socket],
-        behind_proxies: socket.socket,
+        proxy_listener: socket.socket,
     ) -> tuple[RestServer, RestServer]:
         """Create the token-protected REST server and the loopback server for YARN's proxies."""
-        configuration, stop = self._configuration, self._told_to_stop.set
+        configuration, stop = self._configuration, self._stop_requested.set
         log = log_file(configuration, "jobmanager")
         app = create_app(
             job_manager,
@@ -384,24 +386,26 @@ class _Attempt:
         proxied_app = create_proxied_app(
             job_manager, configuration, prefix=self._prefix, log_file=log, shut_down=stop
         )
-        return direct, RestServer(proxied_app, [behind_proxies])
+        return direct, RestServer(proxied_app, [proxy_listener])
 
-    async def _until_the_end(
+    async def _wait_for_outcome(
         self,
         job_manager: JobManager,
-        kept: JobPersistence,
+        persistence: JobPersistence,
         address: JobManagerAddress,
         proxied_port: int,
     ) -> Outcome | None:
         announced = asyncio.ensure_future(self._announce(address, proxied_port))
-        work = asyncio.ensure_future(self._mode.run(job_manager, address.rest, self._keep))
+        work = asyncio.ensure_future(
+            self._mode.run(job_manager, address.rest, self._store_job_result)
+        )
         killed = asyncio.ensure_future(self._killed.wait())
-        stopped = asyncio.ensure_future(self._told_to_stop.wait())
-        waiting: set[asyncio.Future[Any]] = {work, killed, stopped, announced, kept.deposed}
+        stopped = asyncio.ensure_future(self._stop_requested.wait())
+        waiting: set[asyncio.Future[Any]] = {work, killed, stopped, announced, persistence.deposed}
         try:
             while True:
                 done, _ = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-                if killed in done or kept.deposed in done:
+                if killed in done or persistence.deposed in done:
                     job_manager.abandon()  # another attempt has taken over, or will
                     return None
                 if announced in done:
@@ -411,14 +415,14 @@ class _Attempt:
                     waiting.discard(announced)
                 if work in done:
                     await announced
-                    return await self._kept(work.result())
+                    return await self._store_outcome(work.result())
                 if stopped in done:
                     return await self._stopped(work)
         finally:
             for future in waiting:
                 future.cancel()
 
-    async def _kept(self, outcome: Outcome) -> Outcome:
+    async def _store_outcome(self, outcome: Outcome) -> Outcome:
         """Persist an unsuccessful program outcome for a later attempt, in case YARN misses it."""
         if outcome.status != "SUCCEEDED" and not self._mode.job_id:
             name, application_id = self._specification.name, self._container.application_id
@@ -461,7 +465,7 @@ class _Attempt:
         directory.write_credentials(self._token, authority)
         directory.write_address(address)
 
-    async def _keep(self, job: JobView) -> None:
+    async def _store_job_result(self, job: JobView) -> None:
         result = result_of(job, self._container.application_id)
         directory = await self._files
         if (failed_calls := await asyncio.to_thread(archive_of, job.id)) is not None:
@@ -490,7 +494,7 @@ def in_container(configuration: Configuration, container: YarnContainer) -> Conf
 def main() -> int:
     """Run the JobManager process and return its exit code."""
     container = YarnContainer.current()
-    container.settle_in("jobmanager")
+    container.set_up_process("jobmanager")
     # The local copies of failed calls are deleted with the container. Clients read them from HDFS.
     os.environ[FAILED_CALLS_VARIABLE] = str(container.directory / "failed-calls")
     return run_process("jobmanager", serve)

@@ -32,14 +32,14 @@ RENEWAL_SHARE: Final = 0.25
 
 
 async def keep_metastore_token(
-    user: str, keytab: Keytab | None, hand_out: Callable[[Sequence[Token]], None] | None
+    user: str, keytab: Keytab | None, distribute: Callable[[Sequence[Token]], None] | None
 ) -> None:
     """Periodically renew this container's Metastore token. Return at once if there is none.
 
     Args:
         user: The owner of the application.
         keytab: The keytab used to obtain new tokens. If None, the initial token is renewed.
-        hand_out: Distributes new tokens to all containers. None if there is no keytab.
+        distribute: Distributes new tokens to all containers. None if there is no keytab.
     """
     first = container_credentials().of_kind(TOKEN_KIND)
     if first is None:
@@ -48,9 +48,9 @@ async def keep_metastore_token(
     async def refresh() -> int:
         with closing(Metastore(MetastoreSettings.of(), keytab)) as metastore:
             token = first
-            if hand_out is not None:
+            if distribute is not None:
                 token = await asyncio.to_thread(new_token, metastore, user)
-                hand_out([token])
+                distribute([token])
             # Only a renewal reports the token's expiration time.
             return await asyncio.to_thread(renew_token, metastore, token)
 
@@ -63,6 +63,6 @@ async def keep_metastore_token(
                 "Cannot renew the Hive Metastore token; retrying: %s", error
             ),
         )
-        logger.info("Refreshed the Hive Metastore token (%s)", "new" if hand_out else "renewed")
+        logger.info("Refreshed the Hive Metastore token (%s)", "new" if distribute else "renewed")
         pause_s = (end_ms - SystemClock().now_ms()) / 1000 * RENEWAL_SHARE
         await asyncio.sleep(min(max(pause_s, PAUSE_MIN_S), PAUSE_MAX_S))

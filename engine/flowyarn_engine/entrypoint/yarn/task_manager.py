@@ -35,7 +35,7 @@ def in_container(configuration: Configuration, container: YarnContainer) -> Conf
 
 def main() -> int:
     """Run the TaskManager process and return its exit code."""
-    YarnContainer.current().settle_in("taskmanager")
+    YarnContainer.current().set_up_process("taskmanager")
     return run_process("taskmanager", serve)
 
 

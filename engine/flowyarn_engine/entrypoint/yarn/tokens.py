@@ -110,7 +110,7 @@ class TokenSource:
         Raises:
             ClusterError: If a file system does not issue a token.
         """
-        return [self._ask(system, renews=False)[0] for system in self._systems]
+        return [self._request_token(system, renews=False)[0] for system in self._systems]
 
     def fetch(self) -> tuple[list[Token], int]:
         """Return a new token per file system and the earliest expiration, in epoch milliseconds.
@@ -120,10 +120,10 @@ class TokenSource:
         Raises:
             ClusterError: If a file system does not issue a token.
         """
-        responses = [self._ask(system, renews=True) for system in self._systems]
+        responses = [self._request_token(system, renews=True) for system in self._systems]
         return [token for token, _ in responses], min([end_ms for _, end_ms in responses])
 
-    def _ask(self, system: FileSystem, *, renews: bool) -> tuple[Token, int]:
+    def _request_token(self, system: FileSystem, *, renews: bool) -> tuple[Token, int]:
         """Return a new token and its expiration time, which is 0 unless `renews` is true."""
         problems = []
         for address in system.name_nodes:  # a standby NameNode rejects calls, so try each
@@ -165,10 +165,10 @@ class DelegationTokenManager:
         tokens, end_ms = await asyncio.to_thread(self._fetch)
         names = await asyncio.to_thread(addresses, [token.service for token in tokens])
         new = [for_service(token, names.get(token.service, token.service)) for token in tokens]
-        self.hand_out(Credentials(tuple(new)).named(names).tokens)
+        self.distribute(Credentials(tuple(new)).named(names).tokens)
         return (end_ms - self._clock.now_ms()) / 1000
 
-    def hand_out(self, tokens: Sequence[Token]) -> None:
+    def distribute(self, tokens: Sequence[Token]) -> None:
         """Distribute tokens to all containers, replacing the corresponding older tokens."""
         # Send only new tokens. TaskManagers must not receive the ApplicationMaster's own tokens.
         self._new = self._new.replaced(tokens)
@@ -206,7 +206,7 @@ class DelegationTokenManager:
                 logger.warning("Cannot obtain new HDFS delegation tokens; retrying: %s", error)
                 pause_s = min(max(RETRY_MIN_S, pause_s / 10), RETRY_MAX_S)
 
-    def passing_on(self, accept: Acceptor) -> Acceptor:
+    def wrap_acceptor(self, accept: Acceptor) -> Acceptor:
         """Wrap `accept` so that each TaskManager receives the tokens first, and later updates."""
 
         async def accepted(link: TaskManagerLink) -> None:
@@ -225,7 +225,7 @@ class DelegationTokenManager:
 
 
 @asynccontextmanager
-async def tokens_kept(
+async def managed_tokens(
     configuration: Configuration, container: YarnContainer
 ) -> AsyncIterator[DelegationTokenManager | None]:
     """Log in with the application's keytab and refresh its tokens while the context is open.
@@ -247,7 +247,7 @@ async def tokens_kept(
             TokenSource(keytab, container.user, systems, site).fetch, SystemClock()
         )
         tasks.append(asyncio.ensure_future(manager.run(await manager.begin(retry_timeout_s()))))
-    distribute = manager.hand_out if manager else None
+    distribute = manager.distribute if manager else None
     tasks.append(asyncio.ensure_future(keep_metastore_token(container.user, keytab, distribute)))
     try:
         yield manager

@@ -52,11 +52,11 @@ def log_command(command: cp.Command, job: Callable[[str], JobMaster | None]) -> 
                 _log_cause(event, command.job_id, master.failures.root)
 
 
-def _log_cause(what: str, job_id: str, record: jm.FailureRecord) -> None:
+def _log_cause(event: str, job_id: str, record: jm.FailureRecord) -> None:
     cause = record.failure
     logger.warning(
         "%s job=%s task=%s cause=%s: %s\n%s%s",
-        what,
+        event,
         job_id,
         record.task or "-",
         cause.error_class,

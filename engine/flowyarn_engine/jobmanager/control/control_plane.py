@@ -119,7 +119,7 @@ class ControlPlane:
         self.workers = None if settings.workers is None else Workers(settings.workers)
         self.heartbeats: HeartbeatMonitor[str] = HeartbeatMonitor(settings.heartbeat_timeout_ms)
         self.statistics: dict[str, pb.TaskManagerHeartbeat] = {}
-        self._examiner = JobHealthMonitor()
+        self._health_monitor = JobHealthMonitor()
         self._strategies = strategies
         self._checkpoints = checkpoints or (lambda graph: None)
         self._connection_of: dict[str, int] = {}
@@ -141,7 +141,7 @@ class ControlPlane:
         free = self.resources.free_slots()
         if self.workers is None:
             return free
-        obtainable = self.workers.slots_to_come()
+        obtainable = self.workers.obtainable_slots()
         return None if obtainable is None else free + obtainable
 
     def handle(self, event: Event) -> list[Command]:
@@ -190,17 +190,17 @@ class ControlPlane:
                 self._lost(event.worker_id, event.reason)
             case working.WorkerAllocated() | working.WorkerEnded() | working.WorkersWait():
                 self._to_workers(event)
-        self._follow_up()
+        self._drain_commands()
         if self.workers is not None and self._slots_changed:
             self._slots_changed = False
             self._inner += self.workers.settle(self.resources.missing_slots(), self._at_ms)
-            self._follow_up()
+            self._drain_commands()
         out, self._out = self._out, []
         return out
 
-    def _follow_up(self) -> None:
+    def _drain_commands(self) -> None:
         while self._inner:
-            self._carry_out(self._inner.popleft())
+            self._route(self._inner.popleft())
 
     def connected(self, resource_id: str) -> int | None:
         """Return the connection of a TaskManager, or None if it is not registered."""
@@ -260,7 +260,7 @@ class ControlPlane:
 
     def _register(self, connection: int, info: pb.TaskManagerInfo) -> None:
         if info.resource_id in self._connection_of:
-            if conflict := self._living_twin(info):
+            if conflict := self._duplicate_id_reason(info):
                 self._refuse(connection, conflict)
                 return
             self._lost(info.resource_id, "it connected again")
@@ -294,7 +294,7 @@ class ControlPlane:
         self._out.append(Send(connection, refused))
         self._out.append(Disconnect(connection, reason))
 
-    def _living_twin(self, info: pb.TaskManagerInfo) -> str:
+    def _duplicate_id_reason(self, info: pb.TaskManagerInfo) -> str:
         """Return a rejection reason if another live process uses the same ID, or "" otherwise.
 
         Two TaskManagers with the same ID would otherwise evict each other indefinitely.
@@ -310,22 +310,22 @@ class ControlPlane:
             f"{registered.host}); set a unique taskmanager.resource-id for each TaskManager"
         )
 
-    def _lost(self, resource_id: str, why: str, *, expected: bool = False) -> None:
+    def _lost(self, resource_id: str, cause: str, *, expected: bool = False) -> None:
         """Remove a lost TaskManager and immediately fail its slots."""
-        connection = self._forget(resource_id)
+        connection = self._unregister(resource_id)
         host = self.resources.task_managers[resource_id].info.host
         reason = failure(
             "TaskManagerLost",
-            f"TaskManager {resource_id} on {host} was lost: {why}",
+            f"TaskManager {resource_id} on {host} was lost: {cause}",
             hint="check the TaskManager's log, and the system log for out-of-memory kills",
             location=host,
         )
         self._out.append(TaskManagerLost(resource_id, reason, expected))
-        self._out.append(Disconnect(connection, why))
+        self._out.append(Disconnect(connection, cause))
         self._to_resources(resources.TaskManagerGone(resource_id, reason))
         self._to_workers(working.WorkerLost(resource_id))
 
-    def _forget(self, resource_id: str) -> int:
+    def _unregister(self, resource_id: str) -> int:
         """Unregister a TaskManager and return its connection."""
         connection = self._connection_of.pop(resource_id)
         del self._resource_on[connection]
@@ -335,7 +335,7 @@ class ControlPlane:
 
     def _send_home(self, resource_id: str, reason: str) -> None:
         """Ask an idle TaskManager that is no longer needed to shut down."""
-        connection = self._forget(resource_id)
+        connection = self._unregister(resource_id)
         shutdown = pb.ToTaskManager(shutdown=pb.Shutdown(reason=reason))
         self._out.append(Send(connection, shutdown))
         self._out.append(Disconnect(connection, reason))
@@ -380,7 +380,7 @@ class ControlPlane:
     def _tick(self, at_ms: int) -> None:
         self._out.append(StartTimer(HEARTBEAT_TIMER, self.settings.heartbeat_interval_ms))
         self._inner += self.dispatcher.handle(dispatching.Expire(at_ms))
-        self._examiner.examine(self.dispatcher.jobs(), at_ms)
+        self._health_monitor.examine(self.dispatcher.jobs(), at_ms)
         for command in self.heartbeats.handle(heartbeat.Tick(at_ms)):
             if isinstance(command, heartbeat.HeartbeatTimedOut):
                 seconds = command.silent_ms / 1000
@@ -415,7 +415,7 @@ class ControlPlane:
         if self.workers is not None:
             self._inner += self.workers.handle(event)
 
-    def _carry_out(
+    def _route(
         self,
         command: jobs.JobCommand
         | resources.ResourceCommand

@@ -151,7 +151,7 @@ class Dispatcher:
         if isinstance(decision, Refuse):
             raise ClusterError(decision.reason.message)
 
-    def _runs_already(self, graph: graph_pb.JobGraph) -> str | None:
+    def _duplicate_entry_error(self, graph: graph_pb.JobGraph) -> str | None:
         """Return an error message if a job is already running for the same `flow apply` entry."""
         entry = _entry(graph)
         for master in self._masters.values() if entry else ():
@@ -170,7 +170,7 @@ class Dispatcher:
         if problem is None and graph.job_id in self._masters:
             problem = "a job with this ID has already been submitted"
         if problem is None and recovered is None:
-            problem = self._runs_already(graph)
+            problem = self._duplicate_entry_error(graph)
         if problem is None:
             return Accept(graph, recovered)
         message = f"job {graph.job_id or '(without an id)'} was rejected: {problem}"

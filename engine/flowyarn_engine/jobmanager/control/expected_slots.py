@@ -11,7 +11,7 @@ from flowyarn.config import options
 from flowyarn.errors import ClusterError
 from flowyarn_engine.jobmanager.control import control_plane as cp
 from flowyarn_engine.jobmanager.control.control_plane import ControlPlane
-from flowyarn_engine.jobmanager.jobmaster.rescaling import slots_more
+from flowyarn_engine.jobmanager.jobmaster.rescaling import additional_slots
 
 #: The interval in seconds at which free slots are counted while a job waits for slots.
 POLL_S: Final = 0.05
@@ -44,7 +44,7 @@ class ExpectedSlots:
         Raises:
             ClusterError: If the slots do not become available in time.
         """
-        additional = slots_more(self._plane.dispatcher.master(job_id).graph, parallelism)
+        additional = additional_slots(self._plane.dispatcher.master(job_id).graph, parallelism)
         available = self._plane.free_slots()
         if (
             self._plane.workers is None

@@ -77,7 +77,7 @@ class KubernetesDriver:
         self._has_ended = asyncio.Condition()
         self._closed = threading.Event()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._said = ""
+        self._reported_reason = ""
 
     def start(self, listener: WorkerListener) -> None:
         """Start the thread that watches the pods."""
@@ -97,7 +97,7 @@ class KubernetesDriver:
         """Delete the worker's pod in the background."""
         if self._workers.pop(worker_id, None) is not None:
             self._spawn(self._delete(worker_id))
-            self._say_what_waits()
+            self._report_waiting_reason()
 
     async def explain(self, worker_id: str) -> str:
         """Return the pod's termination reason, or "" if none is reported within EXPLAIN_S."""
@@ -123,7 +123,7 @@ class KubernetesDriver:
 
     async def _create(self, name: str) -> None:
         try:
-            await asyncio.to_thread(self._api.create, "pod", self._named(name))
+            await asyncio.to_thread(self._api.create, "pod", self._pod_manifest(name))
         except ClusterError as error:
             if name in self._workers:
                 await self._end(name, error.message)
@@ -135,7 +135,7 @@ class KubernetesDriver:
         else:
             worker.exists = True
 
-    def _named(self, name: str) -> dict[str, Any]:
+    def _pod_manifest(self, name: str) -> dict[str, Any]:
         """Return the pod manifest for the TaskManager `name`."""
         metadata, spec = self._pod["metadata"], self._pod["spec"]
         container, *others = spec["containers"]
@@ -168,7 +168,7 @@ class KubernetesDriver:
                     if self._closed.is_set():
                         return
                     received_event = True
-                    asyncio.run_coroutine_threadsafe(self._saw(event, resource), loop)
+                    asyncio.run_coroutine_threadsafe(self._on_watch_event(event, resource), loop)
 
         with suppress(RuntimeError):  # the event loop has ended
             retry(
@@ -180,7 +180,7 @@ class KubernetesDriver:
                 sleep=self._closed.wait,
             )
 
-    async def _saw(self, event: str, seen: dict[str, Any]) -> None:
+    async def _on_watch_event(self, event: str, seen: dict[str, Any]) -> None:
         if event == "LIST":
             listed = {pod["metadata"]["name"] for pod in seen["items"]}
             for name, worker in list(self._workers.items()):
@@ -188,13 +188,13 @@ class KubernetesDriver:
                     # The pod may have been created after the list was made.
                     self._spawn(self._check(name))
             for pod in seen["items"]:
-                await self._look(pod)
+                await self._update_worker(pod)
         elif event == "DELETED":
             if seen["metadata"]["name"] in self._workers:
                 await self._end(seen["metadata"]["name"], "the pod was deleted")
         else:
-            await self._look(seen)
-        self._say_what_waits()
+            await self._update_worker(seen)
+        self._report_waiting_reason()
 
     async def _check(self, name: str) -> None:
         """Report a pod as ended if it no longer exists."""
@@ -203,7 +203,7 @@ class KubernetesDriver:
             if pod is None and name in self._workers:
                 await self._end(name, "the pod no longer exists")
 
-    async def _look(self, pod: dict[str, Any]) -> None:
+    async def _update_worker(self, pod: dict[str, Any]) -> None:
         name = pod["metadata"]["name"]
         worker = self._workers.get(name)
         if worker is None:
@@ -228,13 +228,13 @@ class KubernetesDriver:
             self._has_ended.notify_all()
         self._listener.ended(name, reason)
 
-    def _say_what_waits(self) -> None:
+    def _report_waiting_reason(self) -> None:
         reasons = [
             worker.waits for worker in self._workers.values() if not worker.node and worker.waits
         ]
         reason = reasons[0] if reasons else ""
-        if reason != self._said:
-            self._said = reason
+        if reason != self._reported_reason:
+            self._reported_reason = reason
             if reason:
                 logger.info("Waiting for TaskManagers: %s", reason)
             self._listener.waits(reason)

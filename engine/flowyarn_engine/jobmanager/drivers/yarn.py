@@ -176,13 +176,13 @@ class YarnDriver:
         self._containers: dict[str, _Container] = {}
         self._listener: WorkerListener | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._said = ""
+        self._reported_reason = ""
 
     def start(self, listener: WorkerListener) -> None:
         """Start polling container states and the reason for pending requests."""
         self._listener = listener
         self._spawn(self._watch())
-        self._spawn(self._ask_why())
+        self._spawn(self._poll_waiting_reason())
 
     def adopt(self, survivors: dict[str, str]) -> None:
         """Watch the containers that `YarnApplication.survivors` has returned."""
@@ -213,13 +213,13 @@ class YarnDriver:
         while loop.time() < deadline and worker_id in self._containers:
             # YARN's id is known as soon as skein has reported that the container runs.
             if container.yarn_id:
-                reason = await self._how(container)
+                reason = await self._exit_reason(container)
                 if reason or reason is None:
                     return reason or ""
             await asyncio.sleep(EXPLAIN_PAUSE_S)
         return ""
 
-    async def _how(self, container: _Container) -> str | None:
+    async def _exit_reason(self, container: _Container) -> str | None:
         """Return a container's exit reason from its NodeManager (see `yarn_rest.container_end`).
 
         The exit message from skein contains little detail.
@@ -255,16 +255,16 @@ class YarnDriver:
         """Poll the state of all containers until canceled."""
         while True:
             try:
-                reports = await self._seen()
+                reports = await self._fetch_reports()
                 for container in list(self._containers.values()):
                     if container.name in reports:
-                        await self._look(container, reports[container.name])
+                        await self._update_container(container, reports[container.name])
             except ClusterError as error:
                 logger.warning("Cannot get container states from skein: %s", error.message)
             busy = any(not c.yarn_id or c.kill_at_s for c in self._containers.values())
             await asyncio.sleep(POLL_BUSY_S if busy else POLL_QUIET_S)
 
-    async def _seen(self) -> dict[str, Any]:
+    async def _fetch_reports(self) -> dict[str, Any]:
         """Return skein's containers by ID, including ended containers only if needed."""
         names = {container.name for container in self._containers.values() if container.name}
         reports = await self._application.call(self._application.containers)
@@ -274,7 +274,7 @@ class YarnDriver:
             )
         return {report.id: report for report in reports}
 
-    async def _look(self, container: _Container, seen: Any) -> None:
+    async def _update_container(self, container: _Container, seen: Any) -> None:
         assert self._listener is not None, "the driver must be started first"
         state = str(seen.state)
         is_new = not container.yarn_id and bool(seen.yarn_container_id)
@@ -282,7 +282,7 @@ class YarnDriver:
             container.yarn_id = seen.yarn_container_id
             container.node_http = seen.yarn_node_http_address
         if state not in _LIVE:
-            reason = await self._how(container) if container.kill_at_s is None else ""
+            reason = await self._exit_reason(container) if container.kill_at_s is None else ""
             self._ended(container, reason or yarn_rest.one_line(seen.exit_message) or state)
             return
         if state == "RUNNING" and is_new:
@@ -304,7 +304,7 @@ class YarnDriver:
         if container.kill_at_s is None:
             self._listener.ended(container.worker_id, reason)
 
-    async def _ask_why(self) -> None:
+    async def _poll_waiting_reason(self) -> None:
         """Poll YARN's ResourceManager for the reason why container requests are pending."""
         while True:
             await asyncio.sleep(REASON_EVERY_S)
@@ -317,8 +317,8 @@ class YarnDriver:
                     self._memory_mib,
                 )
                 reason = await asyncio.to_thread(query)
-            if reason != self._said and self._listener is not None:
-                self._said = reason
+            if reason != self._reported_reason and self._listener is not None:
+                self._reported_reason = reason
                 if reason:
                     logger.info("Waiting for TaskManagers: %s", reason)
                 self._listener.waits(reason)

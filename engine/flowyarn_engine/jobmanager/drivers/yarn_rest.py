@@ -75,7 +75,7 @@ def container_end(node_url: str, container_id: str) -> str | None:
         it discards a container's record once the ResourceManager knows of the exit.
     """
     try:
-        response = _ask(f"{node_url}/ws/v1/node/containers/{container_id}")
+        response = _request_json(f"{node_url}/ws/v1/node/containers/{container_id}")
     except ConnectionRefusedError:
         return None
     except (OSError, ValueError):
@@ -120,7 +120,7 @@ def has_ended(resource_managers: list[str], application_id: str) -> bool | None:
     """Return whether an application has ended or is unknown, or None if YARN does not respond."""
     for address in resource_managers:
         try:
-            report = _ask(f"{address}/ws/v1/cluster/apps/{application_id}")["app"]
+            report = _request_json(f"{address}/ws/v1/cluster/apps/{application_id}")["app"]
             return report["state"] in ("FINISHED", "FAILED", "KILLED")
         except _StatusError as error:
             if error.status == HTTPStatus.NOT_FOUND:
@@ -130,19 +130,23 @@ def has_ended(resource_managers: list[str], application_id: str) -> bool | None:
     return None
 
 
-def waiting_reason(resource_managers: list[str], application_id: str, asked_mib: int) -> str:
-    """Return the reason why YARN cannot allocate a container of `asked_mib`, or "" if unknown."""
+def waiting_reason(resource_managers: list[str], application_id: str, requested_mib: int) -> str:
+    """Return the reason why YARN cannot allocate a container of `requested_mib`, or "" if
+    unknown.
+    """
     for address in resource_managers:
         app = _get(f"{address}/ws/v1/cluster/apps/{application_id}").get("app")
         scheduler = _get(f"{address}/ws/v1/cluster/scheduler").get("scheduler")
         metrics = _get(f"{address}/ws/v1/cluster/metrics").get("clusterMetrics")
         if isinstance(app, dict) and isinstance(scheduler, dict) and isinstance(metrics, dict):
             nodes = _get(f"{address}/ws/v1/cluster/nodes?states=RUNNING").get("nodes") or {}
-            return _why(str(app.get("queue", "")), scheduler, metrics, nodes, asked_mib)
+            return _capacity_reason(
+                str(app.get("queue", "")), scheduler, metrics, nodes, requested_mib
+            )
     return ""
 
 
-def _why(
+def _capacity_reason(
     queue: str,
     scheduler: dict[str, Any],
     metrics: dict[str, Any],
@@ -218,12 +222,12 @@ def read_site(path: Path) -> dict[str, str]:
 
 def _get(url: str) -> dict[str, Any]:
     try:
-        return _ask(url)
+        return _request_json(url)
     except (OSError, ValueError):
         return {}
 
 
-def _ask(url: str) -> dict[str, Any]:
+def _request_json(url: str) -> dict[str, Any]:
     with _client.request("GET", url, TIMEOUT_S) as response:
         if response.status != HTTPStatus.OK:
             raise _StatusError(response.status)

@@ -46,7 +46,7 @@ class DefaultStorage(Struct, frozen=True):
     Attributes:
         directory: A checkpoint path or URL that is accessible to the JobManager.
         shared: Whether TaskManagers can also access the directory.
-        among_others: Whether other users can create directories in the same location. If so, the
+        check_owner: Whether other users can create directories in the same location. If so, the
             directory must be owned by the current user.
         savepoints: The default savepoint directory, or "" if there is none.
         dead_letters: A durable directory for dead-letter records, or "" if the cluster has none.
@@ -54,7 +54,7 @@ class DefaultStorage(Struct, frozen=True):
 
     directory: str
     shared: bool
-    among_others: bool = False
+    check_owner: bool = False
     savepoints: str = ""
     dead_letters: str = ""
 
@@ -93,7 +93,7 @@ class JobCheckpointSettings(Struct, frozen=True):
             the JobManager.
         inline_bytes_max: The maximum size of task state that is sent to the JobManager.
         retained: The number of completed checkpoints to retain.
-        shown: The number of checkpoints listed in the checkpoint history.
+        history_size: The number of checkpoints listed in the checkpoint history.
         retention: The policy for retaining checkpoints after the job has ended.
         savepoint: The checkpoint or savepoint to restore from, or "".
         savepoints: The default savepoint directory, or "" if there is none.
@@ -110,7 +110,7 @@ class JobCheckpointSettings(Struct, frozen=True):
     shared: bool
     inline_bytes_max: int
     retained: int
-    shown: int
+    history_size: int
     retention: ExternalizedCheckpointRetention
     savepoint: str
     savepoints: str = ""
@@ -141,7 +141,10 @@ def committing_sinks(graph: graph_pb.JobGraph) -> set[str]:
 
 
 def checkpoint_settings(
-    cluster: Configuration, graph: graph_pb.JobGraph, default: DefaultStorage, kept: bool = False
+    cluster: Configuration,
+    graph: graph_pb.JobGraph,
+    default: DefaultStorage,
+    persistent: bool = False,
 ) -> JobCheckpointSettings | None:
     """Return a job's checkpoint settings, or None if it neither takes nor restores checkpoints.
 
@@ -149,7 +152,7 @@ def checkpoint_settings(
         cluster: Provides the storage and retention options that the job does not set.
         graph: The job graph.
         default: The storage to use if neither the job nor the cluster configures any.
-        kept: Whether the job is persisted so that it survives a JobManager failure.
+        persistent: Whether the job is persisted so that it survives a JobManager failure.
     """
     job = Configuration(dict(graph.configuration))
     interval = job.get(options.CHECKPOINT_INTERVAL)
@@ -159,7 +162,7 @@ def checkpoint_settings(
     at_end = False
     if graph.batch:
         interval = None
-        may_restart = kept or get(options.RESTART_STRATEGY) not in (None, "none")
+        may_restart = persistent or get(options.RESTART_STRATEGY) not in (None, "none")
         at_end = may_restart and bool(committing_sinks(graph)) and not has_collect_sink(graph)
     if graph.batch and not graph.savepoint_path and not at_end:
         return None
@@ -186,11 +189,11 @@ def checkpoint_settings(
         ),
         exactly_once=job.get(options.CHECKPOINT_MODE) == "EXACTLY_ONCE",
         directory=join(directory or default.directory, graph.job_id),
-        parent=default.directory if default.among_others and not directory else "",
+        parent=default.directory if default.check_owner and not directory else "",
         shared=shared,
         inline_bytes_max=inline,
         retained=get(options.CHECKPOINTS_RETAINED),
-        shown=cluster.get(options.WEB_CHECKPOINTS),
+        history_size=cluster.get(options.WEB_CHECKPOINTS),
         retention=ExternalizedCheckpointRetention[
             get(options.CHECKPOINT_RETENTION) or "DELETE_ON_CANCELLATION"
         ],

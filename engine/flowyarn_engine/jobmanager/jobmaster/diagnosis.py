@@ -31,7 +31,7 @@ STANDS_STILL_MS: Final = 1 * _MINUTE
 #: cleared by then.
 WAITS_MS: Final = 5 * _MINUTE
 #: The fractions of a minute at which a subtask counts as backpressured and as busy.
-PRESSED: Final = 0.5
+BACKPRESSURED: Final = 0.5
 BUSY: Final = 0.7
 #: Data counts as skewed if one subtask receives this multiple of the average number of records.
 SKEWED: Final = 1.5
@@ -103,13 +103,13 @@ class LateStats(Struct, frozen=True):
 
     Attributes:
         dropped: The number of dropped records.
-        taken: The number of records received in the same period.
+        received: The number of records received in the same period.
         first_ms: The time at which the first drop was observed.
         last_ms: The time at which the last drop was observed.
     """
 
     dropped: float
-    taken: float
+    received: float
     first_ms: int
     last_ms: int
 
@@ -217,11 +217,12 @@ class ErrorStats(Struct, frozen=True):
     """An error that caused a job restart.
 
     Attributes:
-        what: The error class and its location in user code, such as "ValueError (job.py, line 12)".
+        summary: The error class and its location in user code, such as "ValueError (job.py, line
+            12)".
         record: The record that was passed to the user function, or "".
     """
 
-    what: str
+    summary: str
     record: str
     at_ms: int
 
@@ -325,7 +326,7 @@ def _storage(job: JobStats) -> Iterator[Finding]:
 
 def _watermark_origins(job: JobStats, vertex: VertexStats) -> list[_Part]:
     """Return the subtask that generates the watermark of a vertex, as a list of at most one."""
-    upstream = _parts_behind(vertex, {other.id: other for other in job.vertices})
+    upstream = _watermark_path(vertex, {other.id: other for other in job.vertices})
     slowest = [
         (vertex, min(vertex.subtasks, key=lambda subtask: _event_time_of((vertex, subtask))))
     ]
@@ -360,7 +361,7 @@ def _future_timestamp(job: JobStats) -> Iterator[Finding]:
         late = [subtask.late for subtask in vertex.subtasks if subtask.late is not None]
         dropped = sum(stats.dropped for stats in late)
         is_mostly_late = (
-            dropped >= MOSTLY_LATE * sum(stats.taken for stats in late)
+            dropped >= MOSTLY_LATE * sum(stats.received for stats in late)
             and max((f.last_ms - f.first_ms for f in late), default=0) >= CONFIRMED_MS
         )
         if not (is_mostly_late or any(edge.keyed for edge in vertex.inputs)):
@@ -417,13 +418,13 @@ def _same_error(job: JobStats) -> Iterator[Finding]:
     if not job.errors or job.now_ms - job.errors[-1].at_ms > ERRORS_MS:
         return
     last = job.errors[-1]
-    repeats = [error for error in job.errors if error.what == last.what]
+    repeats = [error for error in job.errors if error.summary == last.summary]
     if len(repeats) < ERRORS_MIN:
         return
     sentence = f"Restarted {job.restarts} times"
     if len(repeats) < job.restarts:
         sentence += f", {len(repeats)} of the last {len(job.errors)}"
-    sentence += f" for the same error: {last.what}"
+    sentence += f" for the same error: {last.summary}"
     advice = "see Exceptions in the web UI, or run `flow logs`"
     if last.record:
         if all(error.record == last.record for error in repeats):
@@ -460,7 +461,7 @@ def _event_time(job: JobStats) -> Iterator[Finding]:
     for vertex in job.vertices:
         if not any(candidate.awaits_event_time for candidate in vertex.subtasks):
             continue
-        parts = _parts_behind(vertex, by_id)
+        parts = _watermark_path(vertex, by_id)
         if not parts:
             continue
         source, subtask = parts[-1][0]
@@ -470,7 +471,7 @@ def _event_time(job: JobStats) -> Iterator[Finding]:
             is_stalled = stalled_ms >= STANDS_STILL_MS
         else:
             is_stalled = stalled_ms >= WAITS_MS and not _is_silent(job, subtask)
-        if is_stalled and subtask.pressed < PRESSED and source.id not in reported:
+        if is_stalled and subtask.pressed < BACKPRESSURED and source.id not in reported:
             reported.add(source.id)
             yield _held_back(job, source, subtask)
 
@@ -478,7 +479,7 @@ def _event_time(job: JobStats) -> Iterator[Finding]:
 _Part = tuple[VertexStats, SubtaskStats]
 
 
-def _parts_behind(vertex: VertexStats, by_id: dict[str, VertexStats]) -> list[list[_Part]]:
+def _watermark_path(vertex: VertexStats, by_id: dict[str, VertexStats]) -> list[list[_Part]]:
     """Return the path from a vertex to the source that holds back its watermark.
 
     Each element lists the subtasks whose watermarks are combined at that level, lowest watermark
@@ -635,7 +636,7 @@ def _late(job: JobStats) -> Iterator[Finding]:
         late = [item.late for item in vertex.subtasks if item.late is not None]
         if not late:
             continue
-        dropped, received = sum(item.dropped for item in late), sum(item.taken for item in late)
+        dropped, received = sum(item.dropped for item in late), sum(item.received for item in late)
         since_ms = min(item.first_ms for item in late)
         if (
             max(item.last_ms for item in late) - since_ms < LATE_MS

@@ -17,7 +17,7 @@ from flowyarn.metrics.names import LATE_RECORDS
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager.jobmaster.states import TERMINAL, ExecutionState, may_move, move
 from flowyarn_engine.rpc import control_pb2 as pb
-from flowyarn_engine.rpc.attempts import RUN_DIGITS, run_of
+from flowyarn_engine.rpc.attempts import RUN_DIGITS, run_prefix
 
 #: The name suffix of the metric with which sources report their number of unread records.
 _PENDING: Final = ".pendingRecords"
@@ -191,7 +191,7 @@ class ExecutionGraph:
         self, vertex_id: str, index: int, number: int, at_ms: int, has_run: bool | None = None
     ) -> Execution:
         identity = f"{self._epoch}/{self.graph.job_id}/{vertex_id}/{index}/{number}"
-        run = run_of(self.graph.job_id, self._epoch, number)
+        run = run_prefix(self.graph.job_id, self._epoch, number)
         attempt = pb.ExecutionAttempt(
             id=run + hashlib.sha256(identity.encode()).hexdigest()[len(run) : 32],
             vertex_id=vertex_id,
@@ -208,7 +208,7 @@ class ExecutionGraph:
 
     @property
     def run(self) -> str:
-        """The common ID prefix of all current attempts (see `run_of`)."""
+        """The common ID prefix of all current attempts (see `run_prefix`)."""
         return next(self.subtasks()).current.attempt.id[:RUN_DIGITS]
 
     def subtasks(self) -> Iterator[ExecutionVertex]:
@@ -303,7 +303,7 @@ class ExecutionGraph:
                 execution.enter(ExecutionState.CANCELED, at_ms)
         return to_notify
 
-    def slot_gone(
+    def handle_slot_loss(
         self, allocation_id: str, failure: pb.Failure, at_ms: int
     ) -> list[ExecutionVertex]:
         """Terminate the attempts in a lost slot and return the subtasks that failed.
@@ -360,7 +360,7 @@ class ExecutionGraph:
                 vertex.subtasks.append(subtask)
                 self._by_attempt[execution.attempt.id] = subtask
 
-    def show_ended(self, finished: bool, at_ms: int) -> None:
+    def mark_terminated(self, finished: bool, at_ms: int) -> None:
         """Mark all tasks as terminated, for a job that ended under a previous JobManager."""
         states = [ExecutionState.CANCELED]
         if finished:

@@ -28,7 +28,7 @@ def region_of(
     while unvisited:
         slot = unvisited.pop()
         for edge in executions.graph.edges:
-            for other in _joined(executions, edge, slot):
+            for other in _connected_slots(executions, edge, slot):
                 if other not in region_slots:
                     region_slots.add(other)
                     unvisited.append(other)
@@ -37,7 +37,9 @@ def region_of(
     return region if 0 < len(region) < total_subtasks else None
 
 
-def _joined(executions: ExecutionGraph, edge: graph_pb.JobEdge, slot: SlotKey) -> Iterator[SlotKey]:
+def _connected_slots(
+    executions: ExecutionGraph, edge: graph_pb.JobEdge, slot: SlotKey
+) -> Iterator[SlotKey]:
     """Yield the slots that exchange records with `slot` over a pointwise edge."""
     source, target = executions.vertices[edge.source], executions.vertices[edge.target]
     widths = source.parallelism, target.parallelism

@@ -38,16 +38,16 @@ from flowyarn_engine.jobmanager.jobmaster.rescaling import RESCALING
 from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 
 _DIRECT: Final = (graph_pb.FORWARD, graph_pb.RESCALE)
-_THERE: Final = (ExecutionState.RUNNING, ExecutionState.FINISHED)
+_STARTED_STATES: Final = (ExecutionState.RUNNING, ExecutionState.FINISHED)
 
 
-class _Past(Struct):
+class _AttemptHistory(Struct):
     """An attempt's metrics at the previous sample, and the times at which they last changed.
 
     Attributes:
         pending, from_watermark: A source's backlog and watermark when backpressure began.
         least_pending, least_pending_ms: A source's smallest backlog, and when it was last observed.
-        dropped, taken: The total numbers of late records and of input records.
+        dropped, records_in: The total numbers of late records and of input records.
     """
 
     records: int
@@ -60,7 +60,7 @@ class _Past(Struct):
     least_pending: float = math.inf
     least_pending_ms: int = 0
     dropped: float = 0.0
-    taken: float = 0.0
+    records_in: float = 0.0
     late: LateStats | None = None
     memory: MemoryStats | None = None
     memory_samples: tuple[tuple[int, int], ...] = ()
@@ -71,7 +71,7 @@ class JobHealthMonitor:
 
     def __init__(self) -> None:
         #: Attempt ID -> previous metrics, for current attempts only.
-        self._past: dict[str, _Past] = {}
+        self._past: dict[str, _AttemptHistory] = {}
         #: Job ID -> `storage_successes` and the start time of the wait, while a request is
         #: outstanding.
         self._storage_waits: dict[str, tuple[int, int]] = {}
@@ -83,7 +83,7 @@ class JobHealthMonitor:
         for master in jobs:
             if master.status in (JobStatus.RUNNING, JobStatus.RESTARTING):
                 stats = replace(
-                    self._figures(master, before, now_ms),
+                    self._job_stats(master, before, now_ms),
                     blocked=tuple(_blocked(master)),
                     storage=self._storage(master, waits.get(master.job_id), now_ms),
                 )
@@ -103,11 +103,13 @@ class JobHealthMonitor:
         self._storage_waits[master.job_id] = successes, since_ms
         return StorageStats(checkpoints.settings.directory, checkpoints.storage_waits, since_ms)
 
-    def _figures(self, master: JobMaster, before: dict[str, _Past], now_ms: int) -> JobStats:
+    def _job_stats(
+        self, master: JobMaster, before: dict[str, _AttemptHistory], now_ms: int
+    ) -> JobStats:
         causes = [entry for entry in master.failures.restart_causes if not _is_rescaling(entry)]
         errors = tuple(map(_error, causes))
         current = [entry.current for entry in master.executions.subtasks()]
-        if master.graph.batch or any(entry.state not in _THERE for entry in current):
+        if master.graph.batch or any(entry.state not in _STARTED_STATES for entry in current):
             return JobStats(now_ms, None, master.restarts, errors, dead_letter=master.dead_letter)
         edges: dict[str, list[Input]] = {}
         for edge in master.graph.edges:
@@ -139,14 +141,16 @@ class JobHealthMonitor:
             master.dead_letter,
         )
 
-    def _subtask(self, execution: Execution, before: dict[str, _Past], now_ms: int) -> SubtaskStats:
+    def _subtask(
+        self, execution: Execution, before: dict[str, _AttemptHistory], now_ms: int
+    ) -> SubtaskStats:
         if execution.state is ExecutionState.FINISHED:
             return SubtaskStats(watermark=MAX_WATERMARK)
         io, values = execution.metrics, execution.values
         watermark = io.output_watermark if io.HasField("output_watermark") else None
         past = before.get(execution.attempt.id)
         if past is None:
-            past = _Past(io.records_out, now_ms, watermark, now_ms)
+            past = _AttemptHistory(io.records_out, now_ms, watermark, now_ms)
         self._past[execution.attempt.id] = past
         if io.records_out != past.records:
             past.records, past.records_since_ms = io.records_out, now_ms
@@ -156,13 +160,15 @@ class JobHealthMonitor:
         if pending is not None and pending <= past.least_pending:
             past.least_pending, past.least_pending_ms = pending, now_ms
         backpressure = values.get("backPressuredTimeMsPerSecond", 0) / 1000
-        if backpressure < diagnosis.PRESSED:
+        if backpressure < diagnosis.BACKPRESSURED:
             past.pressed_since_ms = None
         elif past.pressed_since_ms is None:
             past.pressed_since_ms, past.pending, past.from_watermark = now_ms, pending, watermark
         dropped = execution.late_records()
-        past.late = _late(past.late, dropped - past.dropped, io.records_in - past.taken, now_ms)
-        past.dropped, past.taken = dropped, io.records_in
+        past.late = _late(
+            past.late, dropped - past.dropped, io.records_in - past.records_in, now_ms
+        )
+        past.dropped, past.records_in = dropped, io.records_in
         past.memory = _memory(past.memory, values, now_ms)
         if used := int(values.get("slotMemoryUsed", 0)):
             past.memory_samples = _last_minute((*past.memory_samples, (now_ms, used)))
@@ -210,12 +216,16 @@ def _last_minute(samples: tuple[tuple[int, int], ...]) -> tuple[tuple[int, int],
     return samples
 
 
-def _late(before: LateStats | None, dropped: float, taken: float, now_ms: int) -> LateStats | None:
+def _late(
+    before: LateStats | None, dropped: float, records_in: float, now_ms: int
+) -> LateStats | None:
     """Update the late-record statistics with the counts since the previous sample."""
     if before is None or now_ms - before.last_ms > diagnosis.LATE_PAUSE_MS:
-        return LateStats(dropped, taken, now_ms, now_ms) if dropped else None
+        return LateStats(dropped, records_in, now_ms, now_ms) if dropped else None
     last_ms = now_ms if dropped else before.last_ms
-    return LateStats(before.dropped + dropped, before.taken + taken, before.first_ms, last_ms)
+    return LateStats(
+        before.dropped + dropped, before.received + records_in, before.first_ms, last_ms
+    )
 
 
 def _memory(
@@ -228,7 +238,7 @@ def _memory(
     return MemoryStats(int(used), int(limit), before.since_ms if before else now_ms)
 
 
-def _catches_up(past: _Past, pending: float | None, now_ms: int) -> bool:
+def _catches_up(past: _AttemptHistory, pending: float | None, now_ms: int) -> bool:
     """Return whether the backlog has shrunk since backpressure began.
 
     If the backlog is not reported, the task is catching up when its watermark advances faster than

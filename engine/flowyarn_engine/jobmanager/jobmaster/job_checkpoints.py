@@ -82,7 +82,7 @@ class JobCheckpoints:
     ) -> None:
         self.settings = settings
         self.restored: RestoredState | None = None
-        self.history = CheckpointHistory(settings.shown, settings.retained)
+        self.history = CheckpointHistory(settings.history_size, settings.retained)
         self.publishing = False
         self.storage_waits = ""
         self.storage_successes = 0
@@ -123,7 +123,7 @@ class JobCheckpoints:
 
     # ------------------------------------------------------------------------------------- restore
 
-    def begin_anew(self, at_ms: int) -> None:
+    def begin_without_state(self, at_ms: int) -> None:
         """Begin a run of a job that has never taken a checkpoint."""
         self._begin()
         self.opened(StorageOpened(self._run, None, 1), at_ms)
@@ -149,13 +149,13 @@ class JobCheckpoints:
         self._storage_succeeded("read")
         if self._core is None:
             self._core = CheckpointCoordinator(self._job_id, self.settings.schedule, event.next_id)
-        self._take(event.state)
+        self._set_restored(event.state)
         state = event.state
         if state is not None:
             checkpoint_id, savepoint = state.metadata.checkpoint_id, state.metadata.savepoint
             self.history.restored(checkpoint_id, at_ms, state.directory, savepoint)
 
-    def _take(self, state: RestoredState | None) -> None:
+    def _set_restored(self, state: RestoredState | None) -> None:
         self.restored, self._restore = state, None
         if state is not None:
             self._restore = Restore(state.metadata, state.directory, self._executions.graph)
@@ -182,7 +182,7 @@ class JobCheckpoints:
 
         This is used when a job is terminating and has no running coordinators.
         """
-        self._take(event.state)
+        self._set_restored(event.state)
         return self.start_coordinators(
             spec for spec in specs if spec.operator_id in self._committing
         )
@@ -197,7 +197,7 @@ class JobCheckpoints:
             task.checkpointing.incremental = settings.incremental and settings.shared
             task.checkpointing.on_demand = settings.on_demand
         if self._restore is not None:
-            restore = self._restore.of(task.vertex, task.attempt.subtask_index)
+            restore = self._restore.for_subtask(task.vertex, task.attempt.subtask_index)
             if restore is not None:
                 task.restore = restore.SerializeToString()
 
@@ -235,7 +235,7 @@ class JobCheckpoints:
         """Stop checkpointing because tasks have failed or are about to terminate."""
         return self.handle(msg.Stopped(reason, at_ms))
 
-    def heard(self, message: pb.FromSlot, at_ms: int) -> list[Outcome]:
+    def handle_message(self, message: pb.FromSlot, at_ms: int) -> list[Outcome]:
         """Handle a checkpoint message from a task or from the job's coordinators."""
         match message.WhichOneof("message"):
             case "checkpoint_acknowledged":
@@ -274,7 +274,7 @@ class JobCheckpoints:
                     return self._when_all_ended(at_ms)
         return []
 
-    def ask(self, savepoint: msg.Savepoint, at_ms: int) -> list[Outcome]:
+    def request_savepoint(self, savepoint: msg.Savepoint, at_ms: int) -> list[Outcome]:
         """Request a savepoint. The request is answered by exactly one `SavepointEnded`."""
         if self._core is None:
             return [msg.SavepointEnded(savepoint, "not all tasks are running")]

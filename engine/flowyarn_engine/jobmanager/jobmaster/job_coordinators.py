@@ -72,10 +72,10 @@ class JobCoordinators:
         keeps = self.keeps_checkpoints
         return [StopCoordinators(self._job_id, True, cancelled=True, keeps_checkpoints=keeps)]
 
-    def ended(self, well: bool) -> None:
+    def ended(self, succeeded: bool) -> None:
         """Record that the process has exited."""
         self.alive = False
-        self.unfinished = self.cancelled and not well
+        self.unfinished = self.cancelled and not succeeded
 
     def end(self) -> list[JobCommand]:
         """Stop the process immediately."""
@@ -125,7 +125,7 @@ class LastCommits:
         timer = StartTimer((CHECKPOINT_TIMER, self._job_id), STORAGE_MS_MAX)
         return [timer] if alive else [timer, checkpoints.open()]
 
-    def heard(self, answer: StorageAnswer) -> list[JobCommand]:
+    def handle_storage_result(self, answer: StorageAnswer) -> list[JobCommand]:
         """Handle a storage result for the run that has ended."""
         checkpoints = self._checkpoints
         if checkpoints is None or checkpoints.publishing or not self._coordinators.alive:

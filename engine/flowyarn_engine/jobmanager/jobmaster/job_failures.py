@@ -23,7 +23,7 @@ class JobFailures:
     """The failures of one job.
 
     Args:
-        kept_max: The maximum number of failures, and of restart causes, to retain.
+        max_entries: The maximum number of failures, and of restart causes, to retain.
 
     Attributes:
         history: The most recent failures, oldest first.
@@ -32,24 +32,24 @@ class JobFailures:
         late: The IDs of the attempts that had not acknowledged the checkpoint that failed the job.
     """
 
-    def __init__(self, kept_max: int) -> None:
+    def __init__(self, max_entries: int) -> None:
         self.history: list[FailureRecord] = []
         self.root: FailureRecord | None = None
         self.restart_causes: list[FailureRecord] = []
         self.late: frozenset[str] = frozenset()
-        self._kept_max = kept_max
+        self._max_entries = max_entries
 
     def add(self, record: FailureRecord, status: JobStatus) -> None:
         """Record a failure, and make it the root cause unless the job is already terminating."""
         self.history.append(record)
-        del self.history[: -self._kept_max]
+        del self.history[: -self._max_entries]
         if status not in (JobStatus.FAILING, JobStatus.CANCELLING):
             self.root = record
 
     def restarts_for(self, record: FailureRecord) -> None:
         """Record a failure as the cause of a restart."""
         self.restart_causes.append(record)
-        del self.restart_causes[: -self._kept_max]
+        del self.restart_causes[: -self._max_entries]
 
     def explain(self, record: FailureRecord, status: JobStatus) -> None:
         """Make a primary failure the root cause if the current root cause is secondary."""

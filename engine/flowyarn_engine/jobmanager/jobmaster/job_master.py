@@ -35,7 +35,7 @@ from flowyarn_engine.checkpoint.messages import (
     SavepointEnded,
     TimerFired,
 )
-from flowyarn_engine.checkpoint.retained import goes_on_from, kept_at_end
+from flowyarn_engine.checkpoint.retained import is_retained_on_termination, resume_hint
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import JobCheckpointSettings
 from flowyarn_engine.jobmanager.jobmaster.diagnosis import Finding
@@ -96,7 +96,7 @@ NO_RESTART_HINT = (
     "receive duplicates; write the results to a sink instead"
 )
 #: The hint for a failure that recurred after every restart.
-HOPELESS: Final = "the failure recurred after each restart, so the job has ended"
+REPEATED_FAILURE_HINT: Final = "the failure recurred after each restart, so the job has ended"
 #: The error message and hint for a job that cannot resume because results for its client were lost.
 LOST_RESULTS: Final = "results in transit to the client were lost with the JobManager"
 LOST_RESULTS_HINT: Final = "resubmit the job, or write its results to a sink"
@@ -158,7 +158,7 @@ class JobMaster:
         self.executions = ExecutionGraph(graph, epoch, at_ms, prior_attempts_max, self.restarts)
         if recovered is not None and recovered.end is not None:
             end = recovered.end
-            self.executions.show_ended(end.status is JobStatus.FINISHED, end.ended_ms)
+            self.executions.mark_terminated(end.status is JobStatus.FINISHED, end.ended_ms)
         self.checkpoints = (
             None
             if checkpoints is None
@@ -175,24 +175,24 @@ class JobMaster:
         #: The subtasks that restart while the job is RESTARTING; None if all of them do.
         self._region: list[ExecutionVertex] | None = None
         self._collected = False
-        self._join(self.executions)
+        self._bind_executions(self.executions)
         self._rescaling = Rescaling(graph)
         #: Whether the storage and the coordinators are ready, so that tasks need only their slots.
         self._ready = False
         self._commands: list[JobCommand] = []
 
-    def _join(self, executions: ExecutionGraph) -> None:
+    def _bind_executions(self, executions: ExecutionGraph) -> None:
         self.executions = executions
         self._slots = JobSlots(executions, self._epoch, self.checkpoints)
         self._operator_events = OperatorEvents(executions)
         self._coordinators = JobCoordinators(executions)
         self._last_commits = LastCommits(self.job_id, self.checkpoints, self._coordinators)
 
-    def rest(self) -> None:
+    def release_executions(self) -> None:
         """Release the execution graph of a terminated job after its task results are archived."""
         assert self.status.is_terminal_state()
         self.checkpoints = None
-        self._join(ExecutionGraph(graph_pb.JobGraph(job_id=self.job_id), self._epoch, 0))
+        self._bind_executions(ExecutionGraph(graph_pb.JobGraph(job_id=self.job_id), self._epoch, 0))
 
     def handle(self, event: JobEvent) -> list[JobCommand]:
         """Handle an event and return the resulting commands. A terminated job ignores events."""
@@ -215,17 +215,19 @@ class JobMaster:
             case TaskReported():
                 self._task_reported(event)
             case SlotMessageReceived() if event.message.HasField("stood_still"):
-                self._let_go_on(event.resource_id, event.message.stood_still.allocation_id)
+                self._resume_slot(event.resource_id, event.message.stood_still.allocation_id)
             case SlotMessageReceived() if event.message.HasField("operator_event"):
                 self._operator_event(event)
             case SlotMessageReceived() if self.checkpoints is not None:
-                self._checkpoint(self.checkpoints.heard(event.message, event.at_ms), event.at_ms)
+                self._checkpoint(
+                    self.checkpoints.handle_message(event.message, event.at_ms), event.at_ms
+                )
             case CoordinatorNotification():
-                self._coordinators_said(event)
+                self._on_coordinator_notification(event)
             case StorageResult():
-                self._storage_said(event)
+                self._on_storage_result(event)
             case SavepointWanted():
-                self._savepoint_wanted(event)
+                self._on_savepoint_request(event)
             case CheckpointDue() if self.status in _ENDING:
                 self._commands += self._last_commits.give_up()
                 self._settle(event.at_ms)
@@ -290,7 +292,7 @@ class JobMaster:
             lost = failure("JobManagerLost", LOST_RESULTS, hint=LOST_RESULTS_HINT)
             self._fail(record_of(lost, at_ms, None))
             return
-        reason = self._why_not_recovered()
+        reason = self._recovery_failure()
         if self.checkpoints is not None and self.checkpoints.settings.at_end:
             # A batch job that has published its final checkpoint only has to commit it.
             self._fails_without_checkpoint = reason
@@ -301,7 +303,7 @@ class JobMaster:
         self._enter(JobStatus.RUNNING, at_ms)
         self._run(at_ms)
 
-    def _why_not_recovered(self) -> pb.Failure | None:
+    def _recovery_failure(self) -> pb.Failure | None:
         """Return a failure if the restart strategy forbids rerunning a recovered job, else None.
 
         The strategy applies only to jobs without periodic checkpoints.
@@ -318,7 +320,7 @@ class JobMaster:
         return failure(
             "JobManagerLost",
             "the JobManager failed, and the job has no checkpoints to resume from",
-            detail=f"the job was not restarted: {decision.why}",
+            detail=f"the job was not restarted: {decision.reason}",
             hint="enable checkpointing, or set restart-strategy.type to start over",
         )
 
@@ -340,7 +342,7 @@ class JobMaster:
             self._commands += self._coordinators.start(start)
             self._ready = True
             if self.checkpoints is not None:
-                self.checkpoints.begin_anew(at_ms)
+                self.checkpoints.begin_without_state(at_ms)
         for subtask in self.executions.subtasks() if region is None else region:
             subtask.current.enter(ExecutionState.SCHEDULED, at_ms)
         self._commands += self._slots.require(region)
@@ -367,7 +369,7 @@ class JobMaster:
     def _fail(self, record: FailureRecord) -> None:
         self.failures.add(record, self.status)
         if self._rescaling.former is not None and self.status is JobStatus.RUNNING:
-            self._go_back(record)
+            self._revert_rescaling(record)
             return
         if self.status in _ENDING:
             self.failures.explain(record, self.status)
@@ -382,7 +384,7 @@ class JobMaster:
         self._ends_as = ends_as
         if self.checkpoints is not None:
             retention = self.checkpoints.settings.retention
-            self._coordinators.keeps_checkpoints = kept_at_end(ends_as, retention)
+            self._coordinators.keeps_checkpoints = is_retained_on_termination(ends_as, retention)
         fails = ends_as is JobStatus.FAILED
         self._enter(JobStatus.FAILING if fails else JobStatus.CANCELLING, at_ms)
         self._stop_checkpoints("the job is terminating", at_ms)
@@ -401,7 +403,7 @@ class JobMaster:
             self._commands += self._last_commits.begin(self.restarts > 0 or self._ready)
             if self._last_commits.done:
                 self._end(self._ends_as, at_ms)
-        elif status is JobStatus.RESTARTING and self._restart_due and self._region_is_over():
+        elif status is JobStatus.RESTARTING and self._restart_due and self._region_terminated():
             self._restart(at_ms)
 
     def _end(self, status: JobStatus, at_ms: int) -> None:
@@ -410,10 +412,10 @@ class JobMaster:
         self._enter(status, at_ms)
         self._commands += self._slots.release()
         if self.checkpoints is not None:
-            keep = kept_at_end(status, self.checkpoints.settings.retention)
+            keep = is_retained_on_termination(status, self.checkpoints.settings.retention)
             directory = self.checkpoints.settings.directory
             if keep and self.checkpoints.history.has_complete(directory):
-                self.failures.advise(goes_on_from(directory))
+                self.failures.advise(resume_hint(directory))
             unfinished = self._coordinators.unfinished
             self._commands.append(self.checkpoints.close(status, keep, unfinished))
         self._commands.append(JobEnded(self.job_id))
@@ -430,7 +432,7 @@ class JobMaster:
                 record = record_of(event.reason, event.at_ms, in_slot[0])
                 self.failures.explain(record, self.status)
             for subtask in in_slot:
-                self._commands += self._operator_events.take_back(subtask)
+                self._commands += self._operator_events.notify_failed(subtask)
             failed += self._slots.lost(allocation_id, event.reason, event.at_ms)
         if failed:
             self._failed(record_of(event.reason, event.at_ms, failed[0]), failed)
@@ -450,12 +452,12 @@ class JobMaster:
         if report is None:
             return
         if report.state is ExecutionState.RUNNING:
-            self._commands += self._operator_events.introduce(subtask)
+            self._commands += self._operator_events.notify_ready(subtask)
             if self.checkpoints and self.executions.all_in(ExecutionState.RUNNING):
                 self._answer_rescaling()
                 self._checkpoint(self.checkpoints.started(event.at_ms), event.at_ms)
         elif report.state in (ExecutionState.FAILED, ExecutionState.CANCELED):
-            self._commands += self._operator_events.take_back(subtask)
+            self._commands += self._operator_events.notify_failed(subtask)
         if report.state is ExecutionState.FAILED:
             self._failed(record_of(failure, event.at_ms, subtask), [subtask])
         elif report.state is not ExecutionState.CANCELED:
@@ -470,7 +472,7 @@ class JobMaster:
             self.failures.interrupted(subtask, failure)
         self._settle(event.at_ms)
 
-    def _let_go_on(self, resource_id: str, allocation_id: str) -> None:
+    def _resume_slot(self, resource_id: str, allocation_id: str) -> None:
         """Allow a slot to resume after its process was paused.
 
         A slot that is already considered lost receives no reply, and its TaskManager terminates it.
@@ -480,14 +482,16 @@ class JobMaster:
             answer = pb.ToTaskManager(for_slot=go_on)
             self._commands.append(ToTaskManager(resource_id, answer, if_leader=True))
 
-    def _operator_event(self, said: SlotMessageReceived) -> None:
-        event = said.message.operator_event
+    def _operator_event(self, received: SlotMessageReceived) -> None:
+        event = received.message.operator_event
         if self.status is JobStatus.RESTARTING and self._region is None:
             return  # the whole job is restarting, so its new tasks will resend the event
         if self._operator_events.wants_checkpoint(event) and self.checkpoints is not None:
-            self._checkpoint(self.checkpoints.handle(CheckpointRequested(said.at_ms)), said.at_ms)
+            self._checkpoint(
+                self.checkpoints.handle(CheckpointRequested(received.at_ms)), received.at_ms
+            )
             return
-        forwarded = self._operator_events.from_task(said.resource_id, event)
+        forwarded = self._operator_events.from_task(received.resource_id, event)
         self._collected |= any(isinstance(command, Collected) for command in forwarded)
         self._commands += forwarded
 
@@ -507,7 +511,9 @@ class JobMaster:
             return
         completed = self.checkpoints.history.completed if self.checkpoints else 0
         if record.failure.persists and self._repetition.is_hopeless(record.at_ms, completed):
-            record.failure.hint = "; ".join(filter(None, (record.failure.hint, HOPELESS)))
+            record.failure.hint = "; ".join(
+                filter(None, (record.failure.hint, REPEATED_FAILURE_HINT))
+            )
             self._fail(record)
             return
         decision = self._strategy.handle(TaskFailed(record.at_ms))
@@ -519,9 +525,9 @@ class JobMaster:
             self._fail(record)
             return
         self.failures.add(record, self.status)
-        self._begin_restart(record, decision.delay_ms, self._struck(tasks))
+        self._begin_restart(record, decision.delay_ms, self._region_to_restart(tasks))
 
-    def _struck(self, tasks: Iterable[ExecutionVertex]) -> list[ExecutionVertex] | None:
+    def _region_to_restart(self, tasks: Iterable[ExecutionVertex]) -> list[ExecutionVertex] | None:
         """Return the subtasks to restart after `tasks` failed, or None for the whole job."""
         coordinators, checkpoints = self._coordinators, self.checkpoints
         vertices = self.executions.vertices.values()
@@ -555,7 +561,7 @@ class JobMaster:
             self._commands += self._coordinators.end()
         self._commands += self._slots.cancel_tasks(record.at_ms, region)
 
-    def _region_is_over(self) -> bool:
+    def _region_terminated(self) -> bool:
         if self._region is None:
             return self.executions.all_terminal()
         return all(subtask.current.state.terminal for subtask in self._region)
@@ -564,7 +570,7 @@ class JobMaster:
         region = self._region
         # Coordinators still count subtasks that had finished before the restart.
         for subtask in region or ():
-            self._commands += self._operator_events.take_back(subtask)
+            self._commands += self._operator_events.notify_failed(subtask)
         restarting = self.executions.subtasks() if region is None else region
         self.executions.reset(restarting, self.restarts, at_ms)
         if self._rescaling.next is not None:
@@ -578,20 +584,20 @@ class JobMaster:
     def _restart_timer(self) -> TimerKey:
         return (RESTART_TIMER, self.job_id)
 
-    def _coordinators_said(self, event: CoordinatorNotification) -> None:
+    def _on_coordinator_notification(self, event: CoordinatorNotification) -> None:
         if event.message.HasField("coordinators_ready"):
             self._coordinators.outlive = event.message.coordinators_ready.outlive
         if self.checkpoints is None:
             return
         if event.message.HasField("coordinators_ready"):
             self._deploy_when_ready(event.at_ms, ready=True)
-        self._checkpoint(self.checkpoints.heard(event.message, event.at_ms), event.at_ms)
+        self._checkpoint(self.checkpoints.handle_message(event.message, event.at_ms), event.at_ms)
 
     def _coordinators_ended(self, event: CoordinatorsEnded) -> None:
         coordinators = self._coordinators
         if not coordinators.alive:
             return
-        coordinators.ended(well=event.reason is None)
+        coordinators.ended(succeeded=event.reason is None)
         settings = self.checkpoints.settings if self.checkpoints is not None else None
         checkpointed = settings is not None and settings.enabled and not settings.on_demand
         if event.reason is not None and coordinators.draining and not checkpointed:
@@ -610,13 +616,13 @@ class JobMaster:
 
     # ------------------------------------------------------------------ checkpoints
 
-    def _storage_said(self, event: StorageResult) -> None:
+    def _on_storage_result(self, event: StorageResult) -> None:
         checkpoints, answer = self.checkpoints, event.answer
         assert checkpoints is not None, "a storage result requires a job with checkpoints"
         if not isinstance(answer, StorageOpened | StorageRefused):
             self._checkpoint(checkpoints.handle(answer), event.at_ms)
             if self.status in _ENDING:
-                self._commands += self._last_commits.heard(answer)
+                self._commands += self._last_commits.handle_storage_result(answer)
                 self._settle(event.at_ms)
         elif not checkpoints.is_current(answer.run):
             return
@@ -655,12 +661,14 @@ class JobMaster:
         """Apply the outcomes of a checkpoint event."""
         for outcome in outcomes:
             match outcome:
-                case SavepointEnded(savepoint) if savepoint is self._rescaling.wish:
+                case SavepointEnded(savepoint) if savepoint is self._rescaling.pending_request:
                     if outcome.failure:
                         self._answer_rescaling(outcome.failure)
                 case SavepointEnded():
                     self._commands.append(SavepointAnswered(self.job_id, outcome))
-                case EndJob(savepoint=savepoint) if savepoint and savepoint is self._rescaling.wish:
+                case EndJob(savepoint=savepoint) if (
+                    savepoint and savepoint is self._rescaling.pending_request
+                ):
                     self._rescaling.change(savepoint.parallelism)
                     self._change_parallelism(savepoint, at_ms)
                 case EndJob(savepoint=savepoint) if savepoint is not None and savepoint.cancel:
@@ -676,11 +684,11 @@ class JobMaster:
                 case _:
                     self._commands.append(outcome)
 
-    def _stop_checkpoints(self, why: str, at_ms: int) -> None:
+    def _stop_checkpoints(self, reason: str, at_ms: int) -> None:
         if self.checkpoints is not None:
-            self._checkpoint(self.checkpoints.stopped(why, at_ms), at_ms)
+            self._checkpoint(self.checkpoints.stopped(reason, at_ms), at_ms)
 
-    def _savepoint_wanted(self, event: SavepointWanted) -> None:
+    def _on_savepoint_request(self, event: SavepointWanted) -> None:
         savepoint = event.savepoint
         rejection = "" if self.checkpoints is not None else "the job does not use checkpoints"
         if savepoint.parallelism and not rejection:
@@ -692,7 +700,9 @@ class JobMaster:
             self._rescaling.next = rescaled(self.graph, savepoint.parallelism)
             self._change_parallelism(savepoint, event.at_ms)
         elif self.checkpoints is not None:
-            self._checkpoint(self.checkpoints.ask(savepoint, event.at_ms), event.at_ms)
+            self._checkpoint(
+                self.checkpoints.request_savepoint(savepoint, event.at_ms), event.at_ms
+            )
 
     # ----------------------------------------------------------------------------------- rescaling
 
@@ -701,27 +711,27 @@ class JobMaster:
         """Whether the job is RUNNING but does not have all of its slots yet."""
         return self.status is JobStatus.RUNNING and not self._slots.complete
 
-    def _change_parallelism(self, wish: Savepoint, at_ms: int) -> None:
+    def _change_parallelism(self, request: Savepoint, at_ms: int) -> None:
         """Restart the tasks with the new parallelism.
 
         Either no task is running, or all tasks are paused after a completed checkpoint.
         """
-        message = wish.reason or f"parallelism {wish.parallelism} was requested"
+        message = request.reason or f"parallelism {request.parallelism} was requested"
         reason = failure(RESCALING, message)
         self._begin_restart(record_of(reason, at_ms, None), 0)
         self._settle(at_ms)
 
-    def _go_back(self, record: FailureRecord) -> None:
+    def _revert_rescaling(self, record: FailureRecord) -> None:
         """Restart with the previous parallelism after the job failed to start with the new one."""
-        self._rescaling.go_back()
+        self._rescaling.roll_back()
         self._answer_rescaling(
             f"{record.failure.message}; the job continues with its previous parallelism"
         )
         self._begin_restart(record, 0)
         self._settle(record.at_ms)
 
-    def _answer_rescaling(self, why_not: str = "") -> None:
+    def _answer_rescaling(self, failure_message: str = "") -> None:
         """Reply to the pending rescaling request, if any."""
-        answer = self._rescaling.ended(why_not)
+        answer = self._rescaling.ended(failure_message)
         if answer is not None:
             self._commands.append(SavepointAnswered(self.job_id, answer))

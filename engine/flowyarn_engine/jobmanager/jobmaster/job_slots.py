@@ -65,12 +65,12 @@ class JobSlots:
             requirement = SlotsRequired(
                 tuple(sorted({slot_of(subtask) for subtask in part})), part=True
             )
-        return self._take(self._pool.handle(requirement))
+        return self._handle_pool_commands(self._pool.handle(requirement))
 
     def arrived(self, event: SlotArrived) -> list[JobCommand]:
         """Add an offered slot to the pool."""
         offered = SlotOffered(event.offer.allocation_id, event.resource_id, event.host, event.offer)
-        return self._take(self._pool.handle(offered))
+        return self._handle_pool_commands(self._pool.handle(offered))
 
     def owns(self, allocation_id: str) -> bool:
         """Return whether the slot belongs to this job."""
@@ -78,7 +78,7 @@ class JobSlots:
 
     def lost(self, allocation_id: str, reason: pb.Failure, at_ms: int) -> list[ExecutionVertex]:
         """Remove a lost slot and return the subtasks that failed, including scheduled subtasks."""
-        failed = self._executions.slot_gone(allocation_id, reason, at_ms)
+        failed = self._executions.handle_slot_loss(allocation_id, reason, at_ms)
         key = self._pool.key(allocation_id)
         for subtask in subtasks_of(self._executions, key):
             if subtask.current.state is ExecutionState.SCHEDULED:
@@ -89,9 +89,9 @@ class JobSlots:
 
     def release(self) -> list[JobCommand]:
         """Release all slots after the job has terminated."""
-        return self._take(self._pool.handle(SlotsNotNeeded()))
+        return self._handle_pool_commands(self._pool.handle(SlotsNotNeeded()))
 
-    def _take(self, commands: list[PoolCommand]) -> list[JobCommand]:
+    def _handle_pool_commands(self, commands: list[PoolCommand]) -> list[JobCommand]:
         forwarded: list[JobCommand] = []
         for command in commands:
             if isinstance(command, SlotsComplete):
@@ -186,17 +186,19 @@ class JobSlots:
         if len(all_addresses) == 1:
             return []
         if self._deployments.exchanges:
-            shared_message = _located(job_id, all_addresses)
+            shared_message = _address_message(job_id, all_addresses)
             return [ToTaskManager(resource_id, shared_message) for resource_id in deployed]
         commands: list[JobCommand] = []
         for resource_id, subtasks in deployed.items():
             slots = self._deployments.read_by(subtasks)
             if slots:
                 input_addresses = {slot: all_addresses[slot] for slot in sorted(slots)}
-                commands.append(ToTaskManager(resource_id, _located(job_id, input_addresses)))
+                commands.append(
+                    ToTaskManager(resource_id, _address_message(job_id, input_addresses))
+                )
         return commands
 
 
-def _located(job_id: str, addresses: Mapping[SlotKey, pb.DataAddress]) -> pb.ToTaskManager:
+def _address_message(job_id: str, addresses: Mapping[SlotKey, pb.DataAddress]) -> pb.ToTaskManager:
     named = [((slot.group, slot.index), address) for slot, address in addresses.items()]
     return pb.ToTaskManager(slot_addresses=pack(job_id, named))

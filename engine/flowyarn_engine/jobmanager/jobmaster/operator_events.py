@@ -88,7 +88,7 @@ class OperatorEvents:
                         parallelism=vertex.parallelism,
                     )
 
-    def introduce(self, subtask: ExecutionVertex) -> list[ToCoordinators]:
+    def notify_ready(self, subtask: ExecutionVertex) -> list[ToCoordinators]:
         """Notify the coordinators, once, that the subtask's current attempt can receive events."""
         attempt = subtask.current.attempt
         if attempt.id in self._introduced:
@@ -106,7 +106,7 @@ class OperatorEvents:
             for operator_id in self._coordinated.get(subtask.vertex.id, ())
         ]
 
-    def take_back(self, subtask: ExecutionVertex) -> list[ToCoordinators]:
+    def notify_failed(self, subtask: ExecutionVertex) -> list[ToCoordinators]:
         """Notify the coordinators, once, that an attempt announced as ready has failed."""
         attempt = subtask.current.attempt
         if attempt.id not in self._introduced:
@@ -133,7 +133,7 @@ class OperatorEvents:
         if event.operator_id in self._collecting:
             return [Collected(self._job_id, event)]
         if event.operator_id in self._coordinated.get(subtask.vertex.id, ()):
-            return [*self.introduce(subtask), self._to_coordinators(operator_event=event)]
+            return [*self.notify_ready(subtask), self._to_coordinators(operator_event=event)]
         return []
 
     def wants_checkpoint(self, event: pb.OperatorEvent) -> bool:

@@ -25,35 +25,35 @@ class Rescaling:
     """The state of a rescaling, from the request until all tasks run with the new parallelism.
 
     Attributes:
-        wish: The pending request, or None if there is none or it has been answered.
+        pending_request: The pending request, or None if there is none or it has been answered.
         former: The parallelism to roll back to if the rescaled job fails to start.
         next: The parallelism to apply at the next restart, or None for no change.
     """
 
     def __init__(self, graph: JobGraph) -> None:
-        self.wish: Savepoint | None = None
+        self.pending_request: Savepoint | None = None
         self.former: Shape | None = None
         self.next: Shape | None = None
         self._graph = graph
 
-    def ask(self, wish: Savepoint, free_slots: int | None) -> str:
+    def ask(self, request: Savepoint, free_slots: int | None) -> str:
         """Accept a rescaling request and return "", or return the reason for rejecting it.
 
         Args:
-            wish: The savepoint request that specifies the new parallelism.
+            request: The savepoint request that specifies the new parallelism.
             free_slots: The number of slots available in addition to the job's own, or None if more
                 slots can be acquired on demand.
         """
-        if self.wish is not None:
+        if self.pending_request is not None:
             return "the job is already being rescaled"
         try:
-            shape = rescaled(self._graph, wish.parallelism)
+            shape = rescaled(self._graph, request.parallelism)
         except StateError as error:
             return str(error)
-        extra_slots = _slots_more(self._graph, shape)
+        extra_slots = _additional_slots(self._graph, shape)
         if free_slots is not None and extra_slots > free_slots:
             return f"not enough slots: {extra_slots} more needed, {free_slots} free"
-        self.wish = wish
+        self.pending_request = request
         return ""
 
     def change(self, parallelism: int) -> None:
@@ -61,14 +61,14 @@ class Rescaling:
         self.former = shape_of(self._graph)
         self.next = rescaled(self._graph, parallelism)
 
-    def go_back(self) -> None:
+    def roll_back(self) -> None:
         """Restore the previous parallelism at the next restart, after a failed start."""
         self.next = self.former
 
-    def ended(self, why_not: str = "") -> SavepointEnded | None:
+    def ended(self, failure_reason: str = "") -> SavepointEnded | None:
         """Finish or abort the rescaling, and return the response if a request is pending."""
-        request, self.wish, self.former = self.wish, None, None
-        return SavepointEnded(request, why_not) if request is not None else None
+        request, self.pending_request, self.former = self.pending_request, None, None
+        return SavepointEnded(request, failure_reason) if request is not None else None
 
 
 def shape_of(graph: JobGraph) -> Shape:
@@ -104,15 +104,15 @@ def rescaled(graph: JobGraph, parallelism: int) -> Shape:
     return shape
 
 
-def slots_more(graph: JobGraph, parallelism: int) -> int:
+def additional_slots(graph: JobGraph, parallelism: int) -> int:
     """Return the number of additional slots that rescaling needs, or 0 if it is impossible."""
     try:
-        return _slots_more(graph, rescaled(graph, parallelism))
+        return _additional_slots(graph, rescaled(graph, parallelism))
     except StateError:
         return 0
 
 
-def _slots_more(graph: JobGraph, shape: Shape) -> int:
+def _additional_slots(graph: JobGraph, shape: Shape) -> int:
     return len(required_slots(graph, shape)) - len(required_slots(graph))
 
 

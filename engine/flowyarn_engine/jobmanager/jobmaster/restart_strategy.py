@@ -30,7 +30,7 @@ class Restart(Struct, frozen=True):
 class RestartLimitReached(Struct, frozen=True):
     """The decision to fail the job, with a description of the limit that was reached."""
 
-    why: str
+    reason: str
 
 
 Decision = Restart | RestartLimitReached

@@ -74,14 +74,14 @@ class Archive(Struct, frozen=True):
         return None
 
 
-def written(answers: Mapping[str, Any]) -> str:
+def serialize(responses: Mapping[str, Any]) -> str:
     """Serialize REST responses, keyed by path, as a JSON archive."""
-    entries = [{"path": path, "json": json.dumps(response)} for path, response in answers.items()]
+    entries = [{"path": path, "json": json.dumps(response)} for path, response in responses.items()]
     return json.dumps({"archive": entries})
 
 
 def read(text: str | bytes) -> Archive:
-    """Parse an archive created by `written` or by Flink.
+    """Parse an archive created by `serialize` or by Flink.
 
     Raises:
         StateError: If `text` is not a valid job archive.

@@ -40,8 +40,8 @@ def archive_directories(configuration: Configuration) -> list[str]:
     ]
 
 
-def archived_jobs(directory: str, known: Mapping[str, Archive]) -> dict[str, Archive]:
-    """Return the archives in a directory by job ID, without rereading those in `known`.
+def archived_jobs(directory: str, cached: Mapping[str, Archive]) -> dict[str, Archive]:
+    """Return the archives in a directory by job ID, without rereading those in `cached`.
 
     This function blocks.
 
@@ -53,7 +53,7 @@ def archived_jobs(directory: str, known: Mapping[str, Archive]) -> dict[str, Arc
     def archive_of(job_id: str) -> Archive | None:
         path = join(directory, job_id)
         try:
-            return known.get(job_id) or _read_archive(files, path, job_id)
+            return cached.get(job_id) or _read_archive(files, path, job_id)
         except FlowyarnError as error:
             # The archive was deleted in the meantime, or the file is not an archive.
             logger.warning("%s: %s", path, error)
@@ -98,7 +98,7 @@ class Archivist:
 
     def archive(self, job: JobView) -> str:
         """Return the archive of a job as JSON."""
-        return archive.written(self._answers(job))
+        return archive.serialize(self._answers(job))
 
     def publish(self, job: JobView) -> None:
         """Write a job's archive in the background if an archive directory is configured."""

@@ -19,7 +19,7 @@ from flowyarn.datastream.externalized_checkpoint_retention import ExternalizedCh
 from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint.coordinator import CheckpointSettings
 from flowyarn_engine.checkpoint.history import CheckpointHistory, CheckpointRecord, Restored
-from flowyarn_engine.checkpoint.retained import kept_at_end
+from flowyarn_engine.checkpoint.retained import is_retained_on_termination
 from flowyarn_engine.graph.job_file import APPLIED
 from flowyarn_engine.jobmanager.control.control_plane import ControlPlane
 from flowyarn_engine.jobmanager.jobmaster.diagnosis import Finding
@@ -127,7 +127,7 @@ class FailureView(Struct, frozen=True):
     subtask: int
     attempt: int
 
-    def in_a_line(self) -> str:
+    def one_line_summary(self) -> str:
         """Return a one-line summary, such as "ValueError: bad in Map (2/4) (job.py, line 12)"."""
         lines = self.failure.message.strip().splitlines()
         text = f"{self.failure.error_class}: {lines[0]}" if lines else self.failure.error_class
@@ -364,7 +364,7 @@ def _checkpoints(master: JobMaster) -> CheckpointsView | None:
         shared=settings.shared,
         directory=settings.directory,
         removed=master.status.is_terminal_state()
-        and not kept_at_end(master.status, settings.retention),
+        and not is_retained_on_termination(master.status, settings.retention),
     )
 
 
@@ -399,7 +399,7 @@ def last_restarts(master: JobMaster, restores: Iterable[Restored]) -> tuple[Rest
         for execution in (*subtask.prior, subtask.current)
     }
 
-    def begun_with(number: int) -> int | None:
+    def restored_checkpoint_id(number: int) -> int | None:
         """Return the last checkpoint restored before an attempt was deployed.
 
         The result is 0 if no checkpoint was restored, and None if the attempt is unknown or was not
@@ -415,7 +415,10 @@ def last_restarts(master: JobMaster, restores: Iterable[Restored]) -> tuple[Rest
     causes = master.failures.restart_causes
     return tuple(
         Restart(
-            _failure(cause).in_a_line(), cause.at_ms, begun_with(number), cause.failure.traceback
+            _failure(cause).one_line_summary(),
+            cause.at_ms,
+            restored_checkpoint_id(number),
+            cause.failure.traceback,
         )
         for number, cause in enumerate(causes, master.restarts - len(causes) + 1)
     )

@@ -87,11 +87,11 @@ class SlotEnded(Struct, frozen=True):
 
 
 class RequestTimedOut(Struct, frozen=True):
-    """A job's slot requests timed out. `why` explains the lack of TaskManagers, if known."""
+    """A job's slot requests timed out. `reason` explains the lack of TaskManagers, if known."""
 
     job_id: str
     timeout_ms: int
-    why: str = ""
+    reason: str = ""
 
 
 # ----------------------------------------------------------------------------------- commands
@@ -238,7 +238,7 @@ class ResourceManager:
         self._pending: dict[str, list[str]] = {}
         #: Job id -> the number of slots that the job will ask for.
         self._expected: dict[str, int] = {}
-        self._wanted = 0
+        self._reported_missing_slots = 0
 
     def handle(self, event: ResourceEvent) -> list[ResourceCommand]:
         """Process an event and return the commands that the caller must execute in order."""
@@ -246,7 +246,7 @@ class ResourceManager:
             case TaskManagerRegistered():
                 commands = self._register(event.info)
             case TaskManagerGone():
-                commands = self._gone(event.resource_id, event.reason)
+                commands = self._remove_task_manager(event.resource_id, event.reason)
             case SlotsExpected():
                 self._expected.pop(event.job_id, None)
                 if event.slots:
@@ -268,7 +268,7 @@ class ResourceManager:
             case SlotEnded():
                 commands = self._ended(event)
             case RequestTimedOut():
-                return self._timed_out(event.job_id, event.timeout_ms, event.why)
+                return self._timed_out(event.job_id, event.timeout_ms, event.reason)
         return commands + self._serve()
 
     # ------------------------------------------------------------------------------------- queries
@@ -316,11 +316,11 @@ class ResourceManager:
                 detail="its previous connection and everything that ran over it are abandoned",
                 location=info.host,
             )
-            commands += self._gone(info.resource_id, reason)
+            commands += self._remove_task_manager(info.resource_id, reason)
         self.task_managers[info.resource_id] = RegisteredTaskManager(info)
         return [*commands, TaskManagerIdle(info.resource_id)]
 
-    def _gone(self, resource_id: str, reason: pb.Failure) -> list[ResourceCommand]:
+    def _remove_task_manager(self, resource_id: str, reason: pb.Failure) -> list[ResourceCommand]:
         manager = self.task_managers.pop(resource_id, None)
         if manager is None:
             return []
@@ -411,8 +411,8 @@ class ResourceManager:
                 commands.append(Allocate(manager.info.resource_id, allocation_id, job_id))
             commands.append(self._no_longer_pending(job_id))
         missing = self.missing_slots()
-        if missing != self._wanted:
-            self._wanted = missing
+        if missing != self._reported_missing_slots:
+            self._reported_missing_slots = missing
             commands.append(TaskManagersWanted(missing))
         return commands
 
@@ -425,7 +425,9 @@ class ResourceManager:
         for manager in self.task_managers.values():
             yield from repeat(manager, manager.free)
 
-    def _timed_out(self, job_id: str, timeout_ms: int, why: str) -> list[ResourceCommand]:
+    def _timed_out(
+        self, job_id: str, timeout_ms: int, shortage_reason: str
+    ) -> list[ResourceCommand]:
         pending = self._pending.get(job_id)
         if not pending:
             return []
@@ -433,13 +435,15 @@ class ResourceManager:
         start_more = "start more TaskManagers (flow cluster taskmanager start), or "
         reason = failure(
             "NoResourceError",
-            f"not enough slots: {self.waiting_reason(job_id)}" + (f"; {why}" if why else ""),
+            f"not enough slots: {self.waiting_reason(job_id)}"
+            + (f"; {shortage_reason}" if shortage_reason else ""),
             detail=waited,
-            hint=f"lower the parallelism, {'' if why else start_more}"
-            "raise taskmanager.numberOfTaskSlots" + (", or free resources" if why else ""),
+            hint=f"lower the parallelism, {'' if shortage_reason else start_more}"
+            "raise taskmanager.numberOfTaskSlots"
+            + (", or free resources" if shortage_reason else ""),
         )
         return [FailRequests(job_id, reason)]
 
 
-def _counted(count: int, what: str) -> str:
-    return f"{count} {what}{'' if count == 1 else 's'}"
+def _counted(count: int, noun: str) -> str:
+    return f"{count} {noun}{'' if count == 1 else 's'}"

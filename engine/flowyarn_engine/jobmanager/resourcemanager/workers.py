@@ -197,7 +197,7 @@ class _Failures(Struct, eq=False):
         if host:
             self.by_host.setdefault(host, deque(maxlen=NODE_FAILURES_MAX)).append(at_ms)
 
-    def lately(self, at_ms: int) -> int:
+    def recent_count(self, at_ms: int) -> int:
         """Return the number of failed starts within the last minute."""
         while self.times and self.times[0] <= at_ms - FAILURE_WINDOW_MS:
             self.times.popleft()
@@ -220,7 +220,7 @@ class Workers:
         self._failures = _Failures()
         self._paused_until_ms: int | None = None
         self._node_refusals = 0
-        self._framework_says = ""
+        self._framework_reason = ""
 
     def begin(self) -> list[WorkerCommand]:
         """Start the registration timeouts of the adopted workers."""
@@ -230,7 +230,7 @@ class Workers:
     def handle(self, event: WorkerEvent) -> list[WorkerCommand]:
         """Process an event and return the resulting commands."""
         if isinstance(event, WorkersWait):
-            self._framework_says = event.reason
+            self._framework_reason = event.reason
             return []
         if isinstance(event, WorkerTimer):
             return self._timer_fired(event)
@@ -264,7 +264,7 @@ class Workers:
         self._missing = missing_slots
         pending = self._pending()
         needed = max(-(-missing_slots // self.settings.slots), self._below_minimum())
-        capacity = self._room()
+        capacity = self._remaining_capacity()
         if (
             self._paused_until_ms is None
             and (shortfall := min(needed - len(pending), capacity)) > 0
@@ -285,13 +285,13 @@ class Workers:
         """
         return worker_id in self.workers
 
-    def slots_to_come(self) -> int | None:
+    def obtainable_slots(self) -> int | None:
         """Return the number of slots that pending and future workers can add, or None if
         unlimited.
         """
         if self.settings.slots_max is None:
             return None
-        return (max(0, self._room()) + len(self._pending())) * self.settings.slots
+        return (max(0, self._remaining_capacity()) + len(self._pending())) * self.settings.slots
 
     def waiting_reason(self) -> str:
         """Return the worker-related reasons why slots are still missing, or "" if there are
@@ -306,13 +306,13 @@ class Workers:
                 f"{_counted(pending, 'TaskManager')} requested"
                 + (f", {starting} starting" if starting else "")
             )
-        if self._room() <= 0:
+        if self._remaining_capacity() <= 0:
             slots_max = self.settings.slots_max
             parts.append(f"slotmanager.number-of-slots.max is {slots_max}")
-        if self._framework_says and any(
+        if self._framework_reason and any(
             worker.state is WorkerState.REQUESTED for worker in self.workers.values()
         ):
-            parts.append(self._framework_says)
+            parts.append(self._framework_reason)
         if self._failures.last:
             parts.append(f"the last start failed: {self._failures.last}")
         return "; ".join(parts)
@@ -327,7 +327,7 @@ class Workers:
         registered = len(self.workers) - len(self._pending())
         return self.settings.minimum - registered
 
-    def _room(self) -> int:
+    def _remaining_capacity(self) -> int:
         """Return the number of additional workers that the slot limit allows."""
         if self.settings.slots_max is None:
             return 1 << 30
@@ -376,7 +376,7 @@ class Workers:
     def _start_failed(self, worker: Worker, reason: str, at_ms: int) -> list[WorkerCommand]:
         location = f"{worker.id} on {worker.host}" if worker.host else worker.id
         self._failures.add(worker.host, f"{location}: {reason}", at_ms)
-        if self._failures.lately(at_ms) < self.settings.failures_per_minute:
+        if self._failures.recent_count(at_ms) < self.settings.failures_per_minute:
             return []
         self._paused_until_ms = at_ms + self.settings.retry_interval_ms
         return [StartTimer(RETRY_TIMER, self.settings.retry_interval_ms)]
@@ -412,5 +412,5 @@ class Workers:
         return self._release(worker, reason)
 
 
-def _counted(count: int, what: str) -> str:
-    return f"{count} {what}{'' if count == 1 else 's'}"
+def _counted(count: int, noun: str) -> str:
+    return f"{count} {noun}{'' if count == 1 else 's'}"

@@ -38,7 +38,7 @@ class CollectBuffer:
     def __init__(self) -> None:
         self._chunks: deque[pb.OperatorEvent] = deque()
         self._first = 0
-        self._given = 0
+        self._delivered_position = 0
 
     def add(self, event: pb.OperatorEvent) -> None:
         """Append a chunk to the buffer."""
@@ -52,7 +52,7 @@ class CollectBuffer:
     @property
     def fetched(self) -> bool:
         """Whether all received chunks have been returned to a client."""
-        return self._given == self.end
+        return self._delivered_position == self.end
 
     def fetch(self, position: int) -> Fetched:
         """Drop the chunks before `position` and return the following chunks.
@@ -80,5 +80,5 @@ class CollectBuffer:
                 break
             chunks.append(event.payload)
             size += len(event.payload)
-        self._given = self._first + len(chunks)
-        return Fetched(chunks, self._given, acknowledge)
+        self._delivered_position = self._first + len(chunks)
+        return Fetched(chunks, self._delivered_position, acknowledge)

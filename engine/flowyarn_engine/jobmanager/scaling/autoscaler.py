@@ -25,7 +25,7 @@ from msgspec import Struct
 #: measured ratio never reaches 1.
 SATURATED: Final = 0.95
 #: The assumed ratio of demand to throughput for a saturated task whose backlog is unknown.
-UNKNOWN_MORE: Final = 1.5
+DEFAULT_DEMAND_FACTOR: Final = 1.5
 
 #: The maximum number of measurements that are sampled per metrics window.
 _SAMPLES_MAX: Final = 60
@@ -103,8 +103,8 @@ class Autoscaler:
         self._raised_ms: int | None = None
         #: The parallelism requested by the last decision (reset to 0 when the job runs again), and
         #: the time when a scale-up last failed for lack of slots.
-        self._wanted = 0
-        self._in_vain_ms: int | None = None
+        self._requested_parallelism = 0
+        self._scale_up_failed_ms: int | None = None
         self._parallelism = 0
         self._samples: deque[Measured] = deque()
 
@@ -115,9 +115,9 @@ class Autoscaler:
             if self._run is not None and now.parallelism > self._parallelism:
                 self._raised_ms = now.at_ms
             # The slots were not allocated, so the job reverted to its previous parallelism.
-            if self._wanted > now.parallelism:
-                self._in_vain_ms = now.at_ms
-            self._wanted = 0
+            if self._requested_parallelism > now.parallelism:
+                self._scale_up_failed_ms = now.at_ms
+            self._requested_parallelism = 0
             self._run, self._began_ms, self._parallelism = now.run, now.at_ms, now.parallelism
             samples.clear()
         if now.at_ms - self._began_ms < settings.stabilization_ms:
@@ -128,9 +128,9 @@ class Autoscaler:
             samples.popleft()
         if now.at_ms - samples[0].at_ms < settings.window_ms:
             return None
-        return self._judge(_Load(samples[0], now, settings.catch_up_ms), now)
+        return self._decide(_Load(samples[0], now, settings.catch_up_ms), now)
 
-    def _judge(self, load: _Load, now: Measured) -> Step | None:
+    def _decide(self, load: _Load, now: Measured) -> Step | None:
         settings, current = self._settings, now.parallelism
         if abs(load.value - settings.target) <= settings.boundary:
             desired = current
@@ -149,10 +149,10 @@ class Autoscaler:
             and now.at_ms - raised_ms < settings.grace_ms
         ):
             return None
-        failed_ms = self._in_vain_ms
+        failed_ms = self._scale_up_failed_ms
         if desired > current and failed_ms and now.at_ms - failed_ms < settings.grace_ms:
             return None  # each attempt interrupts the job for `slot.request.timeout`
-        self._wanted = desired
+        self._requested_parallelism = desired
         return Step(desired, load.reason)
 
 
@@ -177,7 +177,7 @@ class _Load:
         if pending and emitted and catch_up_ms:
             demand_factor = max(demand_factor, 1 + pending / emitted * elapsed_ms / catch_up_ms)
         if max_busy >= SATURATED and not backlogs:
-            demand_factor = max(demand_factor, UNKNOWN_MORE)
+            demand_factor = max(demand_factor, DEFAULT_DEMAND_FACTOR)
         self.value = max_busy * demand_factor
         parts = [f"{busiest} was busy {max_busy:.0%} of {_duration(elapsed_ms)}"]
         if backpressure >= 0.01:

@@ -54,7 +54,7 @@ class BlobStore:
         self._jobs[job_id] = referenced
         try:
             for digest in referenced & blobs.keys():
-                self._keep(digest, blobs[digest])
+                self._store_blob(digest, blobs[digest])
         except OSError as error:
             self.drop(job_id)
             raise ClusterError(
@@ -80,7 +80,7 @@ class BlobStore:
                 for path in (self._directory / digest, _partial(self._directory / digest)):
                     path.unlink(missing_ok=True)
 
-    def _keep(self, digest: str, data: bytes) -> None:
+    def _store_blob(self, digest: str, data: bytes) -> None:
         if self._directory is None:
             self._memory.setdefault(digest, bytes(data))
             return

@@ -17,9 +17,9 @@ from typing import Final
 from flowyarn.config import options
 from flowyarn.errors import ConfigurationError, FlowyarnError, StateError
 from flowyarn.io.filesystems import join, local_path, writing
-from flowyarn.system.run_directory import own_directory
+from flowyarn.system.run_directory import private_directory
 from flowyarn_engine.checkpoint import metadata
-from flowyarn_engine.checkpoint.default_directory_cleanup import limit_leftovers
+from flowyarn_engine.checkpoint.default_directory_cleanup import limit_retained_checkpoints
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.checkpoint.messages import (
     Declined,
@@ -52,7 +52,7 @@ from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
     StorageOpened,
     StorageRefused,
 )
-from flowyarn_engine.jobmanager.storage.failed_call_store import keep_beside_checkpoints
+from flowyarn_engine.jobmanager.storage.failed_call_store import store_with_checkpoints
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.rpc.commands import failure
 
@@ -76,8 +76,8 @@ class JobStorage:
         settings: The job's checkpoint settings, including the directory.
         answer: Receives the results of actions. Called on the storage thread.
         now_ms: Returns the current time.
-        kept: The persistence layer that has stored the job and created its directories, or None if
-            the job does not outlive the JobManager.
+        persistence: The persistence layer that has stored the job and created its directories, or
+            None if the job does not outlive the JobManager.
     """
 
     def __init__(
@@ -86,13 +86,13 @@ class JobStorage:
         settings: JobCheckpointSettings,
         answer: Callable[[StorageAnswer], None],
         now_ms: Callable[[], int],
-        kept: JobPersistence | None = None,
+        persistence: JobPersistence | None = None,
     ) -> None:
         self._job_id = job_id
         self._settings = settings
         self._answer = answer
         self._now_ms = now_ms
-        self._kept = kept
+        self._persistence = persistence
         self._store: CheckpointStore | None = None
         #: Checkpoint ID -> that checkpoint's savepoint, if it may contain uncommitted results.
         self._savepoints: dict[int, SavepointDirectory] = {}
@@ -149,26 +149,26 @@ class JobStorage:
         return self._store
 
     @contextmanager
-    def _tolerated(self, what: str) -> Iterator[None]:
+    def _tolerated(self, operation: str) -> Iterator[None]:
         """Log and suppress errors of work that is optional or repeated at the next checkpoint."""
         try:
             yield
         except FlowyarnError as error:
-            logger.warning("%s failed job=%s: %s", what, self._job_id, error)
+            logger.warning("%s failed job=%s: %s", operation, self._job_id, error)
 
     def _open(self, action: OpenStorage) -> None:
         while not self._closing.is_set():
             try:
                 answer = self._begin(action)
             except (ConfigurationError, StateError, NotLeaderError) as error:
-                if self._kept is None or self._kept.still_leads():
-                    self._refuse(action, error)
+                if self._persistence is None or self._persistence.still_leads():
+                    self._reject(action, error)
                 return
             except FlowyarnError as error:
                 # On the first start, a misconfigured directory is the more likely cause, so do not
                 # retry.
                 if action.first:
-                    self._refuse(action, error)
+                    self._reject(action, error)
                     return
                 # Unreachable storage does not mean that the checkpoint is missing, so retry.
                 logger.warning("cannot read checkpoints, retrying job=%s: %s", self._job_id, error)
@@ -177,7 +177,7 @@ class JobStorage:
                 self._answer(answer)
                 return
 
-    def _refuse(self, action: OpenStorage, error: FlowyarnError) -> None:
+    def _reject(self, action: OpenStorage, error: FlowyarnError) -> None:
         reason = failure(
             type(error).__name__, error.message, detail=error.detail or "", hint=error.hint or ""
         )
@@ -186,7 +186,7 @@ class JobStorage:
     def _begin(self, action: OpenStorage) -> StorageOpened:
         settings = self._settings
         if settings.enabled and self._store is None:
-            self._store = self._submitted()
+            self._store = self._create_store()
         first_id = 1
         if self._store is not None:
             self._store.take_over()
@@ -201,17 +201,17 @@ class JobStorage:
         state = RestoredState(content, directory, committed)
         return StorageOpened(action.run, state, max(first_id, content.checkpoint_id + 1))
 
-    def _submitted(self) -> CheckpointStore:
+    def _create_store(self) -> CheckpointStore:
         """Return the job's checkpoint store, creating its directories if necessary."""
         settings = self._settings
-        epoch = _EPOCH if self._kept is None else self._kept.epoch
+        epoch = _EPOCH if self._persistence is None else self._persistence.epoch
         store = CheckpointStore(files_of(settings.directory), settings.directory, epoch)
-        if self._kept is not None:
+        if self._persistence is not None:
             return store
         try:
             if settings.parent:
                 with writing(settings.parent):
-                    own_directory(Path(settings.parent))
+                    private_directory(Path(settings.parent))
             store.submit(settings.mode)
         except FlowyarnError as error:
             error.hint = error.hint or f"set {options.CHECKPOINT_DIR.key} to another directory"
@@ -239,7 +239,7 @@ class JobStorage:
         try:
             # Without periodic checkpoints, the store is created for the first savepoint.
             if self._store is None:
-                self._store = self._submitted()
+                self._store = self._create_store()
             self._store.make_directory(action.checkpoint_id)
             if action.savepoint and action.savepoint.directory:
                 _savepoint_directory(action.savepoint.directory).make(self._settings.mode)
@@ -301,8 +301,8 @@ class JobStorage:
 
     def _close(self, action: CloseStorage) -> None:
         store = self._store
-        if store is None and self._kept is not None and self._settings.enabled:
-            store = self._submitted()  # an earlier JobManager may have created the directory
+        if store is None and self._persistence is not None and self._settings.enabled:
+            store = self._create_store()  # an earlier JobManager may have created the directory
         if store is None:
             return
         waiting = threading.Event()
@@ -319,8 +319,8 @@ class JobStorage:
                 if has_uncommitted or action.keep:
                     store.retain(self._settings.retained)
                     with self._tolerated("storing failed calls with the checkpoint"):
-                        keep_beside_checkpoints(self._job_id, self._settings.directory)
-                    self._limit_leftovers()
+                        store_with_checkpoints(self._job_id, self._settings.directory)
+                    self._prune_retained_checkpoints()
                 else:
                     store.remove_job()
                 return
@@ -331,14 +331,14 @@ class JobStorage:
                 waiting.wait(RETRY_S)
         logger.warning("cannot remove checkpoints job=%s: %s", self._job_id, last_error)
 
-    def _limit_leftovers(self) -> None:
+    def _prune_retained_checkpoints(self) -> None:
         bytes_max, directory = (
             self._settings.left_bytes_max,
             Path(local_path(self._settings.directory)),
         )
         if bytes_max is not None:
             with writing(str(directory.parent)):
-                limit_leftovers(directory.parent, bytes_max, directory.name)
+                limit_retained_checkpoints(directory.parent, bytes_max, directory.name)
 
 
 def _savepoint_directory(path: str) -> SavepointDirectory:

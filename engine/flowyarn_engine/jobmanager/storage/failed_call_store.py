@@ -47,7 +47,7 @@ CALLS_MAX: Final = 10
 #: Larger program files are not stored, because they are written on the JobManager's event loop.
 BLOB_BYTES_MAX: Final = 64 << 20
 #: The path of the copy, relative to a job's checkpoint directory.
-BESIDE_CHECKPOINTS: Final = ("failed-calls", "job.zip")
+CHECKPOINT_ARCHIVE_PATH: Final = ("failed-calls", "job.zip")
 _DEAD_LETTERS: Final = "dead-letters"
 
 
@@ -116,7 +116,7 @@ class FailedCalls:
         """Return the job's directory, creating it and storing the program on first use."""
         directory = failed_calls_directory() / graph.job_id
         if not directory.exists():
-            _make_room(directory.parent)
+            _evict_oldest_jobs(directory.parent)
             self._write_program(directory, graph)
         os.utime(directory)
         return directory
@@ -185,17 +185,17 @@ def _upload_program(directory: Path, store: DeadLetterStore) -> None:
         logger.warning("Cannot store the program with the dead-letter records: %s", error)
 
 
-def keep_beside_checkpoints(job_id: str, directory: str) -> None:
+def store_with_checkpoints(job_id: str, directory: str) -> None:
     """Store the `archive_of` a terminated job with its checkpoints, if both exist. Blocks.
 
     Raises:
         FlowyarnError: If the archive cannot be written.
     """
-    files, path = files_of(directory), join(directory, *BESIDE_CHECKPOINTS)
+    files, path = files_of(directory), join(directory, *CHECKPOINT_ARCHIVE_PATH)
     with reading(job_id):
         archive = archive_of(job_id)
     if archive is not None and files.names(directory) and not files.exists(path):
-        files.make_directories(join(directory, BESIDE_CHECKPOINTS[0]), PRIVATE)
+        files.make_directories(join(directory, CHECKPOINT_ARCHIVE_PATH[0]), PRIVATE)
         files.create(path, archive)
 
 
@@ -212,7 +212,7 @@ def _numbers(directory: Path) -> list[int]:
     return sorted(int(name) for name in names if re.fullmatch("[0-9]+", name))
 
 
-def _make_room(directory: Path) -> None:
+def _evict_oldest_jobs(directory: Path) -> None:
     """Evict all but the newest `JOBS_MAX - 1` jobs. Jobs with dead-letter records are exempt."""
     jobs = [path for path in directory.iterdir() if not (path / _DEAD_LETTERS).exists()]
     jobs.sort(key=lambda path: path.stat().st_mtime)

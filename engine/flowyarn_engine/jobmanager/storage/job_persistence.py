@@ -118,7 +118,7 @@ class JobPersistence:
 
     def if_leader(self, then: Callable[[], None]) -> None:
         """Call `then` on the event loop, unless another JobManager has taken over."""
-        self._submit(self._insist, self._store.prove, then)
+        self._submit(self._retry_until_done, self._store.verify_leadership, then)
 
     def restarted(self, master: JobMaster) -> None:
         """Persist the current graph and failure history of a restarted job."""
@@ -156,7 +156,7 @@ class JobPersistence:
             if self._registry is not None and ending is not None:
                 self._registry.ended(ending)
 
-        self._submit(self._insist, store, done)
+        self._submit(self._retry_until_done, store, done)
 
     def is_ending(self, job_id: str) -> bool:
         """Return whether a job's termination is not persisted yet, so a successor might resume
@@ -200,16 +200,16 @@ class JobPersistence:
                 self._closing.wait(RETRY_S)
             else:
                 break
-        self._tell(self._depose, self._store.deposed())
+        self._call_on_loop(self._depose, self._store.deposed())
         return False
 
-    def _insist(self, work: Callable[[], None], then: Callable[[], None]) -> None:
+    def _retry_until_done(self, work: Callable[[], None], then: Callable[[], None]) -> None:
         """Retry `work` until it succeeds or the store closes. On success, call `then` on the
         loop.
         """
         while not self._closing.is_set():
             if self._try(work):
-                self._tell(then)
+                self._call_on_loop(then)
                 return
             self._closing.wait(RETRY_S)
 
@@ -220,7 +220,7 @@ class JobPersistence:
         try:
             work()
         except NotLeaderError as error:
-            self._tell(self._depose, error)
+            self._call_on_loop(self._depose, error)
             self._closing.set()
             return False
         except FlowyarnError as error:
@@ -228,7 +228,7 @@ class JobPersistence:
             return False
         return True
 
-    def _tell(self, call: Callable[..., None], *arguments: NotLeaderError) -> None:
+    def _call_on_loop(self, call: Callable[..., None], *arguments: NotLeaderError) -> None:
         try:
             self._loop.call_soon_threadsafe(call, *arguments)
         except RuntimeError:  # the event loop has already been closed

@@ -31,7 +31,7 @@ class JobStorages:
         settings: Returns the checkpoint settings for a job ID.
         answered: Receives a job ID and the result of an action. Called on the event loop.
         now_ms: Returns the current time.
-        kept: The persistence layer for jobs, or None if jobs do not outlive this JobManager.
+        persistence: The persistence layer for jobs, or None if jobs do not outlive this JobManager.
     """
 
     def __init__(
@@ -39,12 +39,12 @@ class JobStorages:
         settings: Callable[[str], JobCheckpointSettings],
         answered: Callable[[str, StorageAnswer], None],
         now_ms: Callable[[], int],
-        kept: JobPersistence | None,
+        persistence: JobPersistence | None,
     ) -> None:
         self._settings = settings
         self._answered = answered
         self._now_ms = now_ms
-        self._kept = kept
+        self._persistence = persistence
         self._storages: dict[str, JobStorage] = {}
         self._closing: dict[str, CloseStorage] = {}
 
@@ -56,7 +56,7 @@ class JobStorages:
         """
         if not isinstance(action, CloseStorage):
             self._carry_out(job_id, action)
-        elif self._kept is not None:
+        elif self._persistence is not None:
             self._closing[job_id] = action
         elif job_id in self._storages:  # a job without a storage never had a checkpoint
             self._carry_out(job_id, action)
@@ -80,7 +80,7 @@ class JobStorages:
         """Clean up a terminated job's checkpoints, in case the previous JobManager did not."""
         if settings is not None and settings.enabled:
             storage = JobStorage(
-                graph.job_id, settings, lambda answer: None, self._now_ms, self._kept
+                graph.job_id, settings, lambda answer: None, self._now_ms, self._persistence
             )
             storage.carry_out(close_storage(graph, end.status, end.retained))
 
@@ -105,6 +105,6 @@ class JobStorages:
                     loop.call_soon_threadsafe(self._answered, job_id, answer)
 
             self._storages[job_id] = JobStorage(
-                job_id, self._settings(job_id), answer, self._now_ms, self._kept
+                job_id, self._settings(job_id), answer, self._now_ms, self._persistence
             )
         self._storages[job_id].carry_out(action)

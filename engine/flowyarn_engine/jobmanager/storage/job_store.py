@@ -152,7 +152,7 @@ class JobStore:
         job_id, sealed = graph.job_id, _sealed(graph, past)
         self._add(f"{_GRAPH}{job_id}", sealed, self._path(job_id, f"{_GRAPH}{restarts}"))
         for number in _numbers(self._files.names(self._path(job_id)), _GRAPH)[:-1]:
-            self._take_away(self._path(job_id, f"{_GRAPH}{number}"))
+            self._remove(self._path(job_id, f"{_GRAPH}{number}"))
 
     def ended(self, job_id: str, end: JobEnd, archive: str = "") -> None:
         """Store a job's final result and remove its blobs, which are no longer needed.
@@ -168,11 +168,11 @@ class JobStore:
                 "archive": archive,
             }
             self._add(f"{_END}-{job_id}", json.dumps(document).encode(), self._path(job_id, _END))
-        self._take_away(self._path(job_id, _BLOBS))
+        self._remove(self._path(job_id, _BLOBS))
 
     def forget(self, job_id: str) -> None:
         """Remove a job. Idempotent."""
-        self._take_away(self._path(job_id))
+        self._remove(self._path(job_id))
 
     def _path(self, job_id: str, *names: str) -> str:
         return join(self._jobs, job_id, *names)
@@ -186,14 +186,14 @@ class JobStore:
             if not self._settled(partial, path):
                 raise
 
-    def _settled(self, made: str, path: str) -> bool:
+    def _settled(self, partial_path: str, path: str) -> bool:
         """Return whether an apparently failed write took effect. The outcome is final afterward."""
-        self.prove()
+        self.verify_leadership()
         # Delete the source first, so that a rename that is still in flight can no longer succeed.
-        self._files.remove(made)
+        self._files.remove(partial_path)
         return self._files.exists(path)
 
-    def _take_away(self, path: str) -> None:
+    def _remove(self, path: str) -> None:
         if not self._files.exists(path):
             return
         trash_path = join(self._leader, "gone")
@@ -202,10 +202,10 @@ class JobStore:
             self._files.move_away(path, trash_path)
             self._files.remove(trash_path)
         except FlowyarnError:
-            self.prove()
+            self.verify_leadership()
             raise
 
-    def prove(self) -> None:
+    def verify_leadership(self) -> None:
         """Verify that this JobManager is still the leader.
 
         Raises:
@@ -277,7 +277,7 @@ def _sealed(graph: graph_pb.JobGraph, past: JobPast) -> bytes:
     return _MAGIC + hashlib.sha256(data).digest() + data
 
 
-def _records(kept: Iterable[pb.FailureRecord]) -> tuple[FailureRecord, ...]:
+def _records(records: Iterable[pb.FailureRecord]) -> tuple[FailureRecord, ...]:
     return tuple(
         FailureRecord(
             record.failure,
@@ -287,7 +287,7 @@ def _records(kept: Iterable[pb.FailureRecord]) -> tuple[FailureRecord, ...]:
             record.host,
             record.attempt if record.HasField("attempt") else None,
         )
-        for record in kept
+        for record in records
     )
 
 
@@ -319,10 +319,10 @@ def _end(data: bytes, path: str) -> tuple[JobEnd, str]:
         raise _damaged(path, f"cannot parse the job result: {error}") from error
 
 
-def _damaged(path: str, why: str) -> StateError:
+def _damaged(path: str, detail: str) -> StateError:
     return StateError(
         f"the job stored in {path} cannot be read",
-        detail=why,
+        detail=detail,
         hint="move that directory elsewhere to start the JobManager without the job; its "
         "checkpoints are retained, and `flow run -s` resumes from them",
     )

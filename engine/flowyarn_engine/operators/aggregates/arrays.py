@@ -52,7 +52,7 @@ class Groups(NamedTuple):
     starts: Array
     lengths: Array
 
-    def of_records(self) -> Array:
+    def group_indices(self) -> Array:
         """Return the group index of each record, in batch order."""
         group_indices = np.empty(len(self.order), np.int64)
         group_indices[self.order] = np.repeat(np.arange(len(self.starts)), self.lengths)
@@ -204,7 +204,7 @@ class AggregateArrays(KeyArrays):
         self._types = [_wide(value) for value in values]
         super().__init__(
             [
-                _nothing(aggregate.ufunc, value_type)
+                _identity_element(aggregate.ufunc, value_type)
                 for aggregate, value_type in zip(aggregates, self._types, strict=True)
             ]
         )
@@ -319,7 +319,7 @@ def _wide(column: Array | None) -> Any:
     return np.dtype(np.float64 if column is not None and column.dtype.kind == "f" else np.int64)
 
 
-def _nothing(ufunc: str | None, dtype: Any) -> Any:
+def _identity_element(ufunc: str | None, dtype: Any) -> Any:
     """Return the identity element of `ufunc` for `dtype`."""
     if ufunc in ("minimum", "maximum"):
         limits = (np.inf, -np.inf)
@@ -389,42 +389,42 @@ class Borrowed(Generic[A]):
         self.arrays = arrays
         self._index = KeyIndex()
         #: Keys with smaller numbers than this were already looked up in the state tables.
-        self._known = 0
+        self._loaded_count = 0
 
     @property
     def keys(self) -> list[Any]:
         """The keys, indexed by key number."""
         return self._index.values
 
-    def number(self, columns: Sequence[pa.Array], given: KeyIds | None = None) -> Array | None:
+    def number(self, columns: Sequence[pa.Array], key_ids: KeyIds | None = None) -> Array | None:
         """Return the key number of each record, and load the state of new keys into the arrays.
 
         Args:
             columns: The key columns.
-            given: Precomputed key IDs, if any (see `KeyIndex.number`).
+            key_ids: Precomputed key IDs, if any (see `KeyIndex.number`).
 
         Returns:
             The key numbers, or None if the keys cannot be numbered or their state does not fit the
             arrays.
         """
-        numbers = self._index.number(columns, given)
-        if numbers is None or (len(self.keys) > self._known and not self._load()):
+        numbers = self._index.number(columns, key_ids)
+        if numbers is None or (len(self.keys) > self._loaded_count and not self._load()):
             return None
         return numbers
 
     def _load(self) -> bool:
-        keys = self.keys[self._known :]
+        keys = self.keys[self._loaded_count :]
         self.arrays.make_room(len(self.keys))
         states = [list(map(table.writable(keys).get, keys)) for table in self._tables]
         positions = [index for index, state in enumerate(states[0]) if state is not None]
         if positions:
-            numbers = np.array(positions) + self._known
+            numbers = np.array(positions) + self._loaded_count
             if not self.arrays.load(numbers, [[state[i] for i in positions] for state in states]):
                 return False
             for table in self._tables:
                 for index in positions:
                     table.delete(keys[index])
-        self._known = len(self.keys)
+        self._loaded_count = len(self.keys)
         return True
 
     def flush(self) -> None:
@@ -432,7 +432,7 @@ class Borrowed(Generic[A]):
         for index, entries in self.snapshot():
             self._tables[index].put_all(entries)
         self.arrays.counts[:] = 0
-        self._known = 0
+        self._loaded_count = 0
 
     def snapshot(self) -> Iterator[tuple[int, dict[Any, Any]]]:
         """Return a snapshot of the entries, in chunks of `(table index, states by key)`."""

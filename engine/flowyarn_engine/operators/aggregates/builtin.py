@@ -88,13 +88,13 @@ class Aggregate(ABC):
 
     # ---------------------------------------------------------------------------------- arrays
 
-    def of_arrays(self, kept: Array, counts: Callable[[], Array]) -> Array:
+    def of_arrays(self, accumulators: Array, counts: Callable[[], Array]) -> Array:
         """Return the result values for arrays of accumulators and record counts."""
-        return kept
+        return accumulators
 
-    def to_states(self, kept: list[Any], counts: list[int]) -> list[Any]:
+    def to_states(self, accumulators: list[Any], counts: list[int]) -> list[Any]:
         """Convert accumulators and record counts from the arrays to states."""
-        return kept
+        return accumulators
 
     def from_states(self, states: list[Any]) -> tuple[list[Any], list[int] | None]:
         """Convert states to accumulators and record counts (None if the states have no counts)."""
@@ -157,10 +157,10 @@ class _Count(Aggregate):
     def merge(self, a: Any, b: Any) -> Any:
         return a + b
 
-    def of_arrays(self, kept: Array, counts: Callable[[], Array]) -> Array:
+    def of_arrays(self, accumulators: Array, counts: Callable[[], Array]) -> Array:
         return counts()
 
-    def to_states(self, kept: list[Any], counts: list[int]) -> list[Any]:
+    def to_states(self, accumulators: list[Any], counts: list[int]) -> list[Any]:
         return counts
 
     def from_states(self, states: list[Any]) -> tuple[list[Any], list[int] | None]:
@@ -191,20 +191,20 @@ class _Average(Aggregate):
     def results(self, states: list[Any]) -> list[Any]:
         return [total / count for total, count in states]
 
-    def of_arrays(self, kept: Array, counts: Callable[[], Array]) -> Array:
+    def of_arrays(self, accumulators: Array, counts: Callable[[], Array]) -> Array:
         import numpy as np
 
         divisors = counts()
-        results: Array = kept / divisors
-        if kept.dtype.kind != "f":
-            large = np.flatnonzero((kept > _EXACT_MAX) | (kept < -_EXACT_MAX))
+        results: Array = accumulators / divisors
+        if accumulators.dtype.kind != "f":
+            large = np.flatnonzero((accumulators > _EXACT_MAX) | (accumulators < -_EXACT_MAX))
             if len(large):
-                states = self.to_states(kept[large].tolist(), divisors[large].tolist())
+                states = self.to_states(accumulators[large].tolist(), divisors[large].tolist())
                 results[large] = self.results(states)
         return results
 
-    def to_states(self, kept: list[Any], counts: list[int]) -> list[Any]:
-        return list(zip(kept, counts, strict=True))
+    def to_states(self, accumulators: list[Any], counts: list[int]) -> list[Any]:
+        return list(zip(accumulators, counts, strict=True))
 
     def from_states(self, states: list[Any]) -> tuple[list[Any], list[int] | None]:
         return [total for total, _ in states], [count for _, count in states]

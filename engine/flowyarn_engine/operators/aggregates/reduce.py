@@ -13,7 +13,7 @@ from flowyarn.datastream.operator_specs import OperatorBlob, ReduceSpec
 from flowyarn.datastream.transformations import key_field
 from flowyarn.expressions.tree import Argument, Field, Items, Node
 from flowyarn.records.batch import RecordBatch
-from flowyarn_engine.keys.validation import usable_of
+from flowyarn_engine.keys.validation import normalize_record_key
 from flowyarn_engine.operators.functions.function_operator import (
     CHUNK_ROWS_MAX,
     FunctionOperator,
@@ -57,7 +57,7 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
         # key.
         self._needs_key = may_use_state(self.spec.function)
         #: The vectorized reduce. Only created if the function was parsed as an expression.
-        self._on_columns: ColumnReduce | None = None
+        self._column_reduce: ColumnReduce | None = None
         # Computing each key within the loop is cheaper than making a list of keys first.
         self._key_function = None if self._needs_key else inline_key(context.blob.keys[0])
 
@@ -73,9 +73,9 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
         value_type = self.context.blob.output_type or Types.PICKLED_BYTE_ARRAY()
         descriptor = ValueStateDescriptor(STATE_NAME, value_type)
         self._state: Any = self.keyed_backend().get_state(descriptor)
-        self._look_for_columns()
+        self._enable_vectorization()
 
-    def _look_for_columns(self) -> None:
+    def _enable_vectorization(self) -> None:
         """Enable vectorized processing if the function is a supported expression."""
         if not (self._needs_key or self.context.batch or not self.keyed_backend().in_memory):
             self._reduced_fields = reduced_fields(self.context.blob, self.spec.function)
@@ -85,30 +85,30 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
         """Try to reduce a columnar batch with vectorized operations; return whether it
         succeeded.
         """
-        if self._on_columns is None:
+        if self._column_reduce is None:
             from flowyarn_engine.operators.aggregates.reduce_columns import ColumnReduce
 
             assert self._reduced_fields is not None, "the function was analyzed in open()"
             function, table = self.spec.function, self._state.table
-            self._on_columns = ColumnReduce(function, *self._reduced_fields, table)
-        reduced = self._on_columns.reduced(batch)
+            self._column_reduce = ColumnReduce(function, *self._reduced_fields, table)
+        reduced = self._column_reduce.reduced(batch)
         if reduced is not None:
             self.output.emit(reduced)
-        self.tries_columns = self._on_columns.fits
+        self.tries_columns = self._column_reduce.fits
         return reduced is not None
 
     def state_pieces(self) -> Iterator[Piece]:
         """Snapshot the state, including the entries that are stored in arrays."""
         backend = self.keyed_backend()
-        entries = () if self._on_columns is None else self._on_columns.snapshot()
+        entries = () if self._column_reduce is None else self._column_reduce.snapshot()
         return chain(
             super().state_pieces(), (backend.piece(STATE_NAME, states) for _, states in entries)
         )
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Reduce every record into its key's value."""
-        if self._on_columns is not None:
-            self._on_columns.flush()
+        if self._column_reduce is not None:
+            self._column_reduce.flush()
         rows = batch.rows()
         values: list[Any] = []
         try:
@@ -119,18 +119,18 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
             raise
         self._emit(mapped(batch, values, private=not self.only_reads))
 
-    def _emit(self, made: RecordBatch) -> None:
+    def _emit(self, batch: RecordBatch) -> None:
         if not self.context.batch:
-            self.output.emit(made)
-        elif made.watermarks:
-            self.output.emit_watermark(made.watermarks[-1][1])
+            self.output.emit(batch)
+        elif batch.watermarks:
+            self.output.emit_watermark(batch.watermarks[-1][1])
 
     def _reduce_all(self, batch: RecordBatch, rows: list[Any], out: list[Any]) -> None:
         table = self._state.table
         reduce = self._reduce
         if self._needs_key or not self.only_reads:
             keys = self._keys(batch)
-            self._running_carefully(table.writable(keys), keys, rows, out)
+            self._running_isolated(table.writable(keys), keys, rows, out)
             return
         entries = table.whole() if self._keys_are_plain and batch.keys is None else None
         if entries is not None:
@@ -150,11 +150,11 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
             and type(rows[0]) is not Row
         )
 
-    def _running_carefully(
+    def _running_isolated(
         self, values: dict[Any, Any], keys: list[Any], rows: list[Any], out: list[Any]
     ) -> None:
         """Reduce like `_running`, for functions that may need the key or mutate their results."""
-        backend, reduce, isolate = self.keyed_backend(), self._reduce, self.own
+        backend, reduce, isolate = self.keyed_backend(), self._reduce, self.copy_value
         get, append = values.get, out.append
         for key, row in zip(keys, rows, strict=True):
             before = get(key)
@@ -233,7 +233,7 @@ def _running_by(
         except TypeError:
             before = None  # the key is not hashable: a list, most likely
         if before is None:
-            key = usable_of(key, row)
+            key = normalize_record_key(key, row)
             before = get(key)
         if before is not None:
             row = reduce(before, row)

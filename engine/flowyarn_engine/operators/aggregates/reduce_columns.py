@@ -29,7 +29,7 @@ from flowyarn.expressions.values import (
 from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.operators.aggregates import arrays
 from flowyarn_engine.operators.aggregates.arrays import Array
-from flowyarn_engine.operators.functions.column_functions import FAILURES_MAX, ROWS_MIN, watched
+from flowyarn_engine.operators.functions.column_functions import FAILURES_MAX, ROWS_MIN, is_traced
 from flowyarn_engine.state.table import StateTable
 
 #: With fewer keys than this, a round over columns costs more than calling the function.
@@ -86,7 +86,7 @@ class ColumnReduce:
 
     def reduced(self, batch: RecordBatch) -> RecordBatch | None:
         """Return the reduced value after each record, or None to fall back to row processing."""
-        if not self.fits or watched() or (len(batch) < ROWS_MIN and self._borrowed is None):
+        if not self.fits or is_traced() or (len(batch) < ROWS_MIN and self._borrowed is None):
             return None
         try:
             with np.errstate(all="ignore"):
@@ -131,7 +131,7 @@ class ColumnReduce:
         if self._adds and all(array.dtype.kind == "i" for array in records):
             _add_up(state_arrays, groups, records)
         else:
-            self._go_through(state_arrays, groups, records, self._borrowed.keys)
+            self._reduce_in_place(state_arrays, groups, records, self._borrowed.keys)
         for column, record in zip(value_columns, records, strict=True):
             if column.type.bit_width < 64 and not _fits(record, column.type):
                 raise RowFallbackRequired("a result overflows its column type")
@@ -146,17 +146,17 @@ class ColumnReduce:
         results = pa.RecordBatch.from_arrays(result_columns, names=columns.schema.names)
         return batch.with_records(None, results, batch.type_info)
 
-    def _go_through(
-        self, kept: _Records, groups: arrays.Groups, records: list[Array], keys: list[Any]
+    def _reduce_in_place(
+        self, state_arrays: _Records, groups: arrays.Groups, records: list[Array], keys: list[Any]
     ) -> None:
         """Overwrite `records` with the results of applying the function to them in order."""
         if len(keys) < _KEYS_MIN:
             raise RowFallbackRequired("too few keys")
         order, key_numbers, starts, _ = groups
-        existing = np.flatnonzero(kept.counts.take(key_numbers))
+        existing = np.flatnonzero(state_arrays.counts.take(key_numbers))
         if len(existing):  # new keys keep their first record unchanged; only known ones are reduced
             first = starts[existing]
-            before = [value.take(key_numbers[existing]) for value in kept.values]
+            before = [value.take(key_numbers[existing]) for value in state_arrays.values]
             results = self._applied(before, [array.take(first) for array in records])
             for record, result in zip(records, results, strict=True):
                 record[first] = result
@@ -225,10 +225,10 @@ def _is_sum(node: Node, field: int) -> bool:
     return sides == {Field(Argument(0), field), Field(Argument(1), field)}
 
 
-def _add_up(kept: _Records, groups: arrays.Groups, records: list[Array]) -> None:
+def _add_up(state_arrays: _Records, groups: arrays.Groups, records: list[Array]) -> None:
     """Overwrite `records` with their running integer sums per key."""
-    has_record = kept.counts.take(groups.numbers) > 0
-    for values, record in zip(kept.values, records, strict=True):
+    has_record = state_arrays.counts.take(groups.numbers) > 0
+    for values, record in zip(state_arrays.values, records, strict=True):
         before = np.where(has_record, values.take(groups.numbers), 0)
         if arrays.largest_of(before) + arrays.largest_of(record) * len(record) > arrays.LONG_MAX:
             raise RowFallbackRequired("an integer sum may exceed 64 bits")

@@ -28,7 +28,7 @@ from flowyarn.common.typeinfo import (
 )
 from flowyarn.datastream.operator_specs import FieldAggregate
 from flowyarn.records.conversion import all_fit, wrapped
-from flowyarn.records.values import as_it_is
+from flowyarn.records.values import no_copy
 from flowyarn_engine.operators.aggregates.builtin import Aggregate, aggregate_of
 from flowyarn_engine.operators.records import replace_fields
 
@@ -89,7 +89,7 @@ class AggregateResults:
         self.records = records
         self._values = [_type_of_value(aggregate, records) for aggregate in self.aggregates]
         self._fits = [
-            _fit(value_type) if aggregate.kind == "sum" else as_it_is
+            _fit(value_type) if aggregate.kind == "sum" else no_copy
             for aggregate, value_type in zip(self.aggregates, self._values, strict=True)
         ]
         self.type_info = None if records is None else self._type_of_results(records)
@@ -222,11 +222,11 @@ def _with_field(
 def _fit(kind: TypeInformation | None) -> Fit:
     """Return a function that narrows sums to the type `kind`."""
     if not isinstance(kind, BasicTypeInfo):
-        return as_it_is
+        return no_copy
     if kind._basic_type is BasicType.FLOAT:
         return _fit_floats
     if kind._basic_type not in _INTEGERS:
-        return as_it_is
+        return no_copy
     bits, code = _INTEGERS[kind._basic_type]
 
     def fit(values: list[Any]) -> list[Any]:

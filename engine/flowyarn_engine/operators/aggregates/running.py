@@ -99,7 +99,7 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         elif batch.watermarks:
             self.output.emit_watermark(batch.watermarks[-1][1])
 
-    def _give_back(self) -> None:
+    def _flush_arrays(self) -> None:
         """Write the states in the arrays back to the state tables."""
         if self._borrowed is not None:
             self._borrowed.flush()
@@ -108,7 +108,7 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
     # ----------------------------------------------------------------------------------- rows
 
     def _by_rows(self, batch: RecordBatch) -> RecordBatch:
-        self._give_back()
+        self._flush_arrays()
         rows = firsts = batch.rows()
         with self.context.user_code():
             keys = self._keys(batch)
@@ -121,9 +121,9 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
                 firsts = [setdefault(key, row) for key, row in zip(keys, rows, strict=True)]
             if self.context.batch:
                 return batch
-            return self._made(batch, self._results.rows(keys, firsts, values), None)
+            return self._output_batch(batch, self._results.rows(keys, firsts, values), None)
 
-    def _made(self, batch: RecordBatch, rows: Any, columns: Any) -> RecordBatch:
+    def _output_batch(self, batch: RecordBatch, rows: Any, columns: Any) -> RecordBatch:
         type_info = self._results.type_info
         return batch.with_records(rows, columns, type_info, private=False)
 
@@ -148,7 +148,7 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         import pyarrow as pa
 
         from flowyarn.common.fields import column_indices
-        from flowyarn.records.arrow import hold_values
+        from flowyarn.records.arrow import stores_plain_values
         from flowyarn_engine.operators.aggregates.arrays import field_columns
 
         results, columns = self._results, batch.columns()
@@ -161,7 +161,7 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         keys = [columns.column(index) for index in key_columns]
         if any(pa.types.is_floating(key.type) for key in keys):
             return None
-        if not hold_values(batch.type_info, range(columns.num_columns)):
+        if not stores_plain_values(batch.type_info, range(columns.num_columns)):
             return None
         values = field_columns(results.aggregates, columns)
         if values is None:
@@ -173,12 +173,14 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
             if not others and not self.context.batch:
                 others = None  # only key and aggregated fields, so no first records are needed
         is_small = self._borrowed is None and len(batch) < COLUMN_ROWS_MIN
-        aggregated = (self._few if is_small else self._many)(batch, keys, values, others)
+        aggregated = (self._aggregate_in_tables if is_small else self._aggregate_in_arrays)(
+            batch, keys, values, others
+        )
         if aggregated is None or self.context.batch:
             return None if aggregated is None else batch
-        return self._made(batch, None, results.columns(keys, *aggregated))
+        return self._output_batch(batch, None, results.columns(keys, *aggregated))
 
-    def _few(
+    def _aggregate_in_tables(
         self, batch: RecordBatch, keys: list[Any], values: list[Any], others: set[int] | None
     ) -> tuple[pa.RecordBatch, list[Any]]:
         """Aggregate a small columnar batch directly in the state tables.
@@ -213,17 +215,17 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         firsts = self._first_records(batch, record_keys, range(len(record_keys)))
         return _with_fields(batch.columns(), others, firsts), results
 
-    def _many(
+    def _aggregate_in_arrays(
         self, batch: RecordBatch, keys: list[Any], values: list[Any], others: set[int] | None
     ) -> tuple[pa.RecordBatch, list[Any]] | None:
-        """Aggregate like `_few`, but in arrays; return None if the records do not fit the
-        arrays.
+        """Aggregate like `_aggregate_in_tables`, but in arrays; return None if the records do not
+        fit the arrays.
         """
         from flowyarn_engine.operators.aggregates import arrays
 
         key_count = 0 if self._borrowed is None else len(self._borrowed.keys)
         if key_count > ARRAY_KEYS_MAX and not self.keyed_backend().in_memory:
-            self._give_back()
+            self._flush_arrays()
         if self._borrowed is None:
             state_arrays = arrays.AggregateArrays(self._results.aggregates, values)
             self._borrowed = arrays.Borrowed(self._tables, state_arrays)
@@ -236,7 +238,7 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         if others is not None:
             group_keys = [all_keys[number] for number in groups.numbers.tolist()]
             firsts = self._first_records(batch, group_keys, groups.order[groups.starts].tolist())
-            columns = _with_fields(columns, others, firsts, groups.of_records())
+            columns = _with_fields(columns, others, firsts, groups.group_indices())
         if self.context.batch:
             state_arrays.add(numbers, values)
             return columns, []
@@ -260,7 +262,7 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
     def finish(self) -> None:
         """Emit the final values in batch mode."""
         if self.context.batch:
-            self._give_back()
+            self._flush_arrays()
             self.run_chunks(self._final())
 
     def _final(self) -> Iterator[RecordBatch]:
@@ -272,11 +274,11 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
 
 
 def _with_fields(
-    columns: pa.RecordBatch, fields: set[int], records: list[Any], which: Any = None
+    columns: pa.RecordBatch, fields: set[int], records: list[Any], indices: Any = None
 ) -> pa.RecordBatch:
     """Return `columns` with the values of `fields` replaced by those in `records`.
 
-    `which` contains the index into `records` for each row. If it is None, rows and records
+    `indices` contains the index into `records` for each row. If it is None, rows and records
     correspond by position.
     """
     import pyarrow as pa
@@ -287,7 +289,7 @@ def _with_fields(
         field = columns.schema.field(index)
         arrow_type = field.type.value_type if pa.types.is_dictionary(field.type) else field.type
         column = pa.array(reader((index,))(records), arrow_type)
-        if which is not None:
-            column = column.take(pa.array(which))
+        if indices is not None:
+            column = column.take(pa.array(indices))
         columns = columns.set_column(index, field.name, column)
     return columns

@@ -105,13 +105,13 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
         self._in_flight = 0
         #: Whether a wake-up mail for completed records is already pending, which makes another
         #: redundant.
-        self._told = False
+        self._wake_pending = False
         self._finishing = False
 
     def open(self) -> None:
         """Open the function and repeat the requests for restored in-flight records."""
         super().open()
-        for records, timestamp_ms in reversed(self._watermarks.get(self._place(), [])):
+        for records, timestamp_ms in reversed(self._watermarks.get(self._subtask_key(), [])):
             self._rest.insert(records, Watermark(timestamp_ms))
         self._fill()
 
@@ -223,13 +223,13 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
 
     async def _run(self, entry: _Entry) -> None:
         try:
-            entry.results = list(map(self.own, await self._with_timeout(entry.row)))
+            entry.results = list(map(self.copy_value, await self._with_timeout(entry.row)))
         except BaseException as error:
             # An error of user code is raised later, on the task's thread.
             entry.error = error
         entry.done = True
-        if not self._told:
-            self._told = True
+        if not self._wake_pending:
+            self._wake_pending = True
             self.context.mailbox.post(self._wake)
 
     async def _with_timeout(self, row: Any) -> Iterable[Any]:
@@ -255,7 +255,7 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
             results: Any = None
             try:
                 # Pass a copy, because a retry needs the original record.
-                results = await self._invoke(self.own(row))
+                results = await self._invoke(self.copy_value(row))
             except Exception as raised:
                 # The retry strategy decides how to handle any error from the function.
                 error = raised
@@ -279,7 +279,7 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
     def _wake(self) -> None:
         """Handle the mail for completed records. A suspended operator is resumed by its task."""
         # Reset before the queue is read, so that results which finish meanwhile are reported again.
-        self._told = False
+        self._wake_pending = False
         if not self.suspended:
             self.resume()
 
@@ -294,7 +294,7 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
                 entries.append((element.row, element.time))
             elif isinstance(element, Watermark):
                 watermarks.append((len(entries), element.timestamp_ms))
-        watermark_piece = items_piece(_WATERMARKS, [(self._place(), watermarks)], "union")
+        watermark_piece = items_piece(_WATERMARKS, [(self._subtask_key(), watermarks)], "union")
         return chain([items_piece(_IN_FLIGHT, entries), watermark_piece], super().state_pieces())
 
     def restore_piece(self, piece: Piece) -> None:
@@ -305,7 +305,7 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
         else:
             super().restore_piece(piece)
 
-    def _place(self) -> tuple[int, int]:
+    def _subtask_key(self) -> tuple[int, int]:
         """Return `(parallelism, subtask index)`, which matches no subtask after rescaling."""
         return self.context.task.parallelism, self.context.task.subtask_index
 

@@ -58,7 +58,9 @@ class _BroadcastContext(KeyedBroadcastProcessFunction.Context, BroadcastProcessF
                 "apply_to_keyed_state requires a keyed input",
                 hint="call key_by(...) before connect(...)",
             )
-        self._operator.keyed_backend().apply_to_keys(state_descriptor, function, self._operator.own)
+        self._operator.keyed_backend().apply_to_keys(
+            state_descriptor, function, self._operator.copy_value
+        )
 
 
 class _ReadOnlyContext(

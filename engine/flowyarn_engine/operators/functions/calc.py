@@ -106,7 +106,7 @@ class CombineOperator(Operator[CombineSpec]):
 
     def __init__(self, spec: CombineSpec) -> None:
         super().__init__(spec)
-        self._held: list[pa.RecordBatch] = []
+        self._buffer: list[pa.RecordBatch] = []
         self._rows = 0
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
@@ -115,18 +115,18 @@ class CombineOperator(Operator[CombineSpec]):
             self._send()
             self.output.emit(batch)
             return
-        if not self._held:
+        if not self._buffer:
             self.context.register_timer(self.context.clock.now_ms() + _GATHER_MS)
-        self._held.append(batch.columns())
+        self._buffer.append(batch.columns())
         self._rows += len(batch)
         if self._rows >= _GATHERED_ROWS_MAX:
             self._send()
 
     def _send(self) -> None:
         """Combine and emit the buffered batches."""
-        if not self._held:
+        if not self._buffer:
             return
-        buffered, self._held, self._rows = self._held, [], 0
+        buffered, self._buffer, self._rows = self._buffer, [], 0
         combined = self.spec.combination.of_columns(buffered)
         if combined is not None:
             self.output.emit(RecordBatch(combined, None, private=True))
@@ -168,18 +168,18 @@ def _times_of_rows(rows: Sequence[Any], field: int) -> array[int]:
     try:
         return array("q", [(row[field] - _EPOCH) // _MILLISECOND for row in rows])
     except TypeError:
-        raise _no_time() from None
+        raise _null_rowtime_error() from None
 
 
 def _times_of_column(column: pa.Array) -> array[int]:
     from flowyarn.records.arrow import milliseconds_of
 
     if column.null_count:
-        raise _no_time()
+        raise _null_rowtime_error()
     return milliseconds_of(column)
 
 
-def _no_time() -> ProgramError:
+def _null_rowtime_error() -> ProgramError:
     return ProgramError(
         "a row has no event time: its rowtime column is NULL",
         hint="filter out such rows, or supply a default value with COALESCE in a computed column",

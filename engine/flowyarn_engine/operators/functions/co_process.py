@@ -50,7 +50,7 @@ class CoMapOperator(RowProcessOperator[CoMapSpec]):
         rows = batch.rows()
         with self.context.user_code():
             function = self._plain[input_index]
-            copy_result = self.own
+            copy_result = self.copy_value
             results = [copy_result(function(row)) for row in rows]
         if type(None) in set(map(type, results)):
             results = [result for result in results if result is not None]

@@ -56,7 +56,7 @@ class ColumnFunction:
             use: Called with an `Evaluation` for the batch and the root node of the expression.
         """
         expression = self.expression
-        if expression is None or len(batch) < ROWS_MIN or watched():
+        if expression is None or len(batch) < ROWS_MIN or is_traced():
             return None
         import numpy as np
 
@@ -97,12 +97,12 @@ class ColumnFunction:
 
         def project(evaluation: Evaluation, result: Node) -> RecordBatch:
             columns, type_info = self._columns(batch, evaluation, result)
-            return self._made(batch, columns, type_info)
+            return self._result_batch(batch, columns, type_info)
 
         mapped: RecordBatch | None = self.evaluated(batch, project)
         return mapped
 
-    def _made(
+    def _result_batch(
         self,
         batch: RecordBatch,
         columns: list[pa.Array],
@@ -111,7 +111,7 @@ class ColumnFunction:
     ) -> RecordBatch:
         import pyarrow as pa
 
-        columns, kind = self._as_declared(columns, kind)
+        columns, kind = self._cast_to_declared_type(columns, kind)
         arrow_batch = pa.RecordBatch.from_arrays(columns, names=_names(kind) or ["f0"])
         return batch.with_records(None, arrow_batch, kind, counts=counts)
 
@@ -132,14 +132,14 @@ class ColumnFunction:
             if not evaluation.makes_rows(result):
                 raise NotVectorizable(f"{result.maker} does not create Row objects")
             return columns, Types.ROW_NAMED(list(result.names), column_types)
-        if _passed_on(batch, evaluation, result) is None:
+        if _forwarded_position(batch, evaluation, result) is None:
             return columns_of(evaluation.value(result), len(batch))
         column, field_type = _field_of(batch, evaluation, result)
         if _has_fields(field_type):
             raise NotVectorizable("nested records are not supported")
         return [column], field_type
 
-    def _as_declared(
+    def _cast_to_declared_type(
         self, columns: list[pa.Array], kind: TypeInformation
     ) -> tuple[list[pa.Array], TypeInformation]:
         """Cast the columns to the declared output type, if the operator enforces that type."""
@@ -159,7 +159,7 @@ class ColumnFunction:
         for column, target_type in zip(columns, schema.types, strict=True):
             if column.type == target_type:
                 converted.append(column)
-            elif _is_wider(column.type, target_type):
+            elif _is_numeric_cast(column.type, target_type):
                 converted.append(_cast(cast_column, column, target_type))
             else:
                 raise NotVectorizable(
@@ -179,7 +179,7 @@ class ColumnFunction:
             count = int(records.offsets[-1])
             if not count:
                 return RecordBatch([], None)
-            return self._made(batch, *columns_of(records.items, count), records.lengths)
+            return self._result_batch(batch, *columns_of(records.items, count), records.lengths)
 
         mapped: RecordBatch | None = self.evaluated(batch, project)
         return mapped
@@ -207,23 +207,23 @@ def _field_of(
     """Return the column and type of a result field. Forwarded fields keep both unchanged."""
     from flowyarn.expressions.values import to_arrow
 
-    position = _passed_on(batch, evaluation, node)
+    position = _forwarded_position(batch, evaluation, node)
     if position is not None:
         return batch.columns().column(position), field_types(batch)[position]
     column = to_arrow(evaluation.value(node), len(batch))
     return column, _type_of(column)
 
 
-def _cast(cast: Callable[..., Any], column: pa.Array, wanted: pa.DataType) -> pa.Array | None:
+def _cast(cast: Callable[..., Any], column: pa.Array, target_type: pa.DataType) -> pa.Array | None:
     import pyarrow as pa
 
     try:
-        return cast(column, wanted)
+        return cast(column, target_type)
     except pa.ArrowInvalid:
         return None
 
 
-def watched() -> bool:
+def is_traced() -> bool:
     """Return whether a debugger or coverage tool is tracing the program."""
     monitoring = getattr(sys, "monitoring", None)
     return sys.gettrace() is not None or (
@@ -240,14 +240,14 @@ def _names(kind: TypeInformation) -> list[str]:
     return kind.get_field_names() if isinstance(kind, RowTypeInfo | TupleTypeInfo) else []
 
 
-def _is_wider(kind: pa.DataType, wanted: pa.DataType) -> bool:
+def _is_numeric_cast(kind: pa.DataType, target_type: pa.DataType) -> bool:
     """Return whether a numeric column can be cast to the declared type if its values fit."""
     import pyarrow as pa
 
     is_a = pa.types
-    if is_a.is_integer(wanted):
+    if is_a.is_integer(target_type):
         return bool(is_a.is_integer(kind))
-    return bool(is_a.is_floating(wanted) and (is_a.is_integer(kind) or is_a.is_floating(kind)))
+    return bool(is_a.is_floating(target_type) and (is_a.is_integer(kind) or is_a.is_floating(kind)))
 
 
 def field_types(batch: RecordBatch) -> Sequence[TypeInformation]:
@@ -264,14 +264,14 @@ def field_types(batch: RecordBatch) -> Sequence[TypeInformation]:
 def record_of(batch: RecordBatch) -> Any:
     """Convert a columnar batch to the argument of an expression."""
     from flowyarn.expressions.values import NotVectorizable, Record, read_column
-    from flowyarn.records.arrow import hold_values
+    from flowyarn.records.arrow import stores_plain_values
 
     type_info, columns = batch.type_info, batch.columns().columns
     if type_info is None:
         raise NotVectorizable("the record type is unknown")
     if len(field_types(batch)) != len(columns):
         raise NotVectorizable("the columns do not match the record type")
-    readable = [hold_values(type_info, [index]) for index in range(len(columns))]
+    readable = [stores_plain_values(type_info, [index]) for index in range(len(columns))]
     if _has_fields(type_info):
         names = type_info.get_field_names() if isinstance(type_info, RowTypeInfo) else None
         return Record(columns, names, readable)
@@ -280,7 +280,7 @@ def record_of(batch: RecordBatch) -> Any:
     return read_column(columns[0])
 
 
-def _passed_on(batch: RecordBatch, evaluation: Evaluation, node: Node) -> int | None:
+def _forwarded_position(batch: RecordBatch, evaluation: Evaluation, node: Node) -> int | None:
     """Return the position of the input field that `node` forwards unchanged, or None."""
     if not (isinstance(node, Field) and isinstance(node.record, Argument)):
         return None

@@ -35,10 +35,10 @@ from flowyarn.datastream.checkpointed import (
 from flowyarn.datastream.operator_specs import OperatorSpec
 from flowyarn.datastream.transformations import FieldKey, FieldSelector, key_field
 from flowyarn.records.batch import RecordBatch
-from flowyarn.records.values import as_it_is, own
+from flowyarn.records.values import defensive_copy, no_copy
 from flowyarn_engine.functions.callables import is_ours
 from flowyarn_engine.keys.groups import key_group_range
-from flowyarn_engine.keys.validation import PLAIN_KEYS, usable_of
+from flowyarn_engine.keys.validation import PLAIN_KEYS, normalize_record_key
 from flowyarn_engine.operators.operator import (
     CheckpointRequest,
     Operator,
@@ -120,7 +120,7 @@ def key_reader(key: Any) -> Callable[[RecordBatch], list[Any]]:
         key_types = set(map(type, batch_keys))
         if key_types <= PLAIN_KEYS or _are_usable(batch_keys, key_types):
             return batch_keys
-        return list(map(usable_of, batch_keys, batch.rows()))
+        return list(map(normalize_record_key, batch_keys, batch.rows()))
 
     return keys
 
@@ -136,13 +136,13 @@ def inline_key(key: Any) -> Callable[[Any], Any] | None:
     return key if callable(key) and not hasattr(key, "get_key") else None
 
 
-def _are_usable(keys: list[Any], kinds: set[type]) -> bool:
+def _are_usable(keys: list[Any], key_types: set[type]) -> bool:
     """Return whether all keys are valid dict keys as is, without a Python call per key."""
     values = keys
-    if tuple in kinds:
+    if tuple in key_types:
         values = list(chain.from_iterable([key if type(key) is tuple else (key,) for key in keys]))
-        kinds = set(map(type, values))
-    return kinds <= _HASHABLE_KEYS and not any(map(ne, values, values))
+        key_types = set(map(type, values))
+    return key_types <= _HASHABLE_KEYS and not any(map(ne, values, values))
 
 
 class FunctionOperator(Operator[S]):
@@ -150,7 +150,7 @@ class FunctionOperator(Operator[S]):
 
     Attributes:
         key_readers: The key reader of each input, or None for a non-keyed input.
-        own: Copies a function's result, if necessary, to protect it from later mutation. See
+        copy_value: Copies a function's result, if necessary, to protect it from later mutation. See
             `results`.
         by_key: Whether records arrive grouped by key, so that a key's state can be discarded after
             its last record.
@@ -171,22 +171,22 @@ class FunctionOperator(Operator[S]):
         self.operator_state = OperatorStateBackend()
         self._checkpointed: list[CheckpointedFunction] = []
         self._opened = False
-        self._cut_for = 0
+        self._last_snapshot_id = 0
         self._as_files = False
         self.state_before: list[KeyState] | None = None
         #: The timestamp of the record on which the function failed, if it has one.
         self.failed_at_ms: int | None = None
         #: The record on which the function failed, and a copy taken before the call.
         self.failed_record: tuple[Any, Any] | None = None
-        self._notes_state = False
+        self._captures_state = False
         self._chunks: Iterator[RecordBatch] | None = None
-        self._then: Callable[[], None] | None = None
+        self._on_chunks_done: Callable[[], None] | None = None
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
         self.only_reads = reuses_objects(context) or context.blob.facts.only_reads
-        self.own: Callable[[Any], Any] = as_it_is if self.only_reads else own
-        self.operator_state.keep = self.own
+        self.copy_value: Callable[[Any], Any] = no_copy if self.only_reads else defensive_copy
+        self.operator_state.keep = self.copy_value
         self.key_readers: list[Callable[[RecordBatch], list[Any]] | None] = [
             None if key is None else key_reader(key) for key in context.blob.keys
         ]
@@ -198,7 +198,7 @@ class FunctionOperator(Operator[S]):
         )
         # The function may fail on the same record again. Capture the state before each record for
         # `flow debug`.
-        self._notes_state = self.keyed and context.task.function_failed
+        self._captures_state = self.keyed and context.task.function_failed
         self.by_key = False
         if context.batch and self.keyed and self.sees_order():
             self._sort_input()
@@ -233,31 +233,31 @@ class FunctionOperator(Operator[S]):
 
     # ------------------------------------------------------------------------- failed records
 
-    def noting_state(self, steps: Iterable[Step]) -> Iterable[Step]:
+    def with_state_capture(self, steps: Iterable[Step]) -> Iterable[Step]:
         """Wrap `steps` to capture the key's state in `state_before` before each call.
 
         This copies all of a key's state for every record. It is therefore enabled only if the
         previous attempt failed in a user function, and only until the first checkpoint.
         """
-        return self._noting_state(steps) if self._notes_state else steps
+        return self._capture_state(steps) if self._captures_state else steps
 
-    def _noting_state(self, steps: Iterable[Step]) -> Iterator[Step]:
+    def _capture_state(self, steps: Iterable[Step]) -> Iterator[Step]:
         from flowyarn_engine.state.key_state import state_of_key
 
         backend = self.keyed_backend()
         for step in steps:
             backend.key = step[0]
             self.state_before = None
-            if self._notes_state:
+            if self._captures_state:
                 states = state_of_key(backend)
                 self.state_before = [
-                    msgspec_replace(state, value=own(state.value)) for state in states
+                    msgspec_replace(state, value=defensive_copy(state.value)) for state in states
                 ]
             yield step
 
     def remembering_record(self, function: Callable[..., Any]) -> Callable[..., Any]:
         """Return a function that sets `failed_record` when it fails, for the dead-letter store."""
-        copy = self.own
+        copy = self.copy_value
 
         def remembering(value: Any, *more: Any) -> Any:
             original = copy(value)  # the function may change its argument before it fails
@@ -278,7 +278,7 @@ class FunctionOperator(Operator[S]):
         """
         self.failed_at_ms = None if time_ms == NO_TIMESTAMP else time_ms
         restored_id = self.context.task.restored_checkpoint_id or 0
-        checkpoint_id = max(self._cut_for, restored_id)
+        checkpoint_id = max(self._last_snapshot_id, restored_id)
         # An error from elsewhere, such as a key selector, has no record to store.
         has_record = self.failed_record is not None
         try:
@@ -287,7 +287,7 @@ class FunctionOperator(Operator[S]):
             self.failed_record = None
 
     @staticmethod
-    def behind(batch: RecordBatch, index: int) -> RecordBatch:
+    def records_after(batch: RecordBatch, index: int) -> RecordBatch:
         """Return the records after the dead letter at `index`, keeping adjacent watermarks."""
         rest = batch.slice(index, len(batch) - index)
         return rest.filter([False, *repeat(True, len(rest) - 1)])
@@ -388,7 +388,7 @@ class FunctionOperator(Operator[S]):
             StateError: If the key type has changed, so that lookups would miss the restored state.
         """
         if piece.state.distribution == "keyed":
-            self._key_type_after(piece.state.key_type)
+            self._checked_key_type(piece.state.key_type)
             self.keyed_backend().restore(piece)
         else:
             self.operator_state.restore(piece)
@@ -426,13 +426,13 @@ class FunctionOperator(Operator[S]):
             with self.context.user_code():
                 for function in self._checkpointed:
                     function.snapshot_state(snapshot_context)
-        self._cut_for = checkpoint.checkpoint_id
-        self._notes_state = False
+        self._last_snapshot_id = checkpoint.checkpoint_id
+        self._captures_state = False
         self._as_files = checkpoint.as_files
         return iter(()) if checkpoint.ended else self._with_key_type(self.state_pieces())
 
     def _with_key_type(self, pieces: Iterator[Piece]) -> Iterator[Piece]:
-        key_type = self._key_type_after("")
+        key_type = self._checked_key_type("")
         if not key_type:
             return pieces
         return (
@@ -442,7 +442,7 @@ class FunctionOperator(Operator[S]):
             for piece in pieces
         )
 
-    def _key_type_after(self, saved: str) -> str:
+    def _checked_key_type(self, saved: str) -> str:
         """Return the key type as stored in snapshots, or "" if the program declares none.
 
         Raises `StateError` if the declared type is incompatible with `saved`.
@@ -450,9 +450,9 @@ class FunctionOperator(Operator[S]):
         declared = next(filter(None, self.context.blob.key_types), None)
         if declared is None:
             return ""
-        from flowyarn_engine.state.types import following
+        from flowyarn_engine.state.types import resolve_state_type
 
-        return following(
+        return resolve_state_type(
             f"the key of {self.context.operator_name}",
             saved,
             declared,
@@ -464,7 +464,7 @@ class FunctionOperator(Operator[S]):
 
         The snapshot of a newer checkpoint, whose barrier may have arrived first, is retained.
         """
-        if checkpoint_id >= self._cut_for:
+        if checkpoint_id >= self._last_snapshot_id:
             self.operator_state.abort_snapshot()
             if self._backend is not None:
                 self._backend.abort_snapshot()
@@ -488,7 +488,7 @@ class FunctionOperator(Operator[S]):
                 results.
             then: Called once when the generator is exhausted.
         """
-        self._chunks, self._then = chunks, then
+        self._chunks, self._on_chunks_done = chunks, then
         self.resume()
 
     def resume(self) -> None:
@@ -506,11 +506,11 @@ class FunctionOperator(Operator[S]):
                 return
         self.suspended = False
         self._chunks = None
-        then, self._then = self._then, None
+        then, self._on_chunks_done = self._on_chunks_done, None
         if then is not None:
             then()
 
-    def results_at_once(self) -> int:
+    def max_chunk_size(self) -> int:
         """Return the maximum number of results to buffer before emitting them."""
         return 1 if self.single_record_mode else CHUNK_ROWS_MAX
 

@@ -37,7 +37,7 @@ RIGHT: Final = 1
 
 #: The state table names of the two inputs. Time is divided into numbered spans, and a span's number
 #: is the namespace of its table.
-_KEPT: Final = ("_interval-join/left", "_interval-join/right")
+_TABLE_NAMES: Final = ("_interval-join/left", "_interval-join/right")
 
 #: The minimum span length in ms. Otherwise a span is half of the join interval. A record is
 #: retained at most one span longer than necessary, and its matches are in at most three spans.
@@ -45,10 +45,10 @@ _SPAN_MS_MIN: Final = 1000
 _SPANS_OF_INTERVAL: Final = 2
 
 #: The entry of one key in a span: the sorted timestamps and the corresponding records.
-_Kept = tuple[list[int], list[Any]]
+_SpanEntry = tuple[list[int], list[Any]]
 
 #: Writable entries borrowed from the state tables for one batch, by span number.
-_Lent = dict[int, dict[Any, _Kept]]
+_BorrowedEntries = dict[int, dict[Any, _SpanEntry]]
 
 
 class _PairContext(ProcessJoinFunction.Context):
@@ -94,7 +94,7 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
         super().open()
         self._late_dropped = self.context.metrics.counter(LATE_RECORDS)
         backend = self.keyed_backend()
-        for name, spans in zip(_KEPT, self._spans, strict=True):
+        for name, spans in zip(_TABLE_NAMES, self._spans, strict=True):
             spans.update({span: backend.namespace(name, span) for span in backend.namespaces(name)})
             self._copies = self._copies or (bool(spans) and not self.only_reads)
 
@@ -139,7 +139,7 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
     ) -> Iterator[tuple[Any, tuple[Any, Any], int]]:
         """Buffer each record and yield the key, the pair and the later timestamp per match."""
         length, watermark, context = self._span_ms, self.timers.watermark, self._pair
-        borrowed: tuple[_Lent, _Lent] = ({}, {})
+        borrowed: tuple[_BorrowedEntries, _BorrowedEntries] = ({}, {})
         # A record expires when the watermark passes the timestamp of its last possible match.
         expired_ms = [watermark - max(upper, 0) for _, upper in self._bounds]
         views = [
@@ -187,7 +187,7 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
         """Call the function with a pair of records, which remain buffered for other matches."""
         left, right = pair
         if self._copies:
-            left, right = self.own(left), self.own(right)
+            left, right = self.copy_value(left), self.copy_value(right)
         return self._function(left, right, self._pair)  # type: ignore[no-any-return]
 
     def _drop(self, side: int, row: Any, time: int, out: Chunk) -> None:
@@ -203,15 +203,17 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
         """Return the table of a span, creating it if necessary."""
         table = self._spans[side].get(span)
         if table is None:
-            table = self._spans[side][span] = self.keyed_backend().namespace(_KEPT[side], span)
+            table = self._spans[side][span] = self.keyed_backend().namespace(
+                _TABLE_NAMES[side], span
+            )
         return table
 
     # ------------------------------------------------------------------------------------- cleanup
 
     def has_due_timers(self, timestamp_ms: int) -> bool:
-        return any(self._over(side, timestamp_ms) for side in (LEFT, RIGHT))
+        return any(self._expired_spans(side, timestamp_ms) for side in (LEFT, RIGHT))
 
-    def _over(self, side: int, watermark: int) -> list[int]:
+    def _expired_spans(self, side: int, watermark: int) -> list[int]:
         """Return the spans whose records can no longer be matched at `watermark`."""
         reach, length = max(self._bounds[side][1], 0), self._span_ms
         return [
@@ -223,7 +225,7 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
     def _advance(self, watermark: int, out: Chunk) -> Iterator[RecordBatch]:
         """Advance the watermark and drop the expired spans."""
         yield from super()._advance(watermark, out)
-        for side, name in enumerate(_KEPT):
-            for span in self._over(side, watermark):
+        for side, name in enumerate(_TABLE_NAMES):
+            for span in self._expired_spans(side, watermark):
                 del self._spans[side][span]
                 self.keyed_backend().drop_namespace(name, span)

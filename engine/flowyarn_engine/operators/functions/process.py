@@ -56,7 +56,7 @@ class GroupsOperator(KeyedProcessOperator):
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         function, rows = self.spec.function, batch.rows()
-        if not function.takes_together(rows):
+        if not function.merges_changes(rows):
             super().process_batch(batch, input_index)
             return
         with self.context.user_code():

@@ -23,7 +23,7 @@ from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.time_domain import TimeDomain
 from flowyarn.errors import StateError
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
-from flowyarn.records.values import own
+from flowyarn.records.values import defensive_copy
 from flowyarn_engine.functions.callables import is_ours
 from flowyarn_engine.operators.functions.chunk import Chunk as Chunk
 from flowyarn_engine.operators.functions.function_operator import (
@@ -247,7 +247,7 @@ class RowProcessOperator(FunctionOperator[S]):
         in_event_time: bool = True,
     ) -> Iterator[RecordBatch]:
         """Run `_call_all`, with state capture and dead-lettering if they are enabled."""
-        steps = self.noting_state(steps)
+        steps = self.with_state_capture(steps)
         if not self.dead_letters_enabled:
             return self._call_all(steps, holder, call, out, in_event_time)
         return self._calls_that_may_fail(iter(steps), holder, call, out, in_event_time)
@@ -283,7 +283,7 @@ class RowProcessOperator(FunctionOperator[S]):
         """
         context, private = self.row_context, not self.only_reads
         rows, timestamps = out.rows, out.timestamps
-        max_rows = self.results_at_once()
+        max_rows = self.max_chunk_size()
         for key, value, time in steps:
             holder.key = key
             context.time = time
@@ -294,13 +294,13 @@ class RowProcessOperator(FunctionOperator[S]):
                 results = records_of(results, value)
             # A generator may change a result after yielding it, so each is copied at once.
             for result in results:
-                rows.append(own(result) if private else result)
+                rows.append(defensive_copy(result) if private else result)
                 if timestamps is not None:
                     timestamps.append(time if in_event_time else NO_TIMESTAMP)
                 if len(rows) >= max_rows:
                     yield out.take()
                     rows, timestamps = out.rows, out.timestamps
-                    max_rows = self.results_at_once()
+                    max_rows = self.max_chunk_size()
 
     #: Placeholder that the loop assigns to instead of the backend's key if the input is not keyed.
     key: Any = None
@@ -315,7 +315,7 @@ class RowProcessOperator(FunctionOperator[S]):
             return
         out = Chunk(with_timestamps=True, private=not self.only_reads)
         self.run_chunks(
-            self._whole(self._advance(timestamp_ms, out), out),
+            self._with_final_chunk(self._advance(timestamp_ms, out), out),
             lambda: self.output.emit_watermark(timestamp_ms),
         )
 
@@ -324,7 +324,7 @@ class RowProcessOperator(FunctionOperator[S]):
         timers = self.timers
         if not isinstance(timers, KeyedTimerService) or timestamp_ms <= timers.watermark:
             return False
-        if self._is_over(timestamp_ms):
+        if self._is_end_of_batch_input(timestamp_ms):
             return bool(timers.event or timers.processing)
         next_ms = timers.event.next_ms()
         return next_ms is not None and next_ms <= timestamp_ms
@@ -333,7 +333,7 @@ class RowProcessOperator(FunctionOperator[S]):
         """Return whether event-time timers are pending, ignoring those at `MAX_WATERMARK`."""
         return self.has_due_timers(MAX_WATERMARK - 1)
 
-    def _is_over(self, watermark: int) -> bool:
+    def _is_end_of_batch_input(self, watermark: int) -> bool:
         """Return whether the watermark signals the end of input in BATCH mode."""
         return self.context.batch and watermark == MAX_WATERMARK
 
@@ -342,15 +342,15 @@ class RowProcessOperator(FunctionOperator[S]):
         assert isinstance(timers, KeyedTimerService), "timers require a keyed input"
         out = Chunk(with_timestamps=False, private=not self.only_reads)
         fired = self._fire(timers.processing, now_ms, TimeDomain.PROCESSING_TIME, out)
-        self.run_chunks(self._whole(fired, out), self.ask_again)
+        self.run_chunks(self._with_final_chunk(fired, out), self.schedule_next_timer)
 
-    def ask_again(self) -> None:
+    def schedule_next_timer(self) -> None:
         """Schedule a callback for the next processing-time timer."""
         assert isinstance(self.timers, KeyedTimerService), "timers require a keyed input"
-        self.timers.ask_again()
+        self.timers.schedule_next_timer()
 
     @staticmethod
-    def _whole(steps: Iterator[RecordBatch], out: Chunk) -> Iterator[RecordBatch]:
+    def _with_final_chunk(steps: Iterator[RecordBatch], out: Chunk) -> Iterator[RecordBatch]:
         yield from steps
         if out.rows:
             yield out.take()
@@ -361,7 +361,7 @@ class RowProcessOperator(FunctionOperator[S]):
             return  # timers registered for the past fire at the next watermark, not now
         timers.watermark = watermark
         if isinstance(timers, KeyedTimerService):
-            timers.over = self._is_over(watermark)
+            timers.over = self._is_end_of_batch_input(watermark)
             if timers.event:
                 yield from self._fire(timers.event, watermark, TimeDomain.EVENT_TIME, out)
             if timers.over and timers.processing:
@@ -396,7 +396,7 @@ class RowProcessOperator(FunctionOperator[S]):
             timers.watermark = restored_ms
         super().open()
         if timers is not None:
-            timers.ask_again()
+            timers.schedule_next_timer()
 
 
 def all_or_nothing(call: Callable[..., Any]) -> Callable[..., Any]:

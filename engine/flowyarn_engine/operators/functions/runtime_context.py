@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from flowyarn.datastream.runtime_context import KeyedStateStore, RuntimeContext
 from flowyarn.datastream.state import StateDescriptor
 from flowyarn.errors import StateError
-from flowyarn.records.values import as_it_is, own
+from flowyarn.records.values import defensive_copy, no_copy
 from flowyarn.system.text import short
 from flowyarn_engine.operators.operator import OperatorContext
 from flowyarn_engine.operators.results import reuses_objects
@@ -70,10 +70,12 @@ class StreamingRuntimeContext(BackendStateStore, RuntimeContext):
     def __init__(
         self, context: OperatorContext, backend: Callable[[], KeyedStateBackend] | None
     ) -> None:
-        super().__init__(backend or self._refuse, as_it_is if reuses_objects(context) else own)
+        super().__init__(
+            backend or self._raise_not_keyed, no_copy if reuses_objects(context) else defensive_copy
+        )
         self._context = context
 
-    def _refuse(self) -> KeyedStateBackend:
+    def _raise_not_keyed(self) -> KeyedStateBackend:
         raise StateError(
             f"cannot access keyed state in operator {self._context.operator_name!r}, whose input "
             "is not keyed",

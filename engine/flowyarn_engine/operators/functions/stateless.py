@@ -25,7 +25,7 @@ from flowyarn.datastream.operator_specs import (
 )
 from flowyarn.errors import ProgramError
 from flowyarn.records.batch import RecordBatch
-from flowyarn.records.values import all_immutable, own, own_all
+from flowyarn.records.values import all_immutable, defensive_copies, defensive_copy
 from flowyarn_engine.operators.functions.chunk import Chunk
 from flowyarn_engine.operators.functions.column_functions import ColumnFunction
 from flowyarn_engine.operators.functions.function_operator import (
@@ -38,7 +38,7 @@ from flowyarn_engine.operators.functions.function_operator import (
 from flowyarn_engine.operators.functions.row_process import all_or_nothing, emit_with_side_outputs
 from flowyarn_engine.operators.operator import Operator, OperatorContext, Output
 from flowyarn_engine.operators.registry import implements
-from flowyarn_engine.operators.results import lasting, records_of
+from flowyarn_engine.operators.results import detached_records, records_of
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -97,10 +97,10 @@ class _RowFunctionOperator(FunctionOperator[S]):
             return
         backend: Any = self if keys is None else self.keyed_backend()
         steps = zip(keys or repeat(None), rows)  # noqa: B905
-        for key, row in steps if keys is None else self.noting_state(steps):
+        for key, row in steps if keys is None else self.with_state_capture(steps):
             backend.key = key
             result = function(row)
-            append(own(result) if copies else result)
+            append(defensive_copy(result) if copies else result)
 
     #: Placeholder that the loops assign to instead of the backend's key if no key is needed.
     key: Any = None
@@ -138,7 +138,7 @@ class MapOperator(_RowFunctionOperator[MapSpec]):
             self.emit_chunk(self._mapped(batch, rows))
             if not self.dead_letter(error, _time_of(batch, len(rows))):
                 raise
-            return self.behind(batch, len(rows))
+            return self.records_after(batch, len(rows))
         self.emit_chunk(self._mapped(batch, rows))
         return None
 
@@ -167,7 +167,7 @@ class FilterOperator(_RowFunctionOperator[FilterSpec]):
     """Operator for `filter`, which keeps the records that satisfy a predicate."""
 
     handles_watermarks = True
-    passes_on = True
+    forwards_input = True
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Emit the records that satisfy the predicate, unchanged."""
@@ -180,7 +180,7 @@ class FilterOperator(_RowFunctionOperator[FilterSpec]):
         rows = batch.rows()
         function = self.function
         if not (self.only_reads or all_immutable(rows)):
-            batch, function = self._lasting(batch)
+            batch, function = self._copying_filter(batch)
         elif batch.timestamps is None and not (
             batch.watermarks or self.keyed or self.dead_letters_enabled
         ):
@@ -194,7 +194,7 @@ class FilterOperator(_RowFunctionOperator[FilterSpec]):
             self.output.emit(batch.slice(0, len(verdicts)).filter(verdicts))
             if not self.dead_letter(error, _time_of(batch, len(verdicts))):
                 raise
-            return self.behind(batch, len(verdicts))
+            return self.records_after(batch, len(verdicts))
         self.output.emit(batch.filter(verdicts))
         return None
 
@@ -205,7 +205,7 @@ class FilterOperator(_RowFunctionOperator[FilterSpec]):
             self.output.emit(result)
         return result is not None
 
-    def _lasting(self, batch: RecordBatch) -> tuple[RecordBatch, Callable[[Any], Any]]:
+    def _copying_filter(self, batch: RecordBatch) -> tuple[RecordBatch, Callable[[Any], Any]]:
         """Return a new batch, and a predicate that copies each accepted record into it.
 
         The copy is needed because the user function may retain a record and mutate it later.
@@ -216,7 +216,7 @@ class FilterOperator(_RowFunctionOperator[FilterSpec]):
         def filter_and_keep(row: Any) -> Any:
             verdict = function(row)
             if verdict:
-                rows[next(index)] = own(row)
+                rows[next(index)] = defensive_copy(row)
             else:
                 next(index)
             return verdict
@@ -236,8 +236,8 @@ class FilterOperator(_RowFunctionOperator[FilterSpec]):
             raise
         self._emit_plain(batch, accepted)
 
-    def _emit_plain(self, batch: RecordBatch, kept: list[Any]) -> None:
-        result = RecordBatch(kept, None, type_info=batch.type_info, private=batch.private)
+    def _emit_plain(self, batch: RecordBatch, rows: list[Any]) -> None:
+        result = RecordBatch(rows, None, type_info=batch.type_info, private=batch.private)
         self.output.emit(result)
 
 
@@ -294,7 +294,7 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
 
     def _plain(self, rows: list[Any]) -> Iterator[RecordBatch]:
         function, private = self.function, not self.only_reads
-        max_rows = self.results_at_once()
+        max_rows = self.max_chunk_size()
         out: list[Any] = []
         extend = out.extend
         try:
@@ -303,7 +303,7 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
                 if results is None:
                     continue
                 if private:
-                    results = lasting(results, row)
+                    results = detached_records(results, row)
                 if type(results) is list and len(results) <= CHUNK_ROWS_MAX:
                     extend(results)
                 else:  # results other than a short list may be an endless generator
@@ -315,7 +315,7 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
                     extend(islice(results, max_rows))
                 while len(out) >= max_rows:
                     yield RecordBatch(out, None, private=private)
-                    max_rows = self.results_at_once()
+                    max_rows = self.max_chunk_size()
                     out = [] if type(results) is list else list(islice(results, max_rows))
                     extend = out.extend
         except Exception:
@@ -330,7 +330,7 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
     ) -> Iterator[RecordBatch]:
         private, time = not self.only_reads, NO_TIMESTAMP
         backend: Any = self.keyed_backend() if sets_key else self
-        max_rows = self.results_at_once()
+        max_rows = self.max_chunk_size()
         try:
             for key, row, time in steps:
                 backend.key = key
@@ -338,7 +338,7 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
                 if results is None:
                     continue
                 if private:
-                    results = lasting(results, row)
+                    results = detached_records(results, row)
                 try:
                     results = iter(results)
                 except TypeError:
@@ -349,7 +349,7 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
                     out.timestamps.extend(repeat(time, len(out.rows) - len(out.timestamps)))
                 while len(out.rows) >= max_rows:
                     yield out.take()
-                    max_rows = self.results_at_once()
+                    max_rows = self.max_chunk_size()
                     out.rows.extend(islice(results, max_rows))
                     out.stamp(time)
         except Exception:
@@ -374,7 +374,7 @@ class ProjectOperator(Operator[ProjectSpec]):
         super().__init__(spec)
         fields = spec.fields
         pick: Callable[[Any], Any] = operator.itemgetter(*fields)
-        self._one = len(fields) == 1
+        self._single_field = len(fields) == 1
         self._pick = pick
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
@@ -385,7 +385,7 @@ class ProjectOperator(Operator[ProjectSpec]):
             picked = batch.with_records(None, columns, output_type)
         else:
             values = map(self._pick, batch.rows())
-            rows = list(zip(values)) if self._one else list(values)
+            rows = list(zip(values)) if self._single_field else list(values)
             picked = mapped(batch, rows, private=batch.private)
         self.output.emit(picked)
 
@@ -403,7 +403,7 @@ class SplitOperator(FunctionOperator[SplitSpec]):
         rows = batch.rows()
         # The selector may retain a record and mutate it later, so copies are emitted.
         if not self.only_reads:
-            batch = batch.with_records(own_all(rows), None, batch.type_info, private=True)
+            batch = batch.with_records(defensive_copies(rows), None, batch.type_info, private=True)
         with self.context.user_code():
             select = self._select
             chosen = [select(row) for row in rows]
@@ -453,16 +453,16 @@ class MapBatchesOperator(FunctionOperator[MapBatchesSpec]):
             result_timestamps = timestamps if result.num_rows == columns.num_rows else None
             yield RecordBatch(None, result, result_timestamps, type_info=self._type_of(result))
 
-    def _type_of(self, made: pa.RecordBatch) -> Any:
+    def _type_of(self, result: pa.RecordBatch) -> Any:
         declared = self.context.blob.output_type
         if declared is not None:
             from flowyarn.records.arrow import arrow_schema
 
-            if made.schema.equals(arrow_schema(declared)):
+            if result.schema.equals(arrow_schema(declared)):
                 return declared
         from flowyarn_engine.operators.arrow_types import type_from_schema
 
-        return type_from_schema(made.schema)
+        return type_from_schema(result.schema)
 
 
 def _record_batches(result: Any) -> Iterator[pa.RecordBatch]:

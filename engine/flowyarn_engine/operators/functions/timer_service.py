@@ -36,21 +36,21 @@ class UnkeyedTimerService(TimerService):
 
     def register_processing_time_timer(self, timestamp: int) -> None:
         """Raise `StateError`, because timers require a keyed input."""
-        self._refuse()
+        self._raise_not_keyed()
 
     def register_event_time_timer(self, timestamp: int) -> None:
         """Raise `StateError`, because timers require a keyed input."""
-        self._refuse()
+        self._raise_not_keyed()
 
     def delete_processing_time_timer(self, timestamp: int) -> None:
         """Raise `StateError`, because timers require a keyed input."""
-        self._refuse()
+        self._raise_not_keyed()
 
     def delete_event_time_timer(self, timestamp: int) -> None:
         """Raise `StateError`, because timers require a keyed input."""
-        self._refuse()
+        self._raise_not_keyed()
 
-    def _refuse(self) -> None:
+    def _raise_not_keyed(self) -> None:
         raise StateError(
             f"cannot use timers in operator {self._context.operator_name!r}, whose input is not "
             "keyed",
@@ -76,13 +76,13 @@ class KeyedTimerService(UnkeyedTimerService):
         self.processing = backend.timer_queue(PROCESSING_TIMERS)
         self.over = False
         #: The earliest time for which a callback is scheduled, in ms.
-        self._asked_ms: float = _NEVER
+        self._scheduled_ms: float = _NEVER
 
     def register_event_time_timer(self, timestamp: int) -> None:
         """Register a timer that fires when the watermark reaches `timestamp`."""
         if not self.over:
             if timestamp > MAX_WATERMARK:
-                raise _beyond(timestamp)
+                raise _timestamp_out_of_range(timestamp)
             if type(timestamp) is not int:
                 timestamp = int(timestamp)
             self.event.add(timestamp, self._backend.key)
@@ -91,9 +91,9 @@ class KeyedTimerService(UnkeyedTimerService):
         """Register a timer that fires when processing time reaches `timestamp`."""
         if not self.over:
             if timestamp > MAX_WATERMARK:
-                raise _beyond(timestamp)
+                raise _timestamp_out_of_range(timestamp)
             self.processing.add(int(timestamp), self._backend.key)
-            self.ask(int(timestamp))
+            self.schedule_callback(int(timestamp))
 
     def delete_event_time_timer(self, timestamp: int) -> None:
         self.event.delete(int(timestamp), self._backend.key)
@@ -116,23 +116,23 @@ class KeyedTimerService(UnkeyedTimerService):
             self.event.add(timestamp_ms, key, namespace)
         else:
             self.processing.add(timestamp_ms, key, namespace)
-            self.ask(timestamp_ms)
+            self.schedule_callback(timestamp_ms)
 
-    def ask(self, timestamp_ms: int) -> None:
+    def schedule_callback(self, timestamp_ms: int) -> None:
         """Schedule a processing-time callback, unless an earlier one is already scheduled."""
-        if timestamp_ms < self._asked_ms and not self._context.batch:
-            self._asked_ms = timestamp_ms
+        if timestamp_ms < self._scheduled_ms and not self._context.batch:
+            self._scheduled_ms = timestamp_ms
             self._context.register_timer(timestamp_ms)
 
-    def ask_again(self) -> None:
+    def schedule_next_timer(self) -> None:
         """Schedule a callback for the next processing-time timer."""
-        self._asked_ms = _NEVER
+        self._scheduled_ms = _NEVER
         next_ms = self.processing.next_ms()
         if next_ms is not None:
-            self.ask(next_ms)
+            self.schedule_callback(next_ms)
 
 
-def _beyond(timestamp: int) -> ProgramError:
+def _timestamp_out_of_range(timestamp: int) -> ProgramError:
     return ProgramError(
         f"timer timestamp {timestamp} exceeds the maximum timestamp",
         hint="timestamps are in milliseconds since the epoch and must not exceed 2**63 - 1",

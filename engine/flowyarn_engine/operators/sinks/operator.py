@@ -96,7 +96,7 @@ class _WriterContext:
 
     def __init__(self, context: OperatorContext) -> None:
         self._context = context
-        self.commit_wanted = False
+        self.commit_requested = False
         task = context.task
         self.bounded = context.blob.bounded
         self.checkpointed = task.checkpointed
@@ -123,7 +123,7 @@ class _WriterContext:
         self._context.register_timer(when)
 
     def commit_soon(self) -> None:
-        self.commit_wanted = True
+        self.commit_requested = True
 
     def user_code(self) -> AbstractContextManager[None]:
         return self._context.user_code()
@@ -134,7 +134,7 @@ class _WriterContext:
             heapq.heappop(self._timers)[2]()
 
 
-class _Whole:
+class _UninterruptedCalls:
     """A context manager around writer calls whose results are committed immediately.
 
     Cancellation does not interrupt these calls, because that could leave a partially written file.
@@ -168,7 +168,7 @@ class SinkWriterOperator(Operator[SinkSpec]):
         self.only_reads = self._sink.only_reads or reuses_objects(context)
         self._writer_context = _WriterContext(context)
         self.completes = self._sink.two_phase and self._writer_context.at_once
-        self._whole = _Whole()
+        self._uninterrupted = _UninterruptedCalls()
         self._writer: SinkWriter | None = None
         self._watermark = NO_TIMESTAMP
         self._recovered: list[Any] = []
@@ -194,27 +194,27 @@ class SinkWriterOperator(Operator[SinkSpec]):
         if self.completes:
             settings = Configuration(dict(self.context.configuration))
             self._interval_ms = settings.get(options.SINK_COMMIT_INTERVAL).to_millis()
-            self._writer_context.call_later(self._interval_ms, self._complete_regularly)
+            self._writer_context.call_later(self._interval_ms, self._commit_periodically)
 
     def _calls(self) -> AbstractContextManager[None]:
         """Return the context manager that wraps calls to the writer."""
-        return self._whole if self.completes else self.context.user_code()
+        return self._uninterrupted if self.completes else self.context.user_code()
 
-    def _complete_regularly(self) -> None:
+    def _commit_periodically(self) -> None:
         """Flush the writer, commit its results, and schedule the next periodic commit."""
         assert self._writer is not None
         self._writer.flush(False)
         self._commit_ready()
-        self._writer_context.call_later(self._interval_ms, self._complete_regularly)
+        self._writer_context.call_later(self._interval_ms, self._commit_periodically)
 
-    def _commit_wanted(self) -> None:
+    def _commit_if_requested(self) -> None:
         """Commit if the writer requested a commit and the operator commits immediately."""
-        if self.completes and self._writer_context.commit_wanted:
+        if self.completes and self._writer_context.commit_requested:
             self._commit_ready()
 
     def _commit_ready(self) -> None:
         assert self._writer is not None
-        self._writer_context.commit_wanted = False
+        self._writer_context.commit_requested = False
         self._ready = [*self._ready, *self._writer.prepare_commit()]
         if self._ready:
             assert self._committer is not None, (
@@ -227,7 +227,7 @@ class SinkWriterOperator(Operator[SinkSpec]):
         assert writer is not None
         with self._calls():
             writer.write_batch(batch, self._watermark)
-            self._commit_wanted()
+            self._commit_if_requested()
 
     def process_watermark(self, timestamp_ms: int) -> None:
         self._watermark = timestamp_ms
@@ -239,7 +239,7 @@ class SinkWriterOperator(Operator[SinkSpec]):
     def advance_processing_time(self, now_ms: int) -> None:
         with self._calls():
             self._writer_context.fire(now_ms)
-            self._commit_wanted()
+            self._commit_if_requested()
 
     def prepare_barrier(self, checkpoint: CheckpointRequest) -> None:
         self._writer_context.checkpoint_id = checkpoint.checkpoint_id
@@ -317,6 +317,6 @@ class SinkWriterOperator(Operator[SinkSpec]):
             if self._writer is not None:
                 # ExitStack runs callbacks in reverse order, so the writer is closed first.
                 stack.callback(self._writer.close)
-                if self.completes and not self._whole.failed:
+                if self.completes and not self._uninterrupted.failed:
                     self._writer.flush(True)
                     self._commit_ready()

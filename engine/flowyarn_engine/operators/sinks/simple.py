@@ -163,7 +163,7 @@ class CollectOperator(Operator[CollectSpec]):
         #: The lengths of the chunks in completed checkpoints that the client has not fetched yet.
         self._unfetched: deque[int] = deque()
         self._held_bytes = 0
-        self._has_asked = False
+        self._checkpoint_requested = False
 
     def restore(self, pieces: Iterable[Piece]) -> None:
         """Restore nothing, because the chunks of a completed checkpoint belong to the client."""
@@ -190,8 +190,8 @@ class CollectOperator(Operator[CollectSpec]):
         self.awaits_checkpoint = not self._unfetched
         if was_full and not self.full:
             self.context.mailbox.post(lambda: None)
-        if self.full and self.awaits_checkpoint and not self._has_asked:
-            self._has_asked = True
+        if self.full and self.awaits_checkpoint and not self._checkpoint_requested:
+            self._checkpoint_requested = True
             self.context.send_event(b"full")
 
     def snapshot(self, checkpoint: CheckpointRequest) -> Iterator[Piece]:
@@ -218,7 +218,7 @@ class CollectOperator(Operator[CollectSpec]):
                 prepared_id for prepared_id in self._prepared if prepared_id <= checkpoint_id
             ]:
                 self._unfetched.extend(map(len, self._prepared.pop(prepared_id)))
-            self._has_asked = False
+            self._checkpoint_requested = False
             self._hold(0)
 
     def handle_event(self, payload: bytes) -> None:

@@ -40,16 +40,16 @@ class SourceAlignment:
         """Report the reader's event-time progress if the update interval has elapsed."""
         if self._ended or now_ms < self._due_ms:
             return
-        self._say(self._watermarks.reached())
+        self._send_progress(self._watermarks.reached())
         self._due_ms = now_ms + self._interval_ms
         self._context.register_timer(self._due_ms)
 
     def end(self) -> None:
         """Report that other readers no longer need to wait for this reader."""
         self._ended = True
-        self._say(MAX_WATERMARK)
+        self._send_progress(MAX_WATERMARK)
 
-    def _say(self, reached_ms: int) -> None:
+    def _send_progress(self, reached_ms: int) -> None:
         if reached_ms != self._reported:
             self._reported = reached_ms
             self._context.send_event(events.encode_time(events.REACHED, reached_ms))

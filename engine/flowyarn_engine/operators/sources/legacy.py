@@ -29,7 +29,7 @@ from flowyarn.datastream.functions import SourceFunction
 from flowyarn.datastream.operator_specs import LegacySourceSpec
 from flowyarn.errors import TaskCancelled
 from flowyarn.records.batch import RecordBatch
-from flowyarn.records.values import own
+from flowyarn.records.values import defensive_copy
 from flowyarn_engine.operators.current_task import current
 from flowyarn_engine.operators.functions.function_operator import FunctionOperator
 from flowyarn_engine.operators.functions.thread_interrupt import raise_cancelled
@@ -77,12 +77,12 @@ class _CheckpointLock:
         if released:
             self._on_release()
 
-    def try_take(self) -> bool:
+    def try_acquire(self) -> bool:
         """Try to acquire the lock without blocking, and return whether that succeeded."""
         return self._lock.acquire(blocking=False)
 
-    def give_back(self) -> None:
-        """Release the lock after a successful `try_take`."""
+    def release(self) -> None:
+        """Release the lock after a successful `try_acquire`."""
         self._lock.release()
 
 
@@ -94,19 +94,21 @@ class Handoff(SourceFunction.SourceContext):
     Args:
         wake: Called when there is data to take, or when the lock that `hold` failed to acquire is
             released.
-        own: Copies an emitted record if necessary, so that it is safe to retain.
+        copy_record: Copies an emitted record if necessary, so that it is safe to retain.
     """
 
-    def __init__(self, wake: Callable[[], None], own: Callable[[Any], Any] = own) -> None:
+    def __init__(
+        self, wake: Callable[[], None], copy_record: Callable[[Any], Any] = defensive_copy
+    ) -> None:
         self._wake = wake
-        self._own = own
+        self._copy_record = copy_record
         self._mutex = threading.Lock()
         self._room = threading.Condition(self._mutex)
         self._task_thread = threading.get_ident()
         self._run_thread: int | None = None
         self.lock = _CheckpointLock(self._wait_for_task)
-        self._wanted = False  # the task thread has requested or holds the checkpoint lock
-        self._taken = False  # the task thread holds the lock; read only by that thread
+        self._lock_requested = False  # the task thread has requested or holds the checkpoint lock
+        self._lock_acquired = False  # the task thread holds the lock; read only by that thread
         #: The maximum number of buffered records: up to twice the task's batch size.
         self.rows_max = HANDOFF_ROWS_MAX
         self._rows: list[Any] = []
@@ -136,7 +138,7 @@ class Handoff(SourceFunction.SourceContext):
             self._active()
             if self._times is not None:
                 self._times.extend([NO_TIMESTAMP] * len(elements))
-            self._rows.extend(map(self._own, elements))
+            self._rows.extend(map(self._copy_record, elements))
             self._wake()
 
     def emit_watermark(self, mark: Any) -> None:
@@ -160,7 +162,7 @@ class Handoff(SourceFunction.SourceContext):
 
     def _add(self, element: Any, timestamp: int) -> None:
         # Copy the record, because the function may reuse the object for its next record.
-        element = self._own(element)
+        element = self._copy_record(element)
         with self._mutex:
             self._active()
             rows = self._rows
@@ -189,9 +191,9 @@ class Handoff(SourceFunction.SourceContext):
         if thread == self._task_thread:
             return
         with self._mutex:
-            if self._wanted:
+            if self._lock_requested:
                 self._wake()
-            while (self._wanted or len(self._rows) >= self.rows_max) and not self._closed:
+            while (self._lock_requested or len(self._rows) >= self.rows_max) and not self._closed:
                 self._room.wait()
             if self._closed and thread == self._run_thread:
                 raise TaskCancelled
@@ -228,17 +230,17 @@ class Handoff(SourceFunction.SourceContext):
             and `wake` is called at that point.
         """
         with self._mutex:
-            self._wanted = True
-        self._taken = self._taken or self.lock.try_take()
-        return self._taken
+            self._lock_requested = True
+        self._lock_acquired = self._lock_acquired or self.lock.try_acquire()
+        return self._lock_acquired
 
-    def let_go(self) -> None:
+    def release(self) -> None:
         """Resume the function if it was paused or requested to pause."""
-        if self._taken:
-            self._taken = False
-            self.lock.give_back()
+        if self._lock_acquired:
+            self._lock_acquired = False
+            self.lock.release()
         with self._mutex:
-            self._wanted = False
+            self._lock_requested = False
             self._room.notify_all()
 
     def close(self) -> None:
@@ -255,12 +257,12 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
     def setup(self, context: OperatorContext, output: Output) -> None:
         """Create the handoff. The thread is started later, in `open`."""
         super().setup(context, output)
-        self._handoff = Handoff(self._wake, self.own)
+        self._handoff = Handoff(self._wake, self.copy_value)
         self._thread: threading.Thread | None = None
         self._stopped = False
         self._woken = False
         #: The ID of the checkpoint for which the function's thread must pause, or None.
-        self._cutting: int | None = None
+        self._pending_checkpoint_id: int | None = None
         #: Maps (parallelism, index) of restored subtasks to whether their function had finished.
         self._ended: dict[tuple[int, int], bool] = {}
 
@@ -301,7 +303,7 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
 
     def prepare_barrier(self, checkpoint: CheckpointRequest) -> None:
         """Pause the function at a consistent point and emit its buffered records."""
-        self._cutting = checkpoint.checkpoint_id
+        self._pending_checkpoint_id = checkpoint.checkpoint_id
         self.resume()
 
     def resume(self) -> None:
@@ -320,19 +322,19 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
         try:
             return super().snapshot(checkpoint)
         finally:
-            self._let_go()
+            self._resume_function()
 
     def notify_checkpoint(self, checkpoint_id: int, completed: bool) -> None:
         """Resume the function if the checkpoint ended before its snapshot was taken."""
-        if checkpoint_id == self._cutting:
-            self._let_go()
+        if checkpoint_id == self._pending_checkpoint_id:
+            self._resume_function()
         super().notify_checkpoint(checkpoint_id, completed)
 
-    def _let_go(self) -> None:
-        self._cutting = None
+    def _resume_function(self) -> None:
+        self._pending_checkpoint_id = None
         self.suspended = False
         if not self._stopped:
-            self._handoff.let_go()
+            self._handoff.release()
 
     def state_pieces(self) -> Iterator[Piece]:
         """Return the function's state and a flag for whether the function has finished."""
@@ -364,7 +366,7 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
     def close(self) -> None:
         """Cancel the function, interrupt it if it does not return in time, and close it."""
         thread, self._thread = self._thread, None
-        self._handoff.let_go()
+        self._handoff.release()
         try:
             if thread is not None:
                 self._cancel()

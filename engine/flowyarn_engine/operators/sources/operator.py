@@ -12,7 +12,7 @@ from flowyarn.io.base import InputStatus, Source, SourceReader
 from flowyarn.system.clock import Clock
 from flowyarn_engine.operators.chain_node import ChainOutput
 from flowyarn_engine.operators.functions.called_functions import CalledFunctions
-from flowyarn_engine.operators.functions.column_functions import watched
+from flowyarn_engine.operators.functions.column_functions import is_traced
 from flowyarn_engine.operators.non_retryable import restoring
 from flowyarn_engine.operators.operator import (
     CheckpointRequest,
@@ -45,15 +45,18 @@ class _ReaderContext:
     """A `SourceReaderContext` that wraps an operator context."""
 
     def __init__(
-        self, context: OperatorContext, output: Output, of_time: frozenset[int | str] | None
+        self,
+        context: OperatorContext,
+        output: Output,
+        timestamp_fields: frozenset[int | str] | None,
     ) -> None:
         self._context = context
         chained = output.chained() if isinstance(output, ChainOutput) else []
         self.fields_read: frozenset[int | str] | None = None
         # Read all fields under a debugger, because the user may inspect the whole record.
-        if isinstance(output, ChainOutput) and of_time is not None and not watched():
+        if isinstance(output, ChainOutput) and timestamp_fields is not None and not is_traced():
             read = output.fields_read()
-            self.fields_read = None if read is None else read | of_time
+            self.fields_read = None if read is None else read | timestamp_fields
         vectorized = [operator.takes_columns or operator.tries_columns for operator in chained]
         self.columns_wanted = any(vectorized)
         self.rows_wanted = not all(vectorized)
@@ -124,7 +127,7 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         if self._watermarks is not None:
             for split in splits:
                 self._watermarks.added(
-                    split.split_id, is_led=self._source.uses_enumerator_watermarks(split)
+                    split.split_id, enumerator_driven=self._source.uses_enumerator_watermarks(split)
                 )
         reader.add_splits(splits)
 

@@ -43,9 +43,9 @@ class SplitWatermarks:
         self._emitted = NO_TIMESTAMP
         self._idle = False
         #: Measures how long the reader has had no split.
-        self._without = self._new()
-        self.silent = self._without.silent
-        self.fields_read = self._without.fields_read
+        self._no_splits = self._new()
+        self.silent = self._no_splits.silent
+        self.fields_read = self._no_splits.fields_read
         #: The watermark of the last finished split. It is held back in case another split follows
         #: immediately.
         self._left_ms = NO_TIMESTAMP
@@ -53,7 +53,7 @@ class SplitWatermarks:
         self.paused: set[str] = set()
         #: The enumerator's last watermark, and the watermark of each enumerator-driven split.
         self._sent_ms = NO_TIMESTAMP
-        self._led: dict[str, int] = {}
+        self._enumerator_driven: dict[str, int] = {}
 
     def _new(self) -> EventTime:
         return EventTime(self._strategy, self._clock, watermarks=self._watermarks)
@@ -63,16 +63,16 @@ class SplitWatermarks:
         self._sent_ms = max(self._sent_ms, timestamp_ms)
         self.emit()
 
-    def added(self, split_id: str, *, is_led: bool = False) -> None:
+    def added(self, split_id: str, *, enumerator_driven: bool = False) -> None:
         """Register a split. Its event-time progress is unknown until its first record."""
         if split_id not in self._splits:
             self._splits[split_id] = self._new()
-            self._without.stay_active()
-            self._without.mark_active()
+            self._no_splits.stay_active()
+            self._no_splits.mark_active()
             self._left_ms, self._rests = NO_TIMESTAMP, False
-        if is_led and self._watermarks:
-            self._led[split_id] = self._sent_ms
-            self._say_idle(False)
+        if enumerator_driven and self._watermarks:
+            self._enumerator_driven[split_id] = self._sent_ms
+            self._set_idle(False)
 
     def stamp(self, split_id: str, batch: RecordBatch) -> RecordBatch:
         """Return the batch with timestamps and any generated watermarks. Runs user code."""
@@ -80,7 +80,7 @@ class SplitWatermarks:
         split = self._splits[split_id]
         split.idle = False
         batch = split.assign(batch)
-        if batch.watermarks and (len(self._splits) > 1 or self._led):
+        if batch.watermarks and (len(self._splits) > 1 or self._enumerator_driven):
             # With several splits, a single split's watermarks are not valid for the source. Remove
             # them. The combined watermark follows the batch.
             batch = batch.with_watermarks()
@@ -99,7 +99,7 @@ class SplitWatermarks:
             if the split was enumerator-driven and has one, and `NO_TIMESTAMP` otherwise.
         """
         split = self._splits.pop(split_id, None)
-        enumerator_driven = self._led.pop(split_id, None) is not None
+        enumerator_driven = self._enumerator_driven.pop(split_id, None) is not None
         self.emit()
         if split is None or (self._splits and not enumerator_driven):
             return NO_TIMESTAMP
@@ -116,7 +116,7 @@ class SplitWatermarks:
             late_ms: The delay of this call relative to its scheduled time.
         """
         for split_id, split in self._splits.items():
-            if split_id in self.paused or split_id in self._led:
+            if split_id in self.paused or split_id in self._enumerator_driven:
                 split.stay_active()
             split.periodic(late_ms)
         if self._splits:
@@ -125,9 +125,9 @@ class SplitWatermarks:
         if self._rests:
             self._emit(self._left_ms)
         self._rests = True
-        self._without.periodic(late_ms)
-        if self._without.idle:
-            self._say_idle(True)
+        self._no_splits.periodic(late_ms)
+        if self._no_splits.idle:
+            self._set_idle(True)
 
     def reached(self) -> int:
         """Return the source's event-time progress, or `MAX_WATERMARK` if the source is idle."""
@@ -139,7 +139,7 @@ class SplitWatermarks:
     def _reached(self, split_id: str) -> int:
         # Ignore the records of an enumerator-driven split. Time advances only when that split
         # finishes, so a pause caused by its records would never end.
-        return self._led.get(split_id, self._splits[split_id].reached)
+        return self._enumerator_driven.get(split_id, self._splits[split_id].reached)
 
     def pause_beyond(self, limit_ms: int) -> tuple[set[str], set[str]]:
         """Mark the splits beyond `limit_ms` as paused, and return the IDs to pause and to
@@ -156,25 +156,25 @@ class SplitWatermarks:
     def emit(self) -> None:
         """Emit the combined watermark if it advanced, and the idle status if it changed."""
         splits = self._splits.values()
-        if self._led or not splits:
-            self._emit(min(self._led.values(), default=self._sent_ms))
+        if self._enumerator_driven or not splits:
+            self._emit(min(self._enumerator_driven.values(), default=self._sent_ms))
             return
         if self.silent:
             return
         active = [split.watermark for split in splits if not split.idle]
         if active:
-            self._say_idle(False)
+            self._set_idle(False)
             self._emit(min(active))
         else:
             self._emit(max(split.watermark for split in splits))
-            self._say_idle(True)
+            self._set_idle(True)
 
     def _emit(self, timestamp_ms: int) -> None:
         if timestamp_ms > self._emitted:
             self._emitted = timestamp_ms
             self._output.emit_watermark(timestamp_ms)
 
-    def _say_idle(self, idle: bool) -> None:
+    def _set_idle(self, idle: bool) -> None:
         if idle != self._idle:
             self._idle = idle
             self._output.emit_status(idle)

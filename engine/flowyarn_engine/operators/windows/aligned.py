@@ -24,7 +24,7 @@ from flowyarn.datastream.window_assigner import (
     TumblingProcessingTimeWindows,
 )
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
-from flowyarn.records.values import all_immutable, own_all
+from flowyarn.records.values import all_immutable, defensive_copies
 from flowyarn_engine.operators.functions.function_operator import CHUNK_ROWS_MAX, inline_key
 from flowyarn_engine.operators.functions.row_process import Chunk
 from flowyarn_engine.operators.windows.contents import Fields, Reduced
@@ -72,8 +72,8 @@ class AlignedWindows(Windows):
     """Tumbling or sliding time windows that fire for all keys at the same time."""
 
     form = OPEN
-    follows = (BY_WINDOW,)
-    takes_many = True
+    restorable_forms = (BY_WINDOW,)
+    prefers_batches = True
 
     def __init__(self, operator: WindowOperator) -> None:
         super().__init__(operator)
@@ -84,7 +84,7 @@ class AlignedWindows(Windows):
         self._backend = operator.keyed_backend()
         self._contents = operator.contents
         tumbling = self._slide == self._size
-        self.gives_all = tumbling and not operator.lateness_ms
+        self.releases_records = tumbling and not operator.lateness_ms
         #: Whether records must be copied for each window, because functions may modify records that
         #: other windows also hold.
         self._shares = not (tumbling or operator.only_reads or self._contents.are_records)
@@ -195,7 +195,9 @@ class AlignedWindows(Windows):
 
         def add(window: AlignedWindow, members: Sequence[int]) -> list[Any]:
             part_keys, part = _chosen(keys, members), _chosen(rows, members)
-            self._contents.add_all(window.tables, part_keys, own_all(part) if shared else part)
+            self._contents.add_all(
+                window.tables, part_keys, defensive_copies(part) if shared else part
+            )
             return part_keys
 
         for start, members in placed:
@@ -253,7 +255,7 @@ class AlignedWindows(Windows):
 
     def _window(self, start: int, name: str = OPEN) -> AlignedWindow:
         if not (self._operator.event_time or start in self._windows.open):
-            self._operator.window_timers.ask(self._last_ms(start))
+            self._operator.window_timers.schedule_callback(self._last_ms(start))
         return self._windows.window(start, name)
 
     # -------------------------------------------------------------------------------- columns
@@ -307,7 +309,7 @@ class AlignedWindows(Windows):
         windows = self._windows
         return self._ends_by(watermark) and (
             any(self._last_ms(start) <= watermark for start in windows.open)
-            or any(self._is_gone(start, watermark) for start in windows.fired)
+            or any(self._is_expired(start, watermark) for start in windows.fired)
         )
 
     def end(self, watermark: int, out: Chunk) -> Iterator[RecordBatch]:
@@ -330,7 +332,7 @@ class AlignedWindows(Windows):
         """Return the maximum timestamp of a window, capped at `MAX_WATERMARK`."""
         return min(start + self._size - 1, MAX_WATERMARK)
 
-    def _is_gone(self, start: int, now_ms: int) -> bool:
+    def _is_expired(self, start: int, now_ms: int) -> bool:
         """Return whether a window has expired, including its allowed lateness."""
         return min(self._last_ms(start) + self._operator.lateness_ms, MAX_WATERMARK) <= now_ms
 
@@ -345,7 +347,7 @@ class AlignedWindows(Windows):
                 yield from self._fire_window(window, out)
             if self._panes is not None:
                 self._panes.forget(self._placement.number(start))
-            if self._is_gone(start, now_ms):
+            if self._is_expired(start, now_ms):
                 self._drop(start)
             elif window is not None:
                 windows.keep(start)
@@ -353,7 +355,7 @@ class AlignedWindows(Windows):
     def _fire_window(self, window: AlignedWindow, out: Chunk) -> Iterator[RecordBatch]:
         """Emit a window's results for all keys, as columns if the window is stored in arrays."""
         arrays: Any = window.dense
-        if self._dense is None or arrays is None or self._operator.calls:
+        if self._dense is None or arrays is None or self._operator.has_function:
             yield from self._fire_keys(window, window.tables[0].key_chunks(CHUNK_ROWS_MAX), out)
             return
         if out.rows or out.watermarks:
@@ -376,7 +378,7 @@ class AlignedWindows(Windows):
         for windows in (self._windows.open, self._windows.fired):
             window = windows.pop(start, None)
             if window is not None:
-                if self._operator.clears:
+                if self._operator.has_clear:
                     chunks = window.tables[0].key_chunks(CHUNK_ROWS_MAX)
                     self._operator.clear(window.window, chain.from_iterable(chunks))
                 window.drop()

@@ -13,8 +13,8 @@ from typing import Any, ClassVar
 
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.datastream.functions import AggregateFunction
-from flowyarn.records.values import as_it_is
-from flowyarn_engine.keys.validation import usable_of
+from flowyarn.records.values import no_copy
+from flowyarn_engine.keys.validation import normalize_record_key
 from flowyarn_engine.operators.aggregates.results import AggregateResults
 from flowyarn_engine.operators.functions.function_operator import reducer
 from flowyarn_engine.state.table import StateTable
@@ -54,18 +54,18 @@ class Contents(ABC):
         """Return the contents of a window after its first record."""
 
     @abstractmethod
-    def add(self, row: Any, held: Any) -> Any:
+    def add(self, row: Any, contents: Any) -> Any:
         """Add a record to a window's contents and return the new contents."""
 
     @abstractmethod
     def merge(self, a: Any, b: Any) -> Any:
         """Merge the contents of two windows and return the result."""
 
-    def result(self, key: Any, held: Any) -> Any:
+    def result(self, key: Any, contents: Any) -> Any:
         """Return the result of a key's window, which is emitted or passed to the window
         function.
         """
-        return held
+        return contents
 
     def of_records(self, key: Any, records: list[Any]) -> list[Any]:
         """Return the window function's input for records that were retained for an evictor."""
@@ -79,7 +79,7 @@ class Contents(ABC):
     # --------------------------------------------------------------------------------- tables
 
     @abstractmethod
-    def add_to(self, held: dict[Any, Any], keys: Sequence[Any], rows: Sequence[Any]) -> None:
+    def add_to(self, entries: dict[Any, Any], keys: Sequence[Any], rows: Sequence[Any]) -> None:
         """Add records to the per-key contents of a window."""
 
     def add_all(self, tables: Tables, keys: Sequence[Any], rows: Sequence[Any]) -> None:
@@ -100,9 +100,9 @@ class Records(Contents):
     def first(self, row: Any) -> list[Any]:
         return [row]
 
-    def add(self, row: Any, held: list[Any]) -> list[Any]:
-        held.append(row)
-        return held
+    def add(self, row: Any, contents: list[Any]) -> list[Any]:
+        contents.append(row)
+        return contents
 
     def merge(self, a: list[Any], b: list[Any]) -> list[Any]:
         return a + b
@@ -110,11 +110,11 @@ class Records(Contents):
     def of_records(self, key: Any, records: list[Any]) -> list[Any]:
         return records
 
-    def add_to(self, held: dict[Any, Any], keys: Sequence[Any], rows: Sequence[Any]) -> None:
+    def add_to(self, entries: dict[Any, Any], keys: Sequence[Any], rows: Sequence[Any]) -> None:
         for key, row in zip(keys, rows, strict=True):
-            records = held.get(key)
+            records = entries.get(key)
             if records is None:
-                held[key] = [row]
+                entries[key] = [row]
             else:
                 records.append(row)
 
@@ -135,21 +135,23 @@ class Reduced(Contents):
     def first(self, row: Any) -> Any:
         return row
 
-    def add(self, row: Any, held: Any) -> Any:
-        return self._reduce(held, row)
+    def add(self, row: Any, contents: Any) -> Any:
+        return self._reduce(contents, row)
 
     def merge(self, a: Any, b: Any) -> Any:
         return self._reduce(a, b)
 
-    def add_to(self, held: dict[Any, Any], keys: Sequence[Any], rows: Sequence[Any]) -> None:
-        get, reduce = held.get, self._reduce
+    def add_to(self, entries: dict[Any, Any], keys: Sequence[Any], rows: Sequence[Any]) -> None:
+        get, reduce = entries.get, self._reduce
         for key, row in zip(keys, rows, strict=True):
             before = get(key)
-            held[key] = row if before is None else reduce(before, row)
+            entries[key] = row if before is None else reduce(before, row)
 
-    def add_by(self, held: dict[Any, Any], key_of: Callable[[Any], Any], rows: list[Any]) -> None:
+    def add_by(
+        self, entries: dict[Any, Any], key_of: Callable[[Any], Any], rows: list[Any]
+    ) -> None:
         """Add records like `add_to`, but compute keys inline and validate only new keys."""
-        get, reduce = held.get, self._reduce
+        get, reduce = entries.get, self._reduce
         for row in rows:
             key = key_of(row)
             try:
@@ -157,9 +159,9 @@ class Reduced(Contents):
             except TypeError:
                 before = None  # the key is not hashable, most likely a list
             if before is None:
-                key = usable_of(key, row)
+                key = normalize_record_key(key, row)
                 before = get(key)
-            held[key] = row if before is None else reduce(before, row)
+            entries[key] = row if before is None else reduce(before, row)
 
 
 class Accumulated(Contents):
@@ -171,30 +173,30 @@ class Accumulated(Contents):
         self._function = function
         self._keep = keep
         self._merge = combining(function.merge, keep)
-        if keep is as_it_is:  # if values need no copying, call the user's method directly
+        if keep is no_copy:  # if values need no copying, call the user's method directly
             self.add = function.add  # type: ignore[assignment, method-assign]
 
     def first(self, row: Any) -> Any:
         return self.add(row, self._keep(self._function.create_accumulator()))
 
-    def add(self, row: Any, held: Any) -> Any:
-        added = self._function.add(row, held)
-        return added if added is held else self._keep(added)
+    def add(self, row: Any, contents: Any) -> Any:
+        added = self._function.add(row, contents)
+        return added if added is contents else self._keep(added)
 
     def merge(self, a: Any, b: Any) -> Any:
         return self._merge(a, b)
 
-    def result(self, key: Any, held: Any) -> Any:
-        return self._keep(self._function.get_result(held))
+    def result(self, key: Any, contents: Any) -> Any:
+        return self._keep(self._function.get_result(contents))
 
     def of_records(self, key: Any, records: list[Any]) -> list[Any]:
         # Unlike a reduce, an aggregate has a result even if there are no records.
         create_accumulator = self._function.create_accumulator
         return super().of_records(key, records) or [self.result(key, create_accumulator())]
 
-    def add_to(self, held: dict[Any, Any], keys: Sequence[Any], rows: Sequence[Any]) -> None:
+    def add_to(self, entries: dict[Any, Any], keys: Sequence[Any], rows: Sequence[Any]) -> None:
         add = self._function.add
-        get, create, keep = held.get, self._function.create_accumulator, self._keep
+        get, create, keep = entries.get, self._function.create_accumulator, self._keep
         for key, row in zip(keys, rows, strict=True):
             accumulator = get(key)
             if accumulator is None:
@@ -202,7 +204,7 @@ class Accumulated(Contents):
             added = add(row, accumulator)
             # An accumulator that was changed in place belongs to the state already and needs no
             # copy.
-            held[key] = added if added is accumulator else keep(added)
+            entries[key] = added if added is accumulator else keep(added)
 
     def results(self, tables: Tables, keys: Sequence[Any]) -> list[Any]:
         keep, get_result = self._keep, self._function.get_result
@@ -231,29 +233,29 @@ class Fields(Contents):
     def first(self, row: Any) -> list[Any]:
         return self.add(row, [row, *[None] * len(self.fields.aggregates)])
 
-    def add(self, row: Any, held: list[Any]) -> list[Any]:
+    def add(self, row: Any, contents: list[Any]) -> list[Any]:
         for index, aggregate in enumerate(self.fields.aggregates, 1):
-            states = {} if held[index] is None else {0: held[index]}
+            states = {} if contents[index] is None else {0: contents[index]}
             aggregate.add(states, [0], [row])
-            held[index] = states[0]
-        return held
+            contents[index] = states[0]
+        return contents
 
     def merge(self, a: list[Any], b: list[Any]) -> list[Any]:
         aggregate_states = zip(self.fields.aggregates, a[1:], b[1:], strict=True)
         return [a[0], *(aggregate.merge(*states) for aggregate, *states in aggregate_states)]
 
-    def result(self, key: Any, held: list[Any]) -> Any:
-        first, *states = held
+    def result(self, key: Any, contents: list[Any]) -> Any:
+        first, *states = contents
         values = [
             aggregate.results([state])
             for aggregate, state in zip(self.fields.aggregates, states, strict=True)
         ]
         return self.fields.rows([key], [first], values)[0]
 
-    def add_to(self, held: dict[Any, Any], keys: Sequence[Any], rows: Sequence[Any]) -> None:
+    def add_to(self, entries: dict[Any, Any], keys: Sequence[Any], rows: Sequence[Any]) -> None:
         for key, row in zip(keys, rows, strict=True):
-            if key not in held:
-                held[key] = row
+            if key not in entries:
+                entries[key] = row
 
     def add_all(self, tables: Tables, keys: Sequence[Any], rows: Sequence[Any]) -> None:
         super().add_all(tables, keys, rows)

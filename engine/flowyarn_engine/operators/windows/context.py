@@ -74,7 +74,7 @@ class TriggerContext(_Clock, Trigger.OnMergeContext):
         operator = self._operator
         backend = operator.keyed_backend()
         operator.cursor.key = (backend.key, self.window)
-        return backend.get_state(state_descriptor, operator.cursor, operator.own)
+        return backend.get_state(state_descriptor, operator.cursor, operator.copy_value)
 
     def merge_partitioned_state(self, state_descriptor: Any) -> None:
         state = self.get_partitioned_state(state_descriptor)
@@ -109,11 +109,11 @@ class ProcessContext(ProcessWindowFunction.Context[Any], ProcessAllWindowFunctio
         self._operator = operator
         self.current: Any = None
         self._window_state: KeyedStateStore = (
-            _NoWindowState(operator.keyed_backend, operator.own)
+            _NoWindowState(operator.keyed_backend, operator.copy_value)
             if isinstance(operator.spec.assigner, MergingWindowAssigner)
-            else BackendStateStore(operator.keyed_backend, operator.own, operator.cursor)
+            else BackendStateStore(operator.keyed_backend, operator.copy_value, operator.cursor)
         )
-        self._global_state = BackendStateStore(operator.keyed_backend, operator.own)
+        self._global_state = BackendStateStore(operator.keyed_backend, operator.copy_value)
 
     def window(self) -> Any:
         return self.current

@@ -45,8 +45,8 @@ class CountWindows(Windows):
     """Tumbling count windows that store one state entry per key."""
 
     form = COUNTED
-    follows = (BY_WINDOW,)
-    gives_all = True
+    restorable_forms = (BY_WINDOW,)
+    releases_records = True
 
     def __init__(self, operator: WindowOperator) -> None:
         super().__init__(operator)

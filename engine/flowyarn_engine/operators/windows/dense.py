@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow as pa
 
 from flowyarn.common.fields import column_indices
-from flowyarn.records.arrow import hold_values
+from flowyarn.records.arrow import stores_plain_values
 from flowyarn.records.batch import KeyIds, RecordBatch
 from flowyarn_engine.keys.key_index import KeyIndex
 from flowyarn_engine.operators.aggregates.arrays import (
@@ -52,13 +52,13 @@ class DenseKeys:
         """The keys, indexed by key ID."""
         return self._index.values if self.columns else [0]
 
-    def number(self, records: pa.RecordBatch, given: KeyIds | None = None) -> Array | None:
+    def number(self, records: pa.RecordBatch, key_ids: KeyIds | None = None) -> Array | None:
         """Return the key ID of each record, or None if the columns are not supported."""
         if records.schema != self.schema:
             return None
         if not self.columns:
             return np.zeros(records.num_rows, np.int64)
-        return self._index.number([records.column(index) for index in self.columns], given)
+        return self._index.number([records.column(index) for index in self.columns], key_ids)
 
     def stale(self, used: int) -> bool:
         """Return whether most IDs are stale, given the key count `used` of an ended window."""
@@ -99,7 +99,7 @@ class _BestRecords:
         (record,) = records.to_batches()
         self._parts = [(numbers[best], values[best], record.take(pa.array(best)))]
 
-    def of(self, numbers: Array) -> tuple[Array, pa.RecordBatch]:
+    def lookup(self, numbers: Array) -> tuple[Array, pa.RecordBatch]:
         """Return the best values and records for the given key IDs."""
         if len(self._parts) > 1:
             self._merge()
@@ -207,7 +207,7 @@ class DenseWindow:
         """Return the window's results, one record per key."""
         order = self._in_order()
         if self._best:
-            return self._best[0].of(order)[1]
+            return self._best[0].lookup(order)[1]
         firsts = self._first_records()
         keys = [firsts.column(index) for index in self.keys.columns]
         return self._fields.columns(keys, firsts, self._arrays.results(order))
@@ -223,7 +223,7 @@ class DenseWindow:
         keys = [values[number] for number in order.tolist()]
         states = self._arrays.states(order, keys)
         for index, best in self._best.items():
-            extremes, records = best.of(order)
+            extremes, records = best.lookup(order)
             states[index] = list(zip(extremes.tolist(), self._rows(records), strict=True))
         return [dict(zip(keys, column, strict=True)) for column in (self._rows(firsts), *states)]
 
@@ -256,7 +256,9 @@ class DenseWindows:
         if self._are_rows or batch.type_info is None:
             return None
         columns = batch.columns()
-        if not hold_values(batch.type_info, column_indices(columns.schema, self._key_fields)):
+        if not stores_plain_values(
+            batch.type_info, column_indices(columns.schema, self._key_fields)
+        ):
             return None
         return field_columns(self._fields.aggregates, columns)
 

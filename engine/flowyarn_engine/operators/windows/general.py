@@ -24,7 +24,7 @@ from flowyarn.datastream.window_assigner import (
 )
 from flowyarn.errors import ProgramError
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
-from flowyarn.records.values import as_it_is
+from flowyarn.records.values import no_copy
 from flowyarn.system.text import short
 from flowyarn_engine.operators.functions.row_process import Chunk
 from flowyarn_engine.operators.windows.context import EvictorContext, TriggerContext
@@ -60,7 +60,7 @@ class GeneralWindows(Windows):
         )
         self._merging = isinstance(spec.assigner, MergingWindowAssigner)
         if spec.evictor is None:
-            self.follows = (
+            self.restorable_forms = (
                 [SESSIONS] if self._merging else [OPEN] if hasattr(spec.assigner, "_size") else ()
             )
         self._backend = operator.keyed_backend()
@@ -76,7 +76,7 @@ class GeneralWindows(Windows):
         self._cell = Cell(self._table, self._cursor)
         self._records: MergingListState | None = None
         if self._evictor is not None or self._contents.are_records:
-            self._records = self._backend.list_state(self._table, self._cursor, as_it_is)
+            self._records = self._backend.list_state(self._table, self._cursor, no_copy)
         if self._merging:
             descriptor = ValueStateDescriptor(MERGING_SET, Types.PICKLED_BYTE_ARRAY())
             self._sets: Any = self._backend.get_state(descriptor)
@@ -120,14 +120,14 @@ class GeneralWindows(Windows):
             if not skipped and self._records is None:
                 # Copy the record, because a reduce function may mutate it and another window shares
                 # it.
-                row = operator.own(row)
+                row = operator.copy_value(row)
             skipped = False
             self._cursor.key = (key, state_window)
-            self._hold(row, time)
+            self._add_to_window(row, time)
             context.window = window
             result = self._trigger.on_element(row, time, window, context)
             if result is None:
-                raise _no_decision(self._trigger.on_element)
+                raise _missing_trigger_result_error(self._trigger.on_element)
             if result.is_fire():
                 yield from self._fire_window(key, window, state_window, out)
             if result.is_purge() or (result.is_fire() and self._fires_when_full):
@@ -138,7 +138,7 @@ class GeneralWindows(Windows):
         if skipped and operator.event_time and time + operator.lateness_ms <= operator.passed_ms:
             late.append((row, time))
 
-    def _hold(self, row: Any, time: int) -> None:
+    def _add_to_window(self, row: Any, time: int) -> None:
         """Add a record to the window at the cursor."""
         if self._records is not None:
             self._records.add(row if self._evictor is None else TimestampedValue(row, time))
@@ -238,7 +238,7 @@ class GeneralWindows(Windows):
             context.window = window
             result = on_time(time, window, context)
             if result is None:
-                raise _no_decision(on_time)
+                raise _missing_trigger_result_error(on_time)
             if result.is_fire():
                 yield from self._fire_window(key, window, state_window, out)
                 backend.key = key
@@ -275,7 +275,7 @@ class GeneralWindows(Windows):
             self._sets.update(state_windows or None)
 
 
-def _no_decision(method: Callable[..., Any]) -> ProgramError:
+def _missing_trigger_result_error(method: Callable[..., Any]) -> ProgramError:
     return ProgramError(
         f"{method.__qualname__}() returned None", hint="return a TriggerResult, such as CONTINUE"
     )

@@ -22,7 +22,7 @@ from flowyarn.datastream.time_domain import TimeDomain
 from flowyarn.datastream.transformations import FieldKey
 from flowyarn.metrics.names import LATE_RECORDS
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
-from flowyarn.records.values import own_all
+from flowyarn.records.values import defensive_copies
 from flowyarn_engine.operators.functions.function_operator import CHUNK_ROWS_MAX
 from flowyarn_engine.operators.functions.row_process import Call, Chunk, RowProcessOperator
 from flowyarn_engine.operators.functions.timer_service import KeyedTimerService
@@ -47,17 +47,17 @@ class Windows(ABC):
     Attributes:
         form: The name of the first state table, which identifies the state layout. See
             `restored.py`.
-        follows: The other state layouts from which windows can be restored.
-        takes_many: Whether adding a batch with mixed keys is much cheaper than adding its records
-            one at a time.
-        gives_all: Whether each window fires once, expires immediately and shares no records with
-            other windows.
+        restorable_forms: The other state layouts from which windows can be restored.
+        prefers_batches: Whether adding a batch with mixed keys is much cheaper than adding its
+            records one at a time.
+        releases_records: Whether each window fires once, expires immediately and shares no records
+            with other windows.
     """
 
     form: str
-    follows: Sequence[str] = ()
-    takes_many = False
-    gives_all = False
+    restorable_forms: Sequence[str] = ()
+    prefers_batches = False
+    releases_records = False
 
     def __init__(self, operator: WindowOperator) -> None:
         self._operator = operator
@@ -121,8 +121,8 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         lateness_ms: The allowed lateness. Always 0 in processing time.
         key_fields: The fields that form the key. Empty for non-keyed windows, and None for a
             computed key.
-        calls: Whether the window contents are passed to a user function.
-        clears: Whether that function has a `clear` method to call when a window expires.
+        has_function: Whether the window contents are passed to a user function.
+        has_clear: Whether that function has a `clear` method to call when a window expires.
     """
 
     def __init__(self, spec: WindowSpec, make_windows: type[Windows], joins: bool = False) -> None:
@@ -130,10 +130,10 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         self._make_windows = make_windows
         self._joins = joins
         self.handles_watermarks = not joins
-        self.takes_columns = make_windows.takes_many and isinstance(spec.aggregation, tuple)
+        self.takes_columns = make_windows.prefers_batches and isinstance(spec.aggregation, tuple)
         # BATCH mode can leave the input unsorted if the windows store one value per key and handle
         # many keys at once cheaply.
-        self.keeps_keys = make_windows.takes_many and spec.aggregation is not None
+        self.keeps_keys = make_windows.prefers_batches and spec.aggregation is not None
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
@@ -150,12 +150,12 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
             () if spec.all_windows else key.fields if isinstance(key, FieldKey) else None
         )
         self.contents = contents_of(
-            spec.aggregation, self.key_fields, context.blob.input_type(), self.own
+            spec.aggregation, self.key_fields, context.blob.input_type(), self.copy_value
         )
         self._process_context = ProcessContext(self)
         self._call = _window_call(spec, self._process_context)
-        self.calls = spec.function is not None
-        self.clears = hasattr(spec.function, "process") and hasattr(spec.function, "clear")
+        self.has_function = spec.function is not None
+        self.has_clear = hasattr(spec.function, "process") and hasattr(spec.function, "clear")
         self.windows = self._make_windows(self)
 
     def sees_order(self) -> bool:
@@ -247,19 +247,19 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         self, window: Any, keys: Iterable[Any], results: list[Any], out: Chunk
     ) -> Iterator[RecordBatch]:
         """Emit a window's results for `keys`, given the `Contents.result` of each key."""
-        if self.calls:
+        if self.has_function:
             elements_per_key: Iterable[list[Any]]
             elements_per_key = (
                 results if self.contents.are_records else ([result] for result in results)
             )
-            if not self.windows.gives_all:
+            if not self.windows.releases_records:
                 elements_per_key = (
                     self.own_elements(list(elements)) for elements in elements_per_key
                 )
             yield from self.apply(window, keys, elements_per_key, out)
             return
         out.with_timestamps()
-        out.rows.extend(results if self.only_reads else own_all(results))
+        out.rows.extend(results if self.only_reads else defensive_copies(results))
         out.stamp(min(window.max_timestamp(), MAX_WATERMARK))
         if len(out.rows) >= CHUNK_ROWS_MAX:
             yield out.take()
@@ -280,13 +280,13 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
 
     def own_elements(self, elements: list[Any]) -> list[Any]:
         """Copy the elements if the function may mutate them, since the window may fire again."""
-        return elements if self.only_reads else own_all(elements)
+        return elements if self.only_reads else defensive_copies(elements)
 
     def clear(self, window: Any, keys: Iterable[Any]) -> None:
         """Call the function's `clear` method for each key of an expired window."""
         backend = self.keyed_backend()
         self._process_context.current = window
-        for key in keys if self.clears else ():
+        for key in keys if self.has_clear else ():
             backend.key = key
             self.spec.function.clear(self._process_context)
 
@@ -294,7 +294,7 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         if not batch.has_rows:
             self.output.emit(batch)
             return
-        if not self.calls:
+        if not self.has_function:
             batch.type_info = self.contents.type_info
         super().emit_chunk(batch)
 
@@ -312,11 +312,11 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
     ) -> Iterator[RecordBatch]:
         return self.windows.fire(queue, time_ms, out)
 
-    def ask_again(self) -> None:
-        super().ask_again()
+    def schedule_next_timer(self) -> None:
+        super().schedule_next_timer()
         next_ms = self.windows.next_ms()
         if next_ms is not None:
-            self.window_timers.ask(next_ms)
+            self.window_timers.schedule_callback(next_ms)
 
 
 def _unused(value: Any, context: Any) -> None:

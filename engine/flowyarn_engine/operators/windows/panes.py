@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import islice
 from typing import Any, Final
 
-from flowyarn.records.values import all_immutable, own
+from flowyarn.records.values import all_immutable, defensive_copy
 
 _ALL: Final = slice(None)
 
@@ -126,5 +126,5 @@ class PanedWindow:
         entries = self._panes.window(self._first) if part is _ALL else self._merged()
         chosen = dict(islice(entries.items(), part.start, part.stop))
         if not all_immutable(chosen.values()):
-            chosen = {key: own(value) for key, value in chosen.items()}
+            chosen = {key: defensive_copy(value) for key, value in chosen.items()}
         return (chosen,)

@@ -16,7 +16,7 @@ from flowyarn.datastream.window_assigner import MergingWindowAssigner
 from flowyarn.datastream.windows import TimeWindow
 from flowyarn.errors import StateError
 from flowyarn.records.batch import MAX_WATERMARK
-from flowyarn_engine.state.types import following
+from flowyarn_engine.state.types import resolve_state_type
 
 if TYPE_CHECKING:
     from flowyarn_engine.operators.windows.operator import WindowOperator
@@ -75,12 +75,12 @@ def restored_windows(operator: WindowOperator) -> Iterator[Restored]:
     for form, tables in _FORMS.items():
         if form == windows.form or not any(map(backend.is_filled, tables)):
             continue
-        if form not in windows.follows:
-            raise _others(operator)
+        if form not in windows.restorable_forms:
+            raise _incompatible_windows_error(operator)
         for queue in (operator.window_timers.event, operator.window_timers.processing):
             for _ in queue.due(MAX_WATERMARK):
                 pass  # each layout registers its own timers, so drop the restored timers
-        yield from _TAKE[form](operator)
+        yield from _EXTRACTORS[form](operator)
 
 
 def contents_table(operator: WindowOperator) -> StateTable:
@@ -91,7 +91,9 @@ def contents_table(operator: WindowOperator) -> StateTable:
     """
     state_kind = operator.contents.state if operator.spec.evictor is None else "list"
     table = operator.keyed_backend().table(BY_WINDOW, state_kind, by_namespace=True)
-    table.type = following("state 'window-contents'", table.type, _type_of_contents(operator))
+    table.type = resolve_state_type(
+        "state 'window-contents'", table.type, _type_of_contents(operator)
+    )
     return table
 
 
@@ -108,7 +110,7 @@ def type_of_tables(operator: WindowOperator, saved: str = "", *more: str) -> str
     name = f"the state of windows in {operator.context.operator_name}"
     time = "event time" if operator.event_time else "processing time"
     contents_type, form = _type_of_contents(operator), operator.contents.form
-    return following(name, saved, contents_type, form, time, *more, hint=_HINT)
+    return resolve_state_type(name, saved, contents_type, form, time, *more, hint=_HINT)
 
 
 def _type_of_contents(operator: WindowOperator) -> TypeInformation:
@@ -119,7 +121,7 @@ def _type_of_contents(operator: WindowOperator) -> TypeInformation:
     return records
 
 
-def _others(operator: WindowOperator) -> StateError:
+def _incompatible_windows_error(operator: WindowOperator) -> StateError:
     return StateError(
         f"the windows of {operator.context.operator_name} are incompatible with the restored "
         "windows",
@@ -138,7 +140,7 @@ def _by_window(operator: WindowOperator) -> Iterator[Restored]:
     for (key, window), contents in table.items():
         if operator.contents.are_records and isinstance(contents[0], TimestampedValue):
             # The savepoint's windows had an evictor, so records are stored with their timestamps.
-            raise _others(operator)
+            raise _incompatible_windows_error(operator)
         if sets is not None:
             merged = sets.get(key).items()
             window = next(candidate for candidate, state_window in merged if state_window == window)
@@ -177,7 +179,7 @@ def _sessions(operator: WindowOperator) -> Iterator[Restored]:
         table.delete(key)
 
 
-_TAKE: Final[dict[str, Callable[[WindowOperator], Iterator[Restored]]]] = {
+_EXTRACTORS: Final[dict[str, Callable[[WindowOperator], Iterator[Restored]]]] = {
     BY_WINDOW: _by_window,
     OPEN: _aligned,
     SESSIONS: _sessions,

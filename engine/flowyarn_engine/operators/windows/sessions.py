@@ -35,7 +35,7 @@ from flowyarn_engine.operators.windows.restored import (
 from flowyarn_engine.state.timers import TimerQueue
 
 #: Session assigner -> its default trigger.
-_USUAL_TRIGGERS: Final[dict[type, type]] = {
+_DEFAULT_TRIGGERS: Final[dict[type, type]] = {
     EventTimeSessionWindows: EventTimeTrigger,
     DynamicEventTimeSessionWindows: EventTimeTrigger,
     ProcessingTimeSessionWindows: ProcessingTimeTrigger,
@@ -47,7 +47,7 @@ _START: Final = attrgetter("start")
 
 def is_session(spec: WindowSpec) -> bool:
     """Return whether `SessionWindows` supports a spec."""
-    default_trigger = _USUAL_TRIGGERS.get(type(spec.assigner))
+    default_trigger = _DEFAULT_TRIGGERS.get(type(spec.assigner))
     return (
         default_trigger is not None
         and (spec.trigger is None or type(spec.trigger) is default_trigger)
@@ -80,7 +80,7 @@ class SessionWindows(Windows):
     """Session windows with the default trigger, stored as a sorted list per key."""
 
     form = SESSIONS
-    follows = (BY_WINDOW,)
+    restorable_forms = (BY_WINDOW,)
 
     def __init__(self, operator: WindowOperator) -> None:
         super().__init__(operator)
@@ -88,7 +88,7 @@ class SessionWindows(Windows):
         self._gap: int | None = getattr(operator.spec.assigner, "_session_gap", None)
         self._contents = operator.contents
         self._lateness_ms = operator.lateness_ms
-        self.gives_all = not operator.lateness_ms
+        self.releases_records = not operator.lateness_ms
         timers = operator.window_timers
         self._queue = timers.event if operator.event_time else timers.processing
 
@@ -186,7 +186,7 @@ class SessionWindows(Windows):
         timer_ms = last_ms if session.due else min(last_ms + self._lateness_ms, MAX_WATERMARK)
         self._queue.add(timer_ms, key)
         if not self._operator.event_time:
-            self._operator.window_timers.ask(timer_ms)
+            self._operator.window_timers.schedule_callback(timer_ms)
 
     # --------------------------------------------------------------------------------- firing
 

@@ -154,12 +154,12 @@ class RocksDBStateBackend(KeyedStateBackend):
         elif self._live or any(self._queues.values()):
             self._add(piece)
         else:
-            self._go_on_with(piece, piece.files)
+            self._adopt_database(piece, piece.files)
 
-    def _go_on_with(self, piece: Piece, files: PieceFiles) -> None:
+    def _adopt_database(self, piece: Piece, files: PieceFiles) -> None:
         """Open the database files directly and drop the key groups of other subtasks."""
         database = database_of(piece)
-        self._store.go_on_with(database.manifest, files)
+        self._store.restore_from(database.manifest, files)
         first, last = self._key_groups
         foreign = piece.state.key_groups[0] < first or last < piece.state.key_groups[1]
         for number, last_piece, state in database.tables:
@@ -180,7 +180,7 @@ class RocksDBStateBackend(KeyedStateBackend):
             self.timer_queue(name)
             queue = self._queues[name]
             queue.number = number
-            queue.take_stored(self._is_own if foreign else None)
+            queue.adopt_stored(self._is_own if foreign else None)
 
     def _add(self, piece: Piece) -> None:
         """Import the contents of another database, copying its rows unchanged."""
@@ -207,6 +207,6 @@ class RocksDBStateBackend(KeyedStateBackend):
         self._store.close()
 
 
-def _unused_queue(taken: Collection[int]) -> int:
+def _unused_queue(used_numbers: Collection[int]) -> int:
     """Return the lowest unused timer queue number."""
-    return next(number for number in count(NUMBERS_MAX + 1) if number not in taken)
+    return next(number for number in count(NUMBERS_MAX + 1) if number not in used_numbers)

@@ -32,7 +32,7 @@ _MISSING: Final = object()
 
 #: A map with more entries than this is never loaded into memory completely. Each iteration reads it
 #: from RocksDB.
-MAP_HELD_MAX: Final = 1024
+CACHED_MAP_ENTRIES_MAX: Final = 1024
 
 #: The maximum number of list values per row.
 PIECE_VALUES_MAX: Final = 256
@@ -94,7 +94,7 @@ class RocksCollections(RocksRows):
         super().__init__(*args)
         self._size = 0
 
-    def held(self, key: Any) -> CachedCollection:
+    def cached(self, key: Any) -> CachedCollection:
         """Return a key's cached collection. Make any changes before requesting another key's."""
         if self._size >= self._limit:
             self.write_back()
@@ -104,44 +104,48 @@ class RocksCollections(RocksRows):
             self._size += collection.size + 1
         return collection
 
-    def grown(self, held: CachedCollection, by: int) -> None:
-        """Account for `by` values that were added to a cached collection."""
-        held.size += by
-        self._size += by
+    def record_growth(self, collection: CachedCollection, count: int) -> None:
+        """Account for `count` values that were added to a cached collection."""
+        collection.size += count
+        self._size += count
 
     def read(self, key: Any, part: Any) -> Any:
         """Return one value of a key's map, or `DELETED` if it is absent."""
-        collection = self.held(key)
+        collection = self.cached(key)
         value = collection.parts.get(part, _MISSING)
         if value is _MISSING:
             if collection.complete:
                 return DELETED
             data = self._store.get(self._row_key(key) + encode_part(part))
             value = collection.parts[part] = DELETED if data is None else pickling.loads(data)
-            self.grown(collection, 1)
+            self.record_growth(collection, 1)
         if not (value is DELETED or is_immutable(value)):
             # The caller may mutate the value in place, so mark it dirty.
             collection.changed[part] = None
         return value
 
-    def complete(self, key: Any, held: CachedCollection, parts_max: float = float("inf")) -> bool:
+    def complete(
+        self, key: Any, collection: CachedCollection, parts_max: float = float("inf")
+    ) -> bool:
         """Load a key's whole collection, or return False if it has over `parts_max` parts."""
-        if held.complete:
+        if collection.complete:
             return True
         values: dict[Any, Any] = {}
         for part, value in self.parts(key):
             if len(values) >= parts_max:
                 return False
             values[part] = value
-        self.grown(held, sum(map(len, values.values())) if self.kind == "list" else len(values))
-        held.parts = {**values, **held.parts}
-        held.complete = True
+        self.record_growth(
+            collection, sum(map(len, values.values())) if self.kind == "list" else len(values)
+        )
+        collection.parts = {**values, **collection.parts}
+        collection.complete = True
         return True
 
     def map_items(self, key: Any) -> Collection[tuple[Any, Any]]:
         """Return the entries of a key's map, ordered by encoded map key."""
-        collection = self.held(key)
-        if not self.complete(key, collection, MAP_HELD_MAX):
+        collection = self.cached(key)
+        if not self.complete(key, collection, CACHED_MAP_ENTRIES_MAX):
             return MapView(self, key)
         alive = collection.alive()
         if not all_immutable(alive.values()):
@@ -161,7 +165,7 @@ class RocksCollections(RocksRows):
         """Append values to a key's list without reading the list."""
         if not values:
             return
-        collection = self.held(key)
+        collection = self.cached(key)
         piece: Any = (
             collection.parts[collection.last] if collection.last in collection.changed else DELETED
         )
@@ -169,16 +173,16 @@ class RocksCollections(RocksRows):
             piece = []
             self._add_piece(collection, piece)
         piece.extend(values)
-        self.grown(collection, len(values))
+        self.record_growth(collection, len(values))
 
-    def _add_piece(self, held: CachedCollection, piece: list[Any]) -> None:
+    def _add_piece(self, collection: CachedCollection, piece: list[Any]) -> None:
         self.last_piece += 1
-        held.last = self.last_piece
-        held.set(self.last_piece, piece)
+        collection.last = self.last_piece
+        collection.set(self.last_piece, piece)
 
     def values(self, key: Any) -> list[Any]:
         """Return a key's list. The caller may mutate its values in place."""
-        collection = self.held(key)
+        collection = self.cached(key)
         self.complete(key, collection)
         pieces = collection.alive()
         values = list(chain.from_iterable(pieces.values()))
@@ -192,7 +196,7 @@ class RocksCollections(RocksRows):
         return values
 
     def delete(self, key: Any) -> None:
-        collection = self.held(key)
+        collection = self.cached(key)
         if collection.complete:
             for part in collection.alive():
                 collection.set(part, DELETED)
@@ -211,9 +215,9 @@ class RocksCollections(RocksRows):
 
     def set(self, key: Any, part: Any, value: Any) -> None:
         """Set one value of a key's map. The value `DELETED` removes the entry."""
-        collection = self.held(key)
+        collection = self.cached(key)
         if part not in collection.parts:
-            self.grown(collection, 1)
+            self.record_growth(collection, 1)
         collection.set(part, value)
 
     def write_back(self) -> None:

@@ -40,34 +40,34 @@ class DatabaseDirectory:
         base = base or tempfile.gettempdir()
         if base not in _swept:
             _swept.add(base)
-            remove_left(base)
-        self.path, lock = _made(base)
+            remove_stale_directories(base)
+        self.path, lock = _create_locked_directory(base)
         self.remove = weakref.finalize(self, _remove, self.path, lock)
 
 
-def _made(base: str) -> tuple[Path, int]:
+def _create_locked_directory(base: str) -> tuple[Path, int]:
     """Create and lock a directory. Return its path and the lock's file descriptor."""
     while True:
         path = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=base))
         try:
-            lock = _locked(path, os.O_CREAT)
+            lock = _acquire_lock(path, os.O_CREAT)
         except BlockingIOError:
-            continue  # another process's `remove_left` deleted the directory in between
+            continue  # `remove_stale_directories` in another process has just deleted it
         if (path / _LOCK).exists():
             return path, lock
         os.close(lock)
 
 
-def remove_left(base: str) -> None:
+def remove_stale_directories(base: str) -> None:
     """Remove the database directories in `base` whose processes have exited."""
     for path in Path(base).glob(f"{_PREFIX}*"):
         # Skip directories that are in use, belong to another user, or are still being created and
         # have no lock file yet.
         with suppress(OSError):
-            _remove(path, _locked(path))
+            _remove(path, _acquire_lock(path))
 
 
-def _locked(path: Path, flags: int = 0) -> int:
+def _acquire_lock(path: Path, flags: int = 0) -> int:
     """Lock a directory and return the lock's file descriptor.
 
     Raises:

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.errors import TypeMismatchError
 from flowyarn_engine.keys.groups import DECODABLE_KEYS, decode_key, encode_key, key_group_of_encoded
-from flowyarn_engine.keys.validation import usable
+from flowyarn_engine.keys.validation import normalize_key
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.rocks.store import RocksStore, StoreView, after_prefix
 from flowyarn_engine.state.table import PIECE_ENTRIES, Part, StateTable
@@ -62,7 +62,7 @@ _pack_length = struct.Struct(">I").pack
 _pack_group = struct.Struct(">H").pack
 
 #: The number of rows per write batch when rows are copied.
-_ADDED_AT_ONCE: Final = 1024
+_ADD_BATCH_ROWS: Final = 1024
 
 
 class RocksRows(StateTable):
@@ -152,7 +152,7 @@ class RocksRows(StateTable):
     def add_rows(self, rows: Iterator[tuple[bytes, bytes]], number: int) -> None:
         """Copy rows from another table of the same state. `number` identifies the source table."""
         start, skipped = self._prefix(), len(table_prefix(number))
-        while chunk := list(islice(rows, _ADDED_AT_ONCE)):
+        while chunk := list(islice(rows, _ADD_BATCH_ROWS)):
             batch = self._store.new_batch()
             for row, data in chunk:
                 batch.put(start + row[skipped:], data)
@@ -214,9 +214,9 @@ class RocksRows(StateTable):
     def snapshot(self, now_ms: int) -> Iterator[Part]:
         """Take a point-in-time snapshot of the entries."""
         self.write_back()
-        return self._written(self._store.view(), now_ms)
+        return self._snapshot_parts(self._store.view(), now_ms)
 
-    def _written(self, view: StoreView, now_ms: int) -> Iterator[Part]:
+    def _snapshot_parts(self, view: StoreView, now_ms: int) -> Iterator[Part]:
         rows = view.rows(self._prefix())
         entries = entries_of(rows, self.number, self.kind, self.by_namespace)
         while chunk := list(islice(entries, PIECE_ENTRIES)):
@@ -248,7 +248,7 @@ def entries_of(
             else:
                 yield decode_key(row[start:]), pickling.loads(data)
         return
-    for prefix, parts in groupby(rows, partial(_owner, start, by_namespace)):
+    for prefix, parts in groupby(rows, partial(_entry_prefix, start, by_namespace)):
         collection: Any = collection_type()
         for _, data in parts:
             stream = io.BytesIO(data)
@@ -268,12 +268,12 @@ def _key_of(encoded: bytes, rest: io.BytesIO, by_namespace: bool) -> Any:
         return decode_key(encoded)
     key = pickling.loads(data)
     if by_namespace:
-        return usable(key[0]), key[1]
+        return normalize_key(key[0]), key[1]
     # An unpickled NaN is a new object that does not equal the NaN used as the state key.
-    return usable(key)
+    return normalize_key(key)
 
 
-def _owner(start: int, by_namespace: bool, row: tuple[bytes, bytes]) -> bytes:
+def _entry_prefix(start: int, by_namespace: bool, row: tuple[bytes, bytes]) -> bytes:
     """Return the key prefix shared by all rows of an entry. Its encoded key begins at `start`."""
     key = row[0]
     end = start + int.from_bytes(key[start - _HEAD_BYTES + _GROUP_BYTES : start], "big")

@@ -49,7 +49,7 @@ _BUFFER_BLOOM_RATIO: Final = 0.1
 _BLOCK_BYTES: Final = 4096
 
 #: The number of rows per write batch when rows are deleted.
-_DELETED_AT_ONCE: Final = 1024
+_DELETE_BATCH_ROWS: Final = 1024
 
 #: The maximum number of open files. Each file uses a few KiB in addition to the cache.
 _OPEN_FILES_MAX: Final = 512
@@ -80,10 +80,10 @@ def memory_bytes(configuration: Mapping[str, str]) -> int:
 class SharedMemory:
     """The block cache and write buffer manager shared by a process's databases of equal budget."""
 
-    _made: weakref.WeakValueDictionary[tuple[int, float], SharedMemory] = (
+    _instances: weakref.WeakValueDictionary[tuple[int, float], SharedMemory] = (
         weakref.WeakValueDictionary()
     )
-    _making: Final = threading.Lock()
+    _instances_lock: Final = threading.Lock()
 
     def __init__(self, capacity: int, write_ratio: float) -> None:
         from rocksdict import Cache, WriteBufferManager
@@ -99,10 +99,10 @@ class SharedMemory:
     @classmethod
     def of(cls, capacity: int, write_ratio: float) -> SharedMemory:
         """Return this process's shared instance for these settings, creating it if needed."""
-        with cls._making:
-            memory = cls._made.get((capacity, write_ratio))
+        with cls._instances_lock:
+            memory = cls._instances.get((capacity, write_ratio))
             if memory is None:
-                memory = cls._made[capacity, write_ratio] = cls(capacity, write_ratio)
+                memory = cls._instances[capacity, write_ratio] = cls(capacity, write_ratio)
             return memory
 
 
@@ -161,7 +161,7 @@ class StoreView:
 
         view_directory = DatabaseDirectory(directory)
         path = view_directory.path / _DATABASE
-        _bring(path, manifest, files)
+        _assemble_database(path, manifest, files)
         view = cls(path, Options(raw_mode=True))
         view._directory = view_directory
         return view
@@ -198,7 +198,7 @@ class RocksStore:
         self._memory = SharedMemory.of(memory_bytes(configuration), ratio)
         self._options = _database_options(self._memory)
         if settings.get(options.CHECKPOINTS_INCREMENTAL):
-            _rewrite_seldom(self._options)
+            _use_universal_compaction(self._options)
         base = _directory(settings) or local_directory(configuration, work_dir)
         try:
             if base is not None:
@@ -219,9 +219,9 @@ class RocksStore:
         self._views = 0
         self._view: weakref.ref[StoreView] | None = None
         #: Maps the local names of restored files to their permanent names in checkpoints. The
-        #: permanent names of new files are prefixed with `_mark`.
+        #: permanent names of new files are prefixed with `_file_prefix`.
         self._names: dict[str, str] = {}
-        self._mark = os.urandom(8).hex()
+        self._file_prefix = os.urandom(8).hex()
 
     def _open(self) -> None:
         import rocksdict
@@ -230,7 +230,7 @@ class RocksStore:
         #: Returns the bytes stored under a key, or None. For a list of keys, it returns a list.
         self.get: Any = self._database.get
 
-    def go_on_with(self, manifest: Mapping[str, bytes], files: PieceFiles) -> None:
+    def restore_from(self, manifest: Mapping[str, bytes], files: PieceFiles) -> None:
         """Restore this empty store from the files that another store's `freeze` returned.
 
         Raises:
@@ -240,7 +240,7 @@ class RocksStore:
         self._database.close()
         path = self.directory / _DATABASE
         shutil.rmtree(path)
-        self._names = _bring(path, manifest, files)
+        self._names = _assemble_database(path, manifest, files)
         try:
             self._open()
         except Exception as error:
@@ -269,8 +269,8 @@ class RocksStore:
         Only large tables are deleted with a range tombstone. Range tombstones slow down reads, so
         thousands of small windows that end in succession must not leave one each.
         """
-        chunk = list(islice(self.rows(prefix), _DELETED_AT_ONCE))
-        if len(chunk) == _DELETED_AT_ONCE:
+        chunk = list(islice(self.rows(prefix), _DELETE_BATCH_ROWS))
+        if len(chunk) == _DELETE_BATCH_ROWS:
             self.delete_between(prefix, after_prefix(prefix))
         elif chunk:
             batch = self.new_batch()
@@ -287,7 +287,7 @@ class RocksStore:
     def delete_rows(self, prefix: bytes) -> None:
         """Delete the rows with a key prefix individually, which suits frequent small deletions."""
         rows = self.rows(prefix)
-        while chunk := list(islice(rows, _DELETED_AT_ONCE)):
+        while chunk := list(islice(rows, _DELETE_BATCH_ROWS)):
             batch = self.new_batch()
             for row, _ in chunk:
                 batch.delete(row)
@@ -311,7 +311,7 @@ class RocksStore:
         manifest, paths = {}, {}
         for path in directory.iterdir():
             if path.suffix == _TABLE:
-                paths[self._names.get(path.name) or f"{self._mark}-{path.name}"] = str(path)
+                paths[self._names.get(path.name) or f"{self._file_prefix}-{path.name}"] = str(path)
             elif path.name.startswith(_MANIFEST):
                 manifest[path.name] = path.read_bytes()
         return manifest, LinkedFiles(directory, paths)
@@ -336,7 +336,9 @@ class RocksStore:
         self._directory.remove()
 
 
-def _bring(directory: Path, manifest: Mapping[str, bytes], files: PieceFiles) -> dict[str, str]:
+def _assemble_database(
+    directory: Path, manifest: Mapping[str, bytes], files: PieceFiles
+) -> dict[str, str]:
     """Assemble a database in `directory` from its manifest and SST files.
 
     Returns:
@@ -404,7 +406,7 @@ def _database_options(memory: SharedMemory) -> rocksdict.Options:
     return settings
 
 
-def _rewrite_seldom(made: rocksdict.Options) -> None:
+def _use_universal_compaction(database_options: rocksdict.Options) -> None:
     """Enable universal compaction, which merges files of similar size instead of all older data.
 
     The next incremental checkpoint has to store the compacted files. If 1% of the state changes
@@ -415,9 +417,9 @@ def _rewrite_seldom(made: rocksdict.Options) -> None:
 
     compaction = UniversalCompactOptions()
     compaction.max_size_amplification_percent = _OUTDATED_PERCENT_MAX
-    made.set_compaction_style(DBCompactionStyle.universal())
-    made.set_universal_compaction_options(compaction)
-    made.set_level_zero_file_num_compaction_trigger(_FILES_UNMERGED_MAX)
+    database_options.set_compaction_style(DBCompactionStyle.universal())
+    database_options.set_universal_compaction_options(compaction)
+    database_options.set_level_zero_file_num_compaction_trigger(_FILES_UNMERGED_MAX)
 
 
 def _rows(

@@ -12,7 +12,7 @@ from itertools import chain, islice
 from typing import Any, Final
 
 from flowyarn_engine.keys.groups import encode_key
-from flowyarn_engine.keys.validation import usable
+from flowyarn_engine.keys.validation import normalize_key
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.rocks.rows import encode_namespace
 from flowyarn_engine.state.rocks.store import RocksStore, StoreView
@@ -21,7 +21,7 @@ from flowyarn_engine.state.timers import Timer, TimerQueue
 
 #: When more timers than this are in memory (about 8 MB), half of them are spilled to disk, which
 #: takes about 50 ms.
-HELD_MAX: Final = 32_768
+IN_MEMORY_TIMERS_MAX: Final = 32_768
 
 #: The maximum number of timers read from disk at a time.
 FETCHED_MAX: Final = 8_192
@@ -44,21 +44,21 @@ class RocksTimerQueue(TimerQueue):
         self._store = store
         self.number = number
         #: The number of timers that can be added before the in-memory timers are counted again.
-        self._room = HELD_MAX
+        self._room = IN_MEMORY_TIMERS_MAX
         #: A lower bound for the row keys of spilled timers. Empty if no timers are spilled.
         self._first = b""
 
-    def take_stored(self, own: Callable[[Any], bool] | None) -> None:
+    def adopt_stored(self, owns_key: Callable[[Any], bool] | None) -> None:
         """Adopt the timers that are already in the store.
 
         Args:
-            own: A predicate that returns whether a key belongs to this subtask. Timers of other
-                keys are deleted. None keeps all timers.
+            owns_key: A predicate that returns whether a key belongs to this subtask. Timers of
+                other keys are deleted. None keeps all timers.
         """
-        if own is not None:
+        if owns_key is not None:
             batch = self._store.new_batch()
             for row, data in self._store.rows(self._prefix()):
-                if not own(pickling.loads(data)[0]):
+                if not owns_key(pickling.loads(data)[0]):
                     batch.delete(row)
             self._store.write(batch)
         self._first = next(self._store.rows(self._prefix()), (b"",))[0]
@@ -85,7 +85,7 @@ class RocksTimerQueue(TimerQueue):
         super().add(timestamp_ms, key, namespace)
         self._room -= 1
         if self._room <= 0:
-            self._store_later_ones()
+            self._spill()
 
     def delete(self, timestamp_ms: int, key: Any, namespace: Any = None) -> None:
         """Delete a timer if it exists."""
@@ -129,11 +129,11 @@ class RocksTimerQueue(TimerQueue):
     def _stored_until(self, time_ms: int) -> bool:
         return self._first != b"" and _time_of(self._first) <= time_ms
 
-    def _store_later_ones(self) -> None:
-        self._room = HELD_MAX // 2
+    def _spill(self) -> None:
+        self._room = IN_MEMORY_TIMERS_MAX // 2
         batch = self._store.new_batch()
         rows = [self._first] if self._first else []
-        for timer in self.take_later(HELD_MAX // 2):
+        for timer in self.take_later(IN_MEMORY_TIMERS_MAX // 2):
             row = self._row(*timer)
             batch.put(row, pickling.dumps(timer[1:], "a timer key"))
             rows.append(row)
@@ -145,7 +145,7 @@ class RocksTimerQueue(TimerQueue):
         batch = self._store.new_batch()
         for row, data in islice(rows, FETCHED_MAX):
             key, namespace = pickling.loads(data)
-            super().add(_time_of(row), usable(key), namespace)
+            super().add(_time_of(row), normalize_key(key), namespace)
             batch.delete(row)
         self._first = next(rows, (b"",))[0]
         self._store.write(batch)

@@ -13,7 +13,7 @@ from flowyarn_engine.taskmanager.diagnostics.thread_dump import thread_infos
 CHUNK_BYTES_MAX: Final = 1 << 20
 #: Files in a YARN container's log directory that are not logs. They contain the container's
 #: environment and a listing of its files.
-NO_LOGS: Final = {"launch_container.sh", "directory.info"}
+NON_LOG_FILES: Final = {"launch_container.sh", "directory.info"}
 
 
 def answer_log_request(request: pb.LogRequest, log_dir: str) -> pb.LogChunk:
@@ -39,14 +39,14 @@ def _answer(request: pb.LogRequest, log_dir: str) -> pb.LogChunk:
         return chunk
     if request.list:
         for path in sorted(directory.iterdir()):
-            if path.is_file() and not path.is_symlink() and path.name not in NO_LOGS:
+            if path.is_file() and not path.is_symlink() and path.name not in NON_LOG_FILES:
                 status = path.stat()
                 chunk.names.append(path.name)
                 chunk.sizes.append(status.st_size)
                 chunk.mtimes_ms.append(status.st_mtime_ns // 1_000_000)
         return chunk
     path = directory / Path(request.name).name
-    outside = path.name != request.name or path.name in NO_LOGS
+    outside = path.name != request.name or path.name in NON_LOG_FILES
     if outside or path.is_symlink() or not path.is_file():
         chunk.missing = True
         return chunk

@@ -44,10 +44,10 @@ STACKS_MAX: Final = 10_000
 #: The files of the task loop. A recorded stack starts below their frames.
 _OUTSIDE: Final = {Task.run_slice.__code__.co_filename, TaskLoop.run.__code__.co_filename}
 #: The file whose frames forward records between operators. These frames are omitted.
-_PASSES_ON: Final = Chain.process_batch.__code__.co_filename
+_CHAIN_FILE: Final = Chain.process_batch.__code__.co_filename
 _THREAD: Final = threading.Thread.run.__code__
 
-_FOR_ROOM: Final = Handoff._wait_for_task.__code__
+_BACKPRESSURE_WAIT_CODE: Final = Handoff._wait_for_task.__code__
 
 #: Identifies a stack: the vertex ID and subtask index (or else a thread name), and the calls as
 #: indices into the list of lines.
@@ -66,10 +66,10 @@ def begin(request: pb.Profile, send: Callable[[pb.FromSlot], None]) -> None:
                 time.sleep(INTERVAL_S - MOMENT_S)
                 profile.prepare()
                 time.sleep(MOMENT_S)
-                profile.look()
+                profile.sample()
         finally:
             sys.setswitchinterval(_USUAL_SWITCH_S)
-        send(pb.FromSlot(profiled=profile.told(request.request_id)))
+        send(pb.FromSlot(profiled=profile.to_message(request.request_id)))
 
     threading.Thread(target=run, name="flowyarn-profiler", daemon=True).start()
 
@@ -86,11 +86,11 @@ class Profile:
         self._lines: dict[tuple[str, str, int], int] = {}
 
     def prepare(self) -> None:
-        """Record the CPU time of each thread. Call this shortly before `look`."""
+        """Record the CPU time of each thread. Call this shortly before `sample`."""
         self._prepared_s = time.perf_counter()
         self._times = {_ident(thread): _times(thread) for thread in threading.enumerate()}
 
-    def look(self) -> None:
+    def sample(self) -> None:
         """Sample the stacks of all threads except the calling thread."""
         now_s = time.perf_counter()
         passed_s, self._looked_s = now_s - self._looked_s, now_s
@@ -102,7 +102,7 @@ class Profile:
                 continue
             cpu_s = passed_s * min(1.0, self._computed_s(thread) / moment_s)
             task = task_of(_ident(thread))
-            if task is not None and not _waits_for_room(frame):
+            if task is not None and not _is_backpressured(frame):
                 self._add(task.vertex_id, task.subtask_index, "", frame, passed_s, cpu_s)
             elif task is None and cpu_s:
                 # A thread that has no task and uses no CPU is idle.
@@ -135,7 +135,7 @@ class Profile:
         calls = [self._line(innermost)]
         frame = innermost.f_back
         while frame is not None and not _is_outside(frame.f_code):
-            if frame.f_code.co_filename != _PASSES_ON:
+            if frame.f_code.co_filename != _CHAIN_FILE:
                 calls.append(self._line(frame))
             frame = frame.f_back
         return tuple(reversed(calls[-CALLS_MAX:]))
@@ -146,7 +146,7 @@ class Profile:
         line = (frame.f_lineno or code.co_firstlineno) if owner_of(file) == pb.USER else 0
         return self._lines.setdefault((file, code.co_qualname, line), len(self._lines))
 
-    def told(self, request_id: str) -> pb.Profiled:
+    def to_message(self, request_id: str) -> pb.Profiled:
         """Return the profile as the response to a request."""
         response = pb.Profiled(request_id=request_id)
         for file, function, line in self._lines:
@@ -194,10 +194,10 @@ def _times(thread: threading.Thread) -> tuple[float, float]:
         return 0.0, 0.0
 
 
-def _waits_for_room(innermost: FrameType) -> bool:
+def _is_backpressured(innermost: FrameType) -> bool:
     """Return whether a source function is blocked by backpressure from its task."""
     caller = innermost.f_back
-    return caller is not None and caller.f_code is _FOR_ROOM
+    return caller is not None and caller.f_code is _BACKPRESSURE_WAIT_CODE
 
 
 def _is_outside(code: CodeType) -> bool:

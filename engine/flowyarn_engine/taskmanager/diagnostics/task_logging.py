@@ -136,7 +136,7 @@ def _plain(value: object) -> object:
     return value if isinstance(value, str | int | float | None) else repr(value)
 
 
-def take_sent(data: bytes) -> None:
+def handle_sent_record(data: bytes) -> None:
     """Pass a log record that a slot has sent to this program's handlers."""
     record = logging.makeLogRecord(loads(data))
     try:

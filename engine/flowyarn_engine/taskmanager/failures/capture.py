@@ -63,7 +63,7 @@ def failed_call(
     if trace is None and ours is None:
         return None
     for values_max in _VALUES_MAX:
-        call = _Call(operator, values_max, replayable).told(trace, ours)
+        call = _Call(operator, values_max, replayable).describe(trace, ours)
         if call is None or (replayable and has_text([record_of(call), call.get("key")])):
             return None
         text = repr(
@@ -123,7 +123,7 @@ class _Call:
         self._roots = blob.spec, blob.keys
         self._parts = parts_of(operator)
 
-    def told(
+    def describe(
         self, trace: TracebackType | None, ours: TracebackType | None
     ) -> dict[str, Any] | None:
         """Describe the call, given the user function's frame and the calling engine frame."""
@@ -137,7 +137,7 @@ class _Call:
             record = self._plain_record(self._failed_record[1])
             if call["arguments"][:1] != [record]:
                 call["record"] = record
-        return None if call is None else {**call, **self._surroundings()}
+        return None if call is None else {**call, **self._describe_context()}
 
     def _of_frame(self, frame: FrameType, ours: TracebackType | None) -> dict[str, Any]:
         code, values = frame.f_code, frame.f_locals
@@ -149,7 +149,7 @@ class _Call:
         attributes = {}
         if place is not None and self._is_method(place):
             names, positional = names[1:], positional[1:]
-            attributes = self._held_by(owner)
+            attributes = self._plain_attributes(owner)
         if names and names[0] in changed and ours is not None:
             record = _first(ours.tb_frame, _RECORD_NAMES)
             if record is not None:
@@ -176,7 +176,7 @@ class _Call:
             "attributes": attributes,
         }
 
-    def _held_by(self, owner: Any) -> dict[str, Any]:
+    def _plain_attributes(self, owner: Any) -> dict[str, Any]:
         """Return the attributes of the function's object that consist only of plain data."""
         attributes = {
             name: self._plain(value) for name, value in getattr(owner, "__dict__", {}).items()
@@ -196,7 +196,7 @@ class _Call:
                 return {"function": place, "names": ("value",), "arguments": arguments}
         return None
 
-    def _surroundings(self) -> dict[str, Any]:
+    def _describe_context(self) -> dict[str, Any]:
         """Return the context visible to the function: key, state, timers and timestamps."""
         operator: Any = self._operator
         context: dict[str, Any] = {}

@@ -24,46 +24,46 @@ from flowyarn_engine.state.timers import EVENT_TIMERS, PROCESSING_TIMERS
 _OF_SECOND_INPUT = ("process_element2", "map2", "flat_map2", "process_broadcast_element")
 
 
-def call_again(chain: Chain, task: TaskInfo) -> None:
+def replay_dead_letters(chain: Chain, task: TaskInfo) -> None:
     """Pass the dead-letter records that belong to this subtask to its functions."""
     for operator_id, operator in chain.operators.items():
-        replay = operator.context.blob.again
+        replay = operator.context.blob.replay_calls
         if replay is None or replay.checkpoint_id != task.restored_checkpoint_id:
             continue
         for number, text in enumerate(replay.calls):
             call = read_literals(text)
             key = restored(call.get("key"), find_class_of_data)
-            if _is_mine(call, key, number, task):
+            if _belongs_to_subtask(call, key, number, task):
                 _call(chain, operator_id, call, key)
 
 
-def _is_mine(said: dict[str, Any], key: Any, number: int, task: TaskInfo) -> bool:
+def _belongs_to_subtask(call: dict[str, Any], key: Any, number: int, task: TaskInfo) -> bool:
     """Return whether a record belongs to this subtask, regardless of the former parallelism."""
-    if said["function"][0].endswith(".process_broadcast_element"):
+    if call["function"][0].endswith(".process_broadcast_element"):
         # A broadcast record failed in every subtask, so all subtasks replay the copy from subtask
         # 0.
-        return bool(said["subtask"] == 0)
-    if "key" not in said:
+        return bool(call["subtask"] == 0)
+    if "key" not in call:
         return number % task.parallelism == task.subtask_index
     group = key_group(key, task.max_parallelism)
     owner = subtask_for_key_group(group, task.max_parallelism, task.parallelism)
     return owner == task.subtask_index
 
 
-def _call(chain: Chain, operator_id: str, said: dict[str, Any], key: Any) -> None:
-    method = said["function"][0].rpartition(".")[2]
-    first = restored(record_of(said), find_class_of_data)
+def _call(chain: Chain, operator_id: str, call: dict[str, Any], key: Any) -> None:
+    method = call["function"][0].rpartition(".")[2]
+    first = restored(record_of(call), find_class_of_data)
     if method == "on_timer":
         operator: Any = chain.operators[operator_id]
-        domain = restored(said["arguments"][1]["attributes"]["domain"], find_class_of_data)
+        domain = restored(call["arguments"][1]["attributes"]["domain"], find_class_of_data)
         in_event_time = domain is TimeDomain.EVENT_TIME
         timers = EVENT_TIMERS if in_event_time else PROCESSING_TIMERS
         operator.keyed_backend().timer_queue(timers).add(first, key, None)
         if not in_event_time:
-            operator.ask_again()
+            operator.schedule_next_timer()
         return
-    times = array("q", [said["time"]]) if "time" in said else None
+    times = array("q", [call["time"]]) if "time" in call else None
     batch = RecordBatch.from_rows([first], times)
-    if "key" in said:
+    if "key" in call:
         batch = batch.with_keys([key])
-    chain.give(operator_id, batch, int(method in _OF_SECOND_INPUT))
+    chain.inject_batch(operator_id, batch, int(method in _OF_SECOND_INPUT))

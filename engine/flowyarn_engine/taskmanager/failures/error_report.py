@@ -47,27 +47,29 @@ def failure_of(error: BaseException, *, task: str = "", operator: str | None = N
         operator: The operator in which the exception was raised.
     """
     failure = pb.Failure(
-        error_class=_cut(_class_name(error)),
-        message=_cut(_text(error)),
-        traceback=_cut(user_traceback(error)),
+        error_class=_truncate(_class_name(error)),
+        message=_truncate(_text(error)),
+        traceback=_truncate(user_traceback(error)),
         task=task,
-        detail=_cut(_place(error, operator)) if operator else "",
+        detail=_truncate(_place(error, operator)) if operator else "",
     )
     failure.persists = getattr(error, "persists", False)
     if isinstance(error, FlowyarnError):
-        failure.message = _cut(error.message)
-        failure.detail = _cut("\n".join(filter(None, (error.detail, failure.detail))))
-        failure.hint = _cut(error.hint or "")
+        failure.message = _truncate(error.message)
+        failure.detail = _truncate("\n".join(filter(None, (error.detail, failure.detail))))
+        failure.hint = _truncate(error.hint or "")
         failure.suppresses_restarts = error.suppresses_restarts
-    elif isinstance(error, ImportError) or _lacks_what_was_pickled(error):
-        failure.hint = _how_to_import(error)
+    elif isinstance(error, ImportError) or _is_missing_pickled_attribute(error):
+        failure.hint = _import_hint(error)
         failure.suppresses_restarts = True  # a restart would fail to import the same module
-    elif operator and isinstance(error, TypeError | AttributeError) and _was_given_none(error):
+    elif (
+        operator and isinstance(error, TypeError | AttributeError) and _was_called_with_none(error)
+    ):
         failure.hint = "the upstream function returned None; check whether it is missing a `return`"
     return failure
 
 
-def _was_given_none(error: BaseException) -> bool:
+def _was_called_with_none(error: BaseException) -> bool:
     """Return whether the user's function failed because it was called with None."""
     trace = users_call(error)[0]
     return (
@@ -77,12 +79,12 @@ def _was_given_none(error: BaseException) -> bool:
     )
 
 
-def _lacks_what_was_pickled(error: BaseException) -> bool:
+def _is_missing_pickled_attribute(error: BaseException) -> bool:
     """Return whether unpickling failed because a module lacks a referenced attribute."""
     return isinstance(error, AttributeError) and _text(error).startswith("Can't get attribute ")
 
 
-def _how_to_import(error: BaseException) -> str:
+def _import_hint(error: BaseException) -> str:
     """Return the hint for an import failure."""
     # The class belongs to the program's `__main__`, which a task does not have.
     if repr(sys.modules["__main__"]) in _text(error):
@@ -224,7 +226,7 @@ def _text(error: BaseException) -> str:
         return f"<cannot convert the exception to a string: {second!r}>"
 
 
-def _cut(text: str) -> str:
+def _truncate(text: str) -> str:
     """Truncate a string for a message and escape invalid UTF-8, as file names may contain."""
     text = text.encode("utf-8", "backslashreplace").decode()
     return (

@@ -119,7 +119,7 @@ class InProcessLauncher:
                 finally:
                     self._current = None
                     handle.data_plane.close()
-                    self._tell_end(handle)
+                    self._notify_end(handle)
         finally:
             self._signal.restore()
             self._has_run = True
@@ -152,7 +152,7 @@ class InProcessLauncher:
                 handle = self._waiting.get_nowait()
                 if handle is not None:
                     handle.data_plane.close()
-                    self._tell_end(handle)
+                    self._notify_end(handle)
         except queue.Empty:
             pass
 
@@ -160,7 +160,7 @@ class InProcessLauncher:
         if self._current is not None:
             self._current.check_cancelled()
 
-    def _tell_end(self, handle: _InProcessSlot) -> None:
+    def _notify_end(self, handle: _InProcessSlot) -> None:
         assert self._loop is not None, "the event loop must be attached before a slot runs"
         try:
             self._loop.call_soon_threadsafe(handle.on_end, "its loop has ended")

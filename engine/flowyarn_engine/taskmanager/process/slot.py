@@ -41,7 +41,7 @@ GC_THRESHOLD: Final = 20_000
 
 #: In a slot with several threads, the number of seconds that the main thread may leave the I/O loop
 #: unattended before another thread takes over.
-AWAY_BESIDE_S: Final = 0.005
+MULTITHREADED_AWAY_S: Final = 0.005
 
 #: The number of seconds that `run` waits at shutdown for threads whose functions do not return. If
 #: the slot has its own process, these threads end when the process exits.
@@ -120,13 +120,15 @@ class Slot:
             part.tasks.append(deployment)
         for pipeline in pipelines:
             if pipeline not in self._by_pipeline:
-                self._by_pipeline[pipeline] = self._beside() if self._by_pipeline else self._main
+                self._by_pipeline[pipeline] = (
+                    self._add_pipeline_loop() if self._by_pipeline else self._main
+                )
         for pipeline, part in pipelines.items():
             self._by_pipeline[pipeline].deliver(pb.ToSlot(deploy_tasks=part))
         if self._stopping:  # another thread may have called `stop` before these loops existed
             self.stop()
 
-    def _beside(self) -> TaskLoop:
+    def _add_pipeline_loop(self) -> TaskLoop:
         """Create a task loop and ask the main thread to start a new thread for it."""
         mailbox = SlotMailbox(Waker())
         loop = TaskLoop(self._factory, self._send, mailbox, None, self._clock)
@@ -163,17 +165,17 @@ class Slot:
 
     def _start(self, loop: TaskLoop) -> None:
         """Start a loop's thread with this thread's context variables, such as `decimal`'s."""
-        self._io.away_s = AWAY_BESIDE_S
+        self._io.away_s = MULTITHREADED_AWAY_S
         thread = threading.Thread(
             target=copy_context().run,
-            args=(self._run_beside, loop),
+            args=(self._run_pipeline_loop, loop),
             name=f"flowyarn-pipeline-{len(self._threads) + 1}",
             daemon=True,
         )
         self._threads.append((thread, loop))
         thread.start()
 
-    def _run_beside(self, loop: TaskLoop) -> None:
+    def _run_pipeline_loop(self, loop: TaskLoop) -> None:
         try:
             loop.run()
         except BaseException as error:  # an engine bug, which would otherwise go unnoticed

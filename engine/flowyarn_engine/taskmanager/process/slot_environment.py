@@ -23,7 +23,7 @@ from flowyarn.hadoop.application_directory import SHIPPED_VARIABLE
 from flowyarn.pyflink_names import stand_in_for_pyflink
 from flowyarn.system.cloudpickle_io import loads
 from flowyarn.system.process_settings import LoggerSettings, ProcessSettings
-from flowyarn.system.protected_libraries import load_own_libraries
+from flowyarn.system.protected_libraries import load_protected_libraries
 from flowyarn_engine.graph.job_graph_pb2 import CachedFile, Environment
 from flowyarn_engine.state.pickling import program_classes
 
@@ -43,7 +43,7 @@ def prepare(
     """
     if environment.variables:
         _set_variables(environment.variables)
-    load_own_libraries()
+    load_protected_libraries()
     stand_in_for_pyflink()  # user functions may import pyflink lazily, when they are called
     if environment.local_paths:
         local_paths = set(environment.local_paths)

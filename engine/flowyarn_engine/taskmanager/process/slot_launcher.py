@@ -78,7 +78,7 @@ class SlotLauncher(Protocol):
 
 
 class OutputSinks(Struct, frozen=True):
-    """Destinations of a slot's stdout, stderr and log records (see `take_sent`)."""
+    """Destinations of a slot's stdout, stderr and log records (see `handle_sent_record`)."""
 
     out: Sink
     err: Sink
@@ -159,7 +159,7 @@ class ProcessSlot:
             logged = False
             for message in self._decoder.feed(data):
                 if message.HasField("log_record"):
-                    self._pass_on(message.log_record)
+                    self._forward_log_record(message.log_record)
                     logged = True
                     continue
                 state = message.task_state.state if message.HasField("task_state") else None
@@ -175,7 +175,7 @@ class ProcessSlot:
         self._connection.close()
         self._on_end(self._status)
 
-    def _pass_on(self, record: bytes) -> None:
+    def _forward_log_record(self, record: bytes) -> None:
         """Forward a log record after any output that was printed before it."""
         if self.pump is not None and self.log is not None:
             self.pump.drain(self.pipes, partial(self.log, record))
@@ -276,10 +276,10 @@ class ProcessLauncher:
         python = local.python_executable or self._python
         self._users[python] = self._users.get(python, 0) + 1
 
-        def ended(how: str) -> None:
+        def ended(exit_description: str) -> None:
             self._release(python)
             self._environments.release(local)
-            on_end(how)
+            on_end(exit_description)
 
         start_message = pb.StartSlot()
         start_message.CopyFrom(start)

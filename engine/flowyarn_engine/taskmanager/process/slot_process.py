@@ -93,7 +93,7 @@ def main(connection: socket.socket) -> int:
         control.send(failed(error))
         return 1
     signal.install()
-    pause_detector = watch_standstill(control, first.start)
+    pause_detector = start_pause_detector(control, first.start)
     reader = threading.Thread(
         target=_read_control,
         args=(control, slot, pause_detector),
@@ -139,7 +139,7 @@ def start_slot(
     return slot, signal, data_plane
 
 
-def watch_standstill(control: ControlSocket, start: pb.StartSlot) -> PauseDetector:
+def start_pause_detector(control: ControlSocket, start: pb.StartSlot) -> PauseDetector:
     """Start a detector that asks whether this slot is still needed after a process pause.
 
     A `GoOn` reply lets the slot resume.
@@ -149,15 +149,15 @@ def watch_standstill(control: ControlSocket, start: pb.StartSlot) -> PauseDetect
     return watch(limit_s, lambda: control.send(question))
 
 
-def _read_control(control: ControlSocket, slot: Slot, standstill: PauseDetector) -> None:
+def _read_control(control: ControlSocket, slot: Slot, pause_detector: PauseDetector) -> None:
     while (message := control.receive()) is not None:
         if message.HasField("go_on"):
-            standstill.go_on()
+            pause_detector.resume()
             continue
         if message.HasField("shutdown"):
-            standstill.end()
+            pause_detector.end()
         slot.deliver(message)
-    standstill.end()
+    pause_detector.end()
     slot.stop()
     threading.Event().wait(ORPHAN_GRACE_S)
     os._exit(1)

@@ -127,17 +127,17 @@ class Zygote:
             return False
         request = json.loads(data)
         if "fork" in request:
-            self._say(self._answer_fork(request["fork"], request["kind"], descriptors))
+            self._send(self._answer_fork(request["fork"], request["kind"], descriptors))
         elif "remove" in request:
             left = [directory for directory in self._directories if os.path.exists(directory)]
             self._directories = [*left, request["remove"]]
         elif "rest" in request:
-            self._leave()
+            self._daemonize()
         elif request["kill"] in self._children:
             _kill_all(request["kill"])
         return True
 
-    def _leave(self) -> None:
+    def _daemonize(self) -> None:
         """Daemonize, releasing the parent program's output pipes and working directory."""
         try:
             original = os.fork()
@@ -151,7 +151,7 @@ class Zygote:
         for descriptor in (1, 2):
             os.dup2(null, descriptor)
         os.close(null)
-        self._say({"rests": self._pid})
+        self._send({"rests": self._pid})
 
     def _answer_fork(self, number: int, kind: str, descriptors: list[int]) -> dict[str, Any]:
         """Fork a child and return the reply. A failed fork must not affect running slots."""
@@ -167,7 +167,7 @@ class Zygote:
         self._children.add(pid)
         return {"forked": number, "pid": pid}
 
-    def _say(self, message: dict[str, Any]) -> None:
+    def _send(self, message: dict[str, Any]) -> None:
         try:
             self._connection.send(json.dumps(message).encode())
         except (BrokenPipeError, ConnectionResetError):
@@ -183,7 +183,7 @@ class Zygote:
             _kill_group(ended.si_pid)
             pid, status = os.waitpid(ended.si_pid, 0)
             self._children.discard(pid)
-            self._say({"exited": pid, "status": status})
+            self._send({"exited": pid, "status": status})
 
     def _fork(self, kind: str, descriptors: list[int]) -> int:
         pid = os.fork()
@@ -272,9 +272,9 @@ def _load(version: str, directories: list[str]) -> None:
         )
     original_path = list(sys.path)
     sys.path[:] = [*directories, *original_path]
-    from flowyarn.system.protected_libraries import load_own_libraries
+    from flowyarn.system.protected_libraries import load_protected_libraries
 
-    load_own_libraries()
+    load_protected_libraries()
     sys.path[:] = [
         *original_path,
         *(directory for directory in directories if directory not in original_path),

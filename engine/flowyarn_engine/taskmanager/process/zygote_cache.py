@@ -23,7 +23,7 @@ _STATUS: Final = ("Umask:", "Uid:", "Gid:", "Groups:", "Cap", "NoNewPrivs:", "Cp
 
 #: The cached zygotes, each with its inherited process attributes. There is more than one only if
 #: several jobs finished at the same time.
-_kept: list[tuple[ZygoteClient, tuple[object, ...]]] = []
+_cached: list[tuple[ZygoteClient, tuple[object, ...]]] = []
 
 
 def take() -> ZygoteClient:
@@ -34,7 +34,7 @@ def take() -> ZygoteClient:
     """
     inherited = _inherited()
     try:
-        zygote, cached_inherited = _kept.pop()
+        zygote, cached_inherited = _cached.pop()
     except IndexError:
         pass
     else:
@@ -53,9 +53,9 @@ def keep(zygote: ZygoteClient) -> bool:
     Returns:
         False if another zygote is already cached, or if this zygote is busy or has exited.
     """
-    if _kept or not zygote.rest():
+    if _cached or not zygote.rest():
         return False
-    _kept.append((zygote, zygote.inherited))
+    _cached.append((zygote, zygote.inherited))
     return True
 
 
@@ -70,9 +70,9 @@ def _inherited() -> tuple[object, ...]:
 
 
 def _end() -> None:
-    while _kept:
-        _kept.pop()[0].end()
+    while _cached:
+        _cached.pop()[0].end()
 
 
 atexit.register(_end)
-os.register_at_fork(after_in_child=_kept.clear)
+os.register_at_fork(after_in_child=_cached.clear)

@@ -51,7 +51,7 @@ class ZygoteClient:
         self._on_exit: dict[int, OnExit] = {}
         self._exited_early: dict[int, int] = {}
         self._next_request = 0
-        self._trouble = ""
+        self._startup_error = ""
         self.inherited: tuple[object, ...] = ()
         clients.add(self)
 
@@ -103,7 +103,7 @@ class ZygoteClient:
             ClusterError: If the zygote has exited, or the system cannot create another process.
         """
         if self._connection is None:
-            raise self._gone()
+            raise self._exited_error()
         self._next_request += 1
         number = self._next_request
         reply: asyncio.Future[int] = asyncio.get_running_loop().create_future()
@@ -112,8 +112,8 @@ class ZygoteClient:
         try:
             socket.send_fds(self._connection, [message], list(descriptors))
         except OSError as error:
-            self._lost()
-            raise self._gone() from error
+            self._disconnect()
+            raise self._exited_error() from error
         pid = await reply
         if pid in self._exited_early:
             on_exit(self._exited_early.pop(pid))
@@ -127,7 +127,7 @@ class ZygoteClient:
             try:
                 self._connection.send(json.dumps({"kill": pid}).encode())
             except OSError:
-                self._lost()
+                self._disconnect()
 
     def remove_at_end(self, directory: Path) -> None:
         """Ask the zygote to remove a directory when this process exits for any reason."""
@@ -187,7 +187,7 @@ class ZygoteClient:
         if process is None and self._connection is not None:
             asyncio.get_running_loop().remove_reader(self._connection)
             _hang_up(self._connection)
-        self._lost()
+        self._disconnect()
         if process is None:
             return
         deadline = asyncio.get_running_loop().time() + _END_GRACE_S
@@ -206,12 +206,12 @@ class ZygoteClient:
             except OSError:
                 data = b""
             if not data:
-                self._lost()
+                self._disconnect()
                 return
             message = json.loads(data)
             if "trouble" in message:
-                self._trouble = message["trouble"]
-                self._lost()
+                self._startup_error = message["trouble"]
+                self._disconnect()
                 return
             if "refused" in message:
                 reply = self._requests.pop(message["refused"])
@@ -229,7 +229,7 @@ class ZygoteClient:
             else:
                 self._exited_early[message["exited"]] = message["status"]
 
-    def _lost(self) -> None:
+    def _disconnect(self) -> None:
         """Close the socket so that the zygote kills its slots, and notify all waiters."""
         connection, self._connection = self._connection, None
         if connection is None:
@@ -238,7 +238,7 @@ class ZygoteClient:
         connection.close()
         for reply in self._requests.values():
             if not reply.done():
-                reply.set_exception(self._gone())
+                reply.set_exception(self._exited_error())
         self._requests.clear()
         waiting, self._on_exit = self._on_exit, {}
         for pid, on_exit in waiting.items():
@@ -247,11 +247,11 @@ class ZygoteClient:
                 os.killpg(pid, signal.SIGKILL)
             on_exit(int(signal.SIGKILL))
 
-    def _gone(self) -> ClusterError:
-        if self._trouble:
+    def _exited_error(self) -> ClusterError:
+        if self._startup_error:
             return ClusterError(
                 f"slots cannot run with {self.python}",
-                detail=self._trouble,
+                detail=self._startup_error,
                 hint="the job's interpreter (-pyexec) must have the same minor Python version as "
                 "the cluster",
             )
@@ -268,14 +268,14 @@ class ZygoteClient:
 clients: weakref.WeakSet[ZygoteClient] = weakref.WeakSet()
 
 
-def _let_go() -> None:
+def _close_inherited_sockets() -> None:
     for client in list(clients):
         connection, client._connection = client._connection, None
         if connection is not None:
             connection.close()
 
 
-os.register_at_fork(after_in_child=_let_go)
+os.register_at_fork(after_in_child=_close_inherited_sockets)
 
 
 def _hang_up(connection: socket.socket) -> None:

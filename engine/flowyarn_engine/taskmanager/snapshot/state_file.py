@@ -36,7 +36,7 @@ class StateFile:
         self._wake = wake
         self._parts: SimpleQueue[bytes | None] = SimpleQueue()
         #: Each counter is changed by one thread only, so they need no lock.
-        self._given_bytes = 0
+        self._submitted_bytes = 0
         self._written_bytes = 0
         self._was_full = False
         self._dropped = False
@@ -53,11 +53,11 @@ class StateFile:
         return self._waiting_bytes() < WAITING_BYTES_MAX
 
     def _waiting_bytes(self) -> int:
-        return self._given_bytes - self._written_bytes
+        return self._submitted_bytes - self._written_bytes
 
     def write(self, part: bytes) -> None:
         """Queue a part for writing."""
-        self._given_bytes += len(part)
+        self._submitted_bytes += len(part)
         self._parts.put(part)
 
     def close(self) -> None:

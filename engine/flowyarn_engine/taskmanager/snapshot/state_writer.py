@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from flowyarn.errors import StateError
 from flowyarn_engine.checkpoint import sections
 from flowyarn_engine.checkpoint.metadata_pb2 import StateSection
-from flowyarn_engine.checkpoint.shared import TakenFiles, directory_beside
+from flowyarn_engine.checkpoint.shared import SharedFileNames, shared_directory_of
 from flowyarn_engine.operators.sinks.operator import COMMITTABLES_STATE
 from flowyarn_engine.state.rocks.store import LinkedFiles
 from flowyarn_engine.state.snapshot import (
@@ -49,7 +49,7 @@ class StateWriter:
         wake: Callable[[], None],
         *,
         ended: bool = False,
-        take_files: Callable[[Iterable[str]], TakenFiles] | None = None,
+        take_files: Callable[[Iterable[str]], SharedFileNames] | None = None,
     ) -> None:
         self.committables: dict[str, list[bytes]] = {operator_id: [] for operator_id in operators}
         self._path = path
@@ -62,10 +62,10 @@ class StateWriter:
             for operator_id in operators
         }
         self._parts = encode_snapshot(pieces, self._sections)
-        self._made = False
+        self._serialization_done = False
         #: Serialized state that is sent inline with the acknowledgment, unless it grows large
         #: enough to need a file.
-        self._held: list[bytes] = []
+        self._inline_parts: list[bytes] = []
         self._file: StateFile | None = None
         self._take_files = take_files
         #: The names of the shared files for each (operator, state), and the uploads of those files.
@@ -88,14 +88,14 @@ class StateWriter:
         )
         shared_files = self._take_files(files.names)
         self._shared[operator_id, state] = shared_files.files.values()
-        directory = directory_beside(self._path.rpartition("/")[0])
+        directory = shared_directory_of(self._path.rpartition("/")[0])
         self._uploads.append(SharedUpload(files, directory, shared_files.new, self._wake))
 
     @property
     def ended(self) -> bool:
         """Whether all state has been written successfully."""
         transfers = (*self._uploads, *((self._file,) if self._file else ()))
-        return self._made and all(
+        return self._serialization_done and all(
             transfer.ended and transfer.error is None for transfer in transfers
         )
 
@@ -129,22 +129,22 @@ class StateWriter:
         for transfer in (*self._uploads, *((file,) if file else ())):
             if transfer.error is not None:
                 raise transfer.error
-        if self._made or not (file is None or file.has_room()):
+        if self._serialization_done or not (file is None or file.has_room()):
             return False
         part = next(self._parts, None)
         if part is None:
-            self._made = True
+            self._serialization_done = True
             if file is not None:
                 file.close()
         elif file is not None:
             file.write(part)
         else:
-            self._hold(part)
+            self._buffer_part(part)
         return True
 
-    def _hold(self, part: bytes) -> None:
+    def _buffer_part(self, part: bytes) -> None:
         """Buffer a part for the acknowledgment, or switch to a file above the inline limit."""
-        self._held.append(part)
+        self._inline_parts.append(part)
         if self._written_bytes <= self._inline_bytes_max:
             return
         if not self._path:
@@ -156,20 +156,20 @@ class StateWriter:
                 "program selects another storage",
             )
         self._file = StateFile(self._path, self._wake)
-        for buffered_part in self._held:
+        for buffered_part in self._inline_parts:
             self._file.write(buffered_part)
-        self._held.clear()
+        self._inline_parts.clear()
 
     def drop(self) -> None:
         """Abort writing and discard the buffered state, the state file and the uploads."""
-        self._made = True
-        self._held.clear()
+        self._serialization_done = True
+        self._inline_parts.clear()
         for transfer in (*self._uploads, *((self._file,) if self._file else ())):
             transfer.drop()
 
     def messages(self, operator_id: str) -> Iterator[StateSection]:
         """Yield the state sections of an operator. Call only after writing has ended."""
-        inline_data = memoryview(b"".join(self._held))
+        inline_data = memoryview(b"".join(self._inline_parts))
         for section in self._sections:
             if section.operator_id == operator_id:
                 message = sections.to_message(section)

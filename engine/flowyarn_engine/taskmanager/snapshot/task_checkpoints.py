@@ -24,7 +24,7 @@ from flowyarn_engine.checkpoint.metadata_pb2 import SubtaskMetadata
 from flowyarn_engine.checkpoint.shared import StoredFiles
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskSnapshot
 from flowyarn_engine.network.elements import Barrier
-from flowyarn_engine.operators.non_retryable import persistent_mistakes
+from flowyarn_engine.operators.non_retryable import flag_programming_errors
 from flowyarn_engine.operators.operator import CheckpointRequest
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.state.snapshot import Piece
@@ -74,7 +74,7 @@ class TaskCheckpoints:
         self._snapshot = TaskSnapshot()
         self._answer = pb.CheckpointAcknowledged()
         #: Monotonic times in ms of the first barrier, the snapshot start and the snapshot end.
-        self._begun_ms = self._cut_ms = self._taken_ms = 0.0
+        self._first_barrier_ms = self._snapshot_start_ms = self._snapshot_end_ms = 0.0
 
     # ------------------------------------------------------------------------------------ aligning
 
@@ -98,7 +98,7 @@ class TaskCheckpoints:
     def _begin(self, barrier: Barrier) -> None:
         """Start tracking a checkpoint at its first barrier, discarding any older checkpoint."""
         self._drop()
-        self._begun_ms = self._clock.monotonic_ms()
+        self._first_barrier_ms = self._clock.monotonic_ms()
         self._answer = pb.CheckpointAcknowledged(
             checkpoint_id=barrier.checkpoint_id, attempt_id=self._task.info.attempt_id
         )
@@ -126,8 +126,10 @@ class TaskCheckpoints:
     # ------------------------------------------------------------------------------------ snapshot
 
     def _take_snapshot(self, barrier: Barrier) -> None:
-        self._cut_ms = self._clock.monotonic_ms()
-        self._answer.statistics.alignment_ms = round(self._cut_ms - self._begun_ms)
+        self._snapshot_start_ms = self._clock.monotonic_ms()
+        self._answer.statistics.alignment_ms = round(
+            self._snapshot_start_ms - self._first_barrier_ms
+        )
         self._task.begin_snapshot(barrier)
 
     def snapshot(self, barrier: Barrier) -> bool:
@@ -148,18 +150,18 @@ class TaskCheckpoints:
         error = None
         try:
             if not task.restored_ended:
-                with persistent_mistakes():
+                with flag_programming_errors():
                     operator_states = chain.snapshot(request)
         except SerializationError as raised:
             error = raised
         for partition in task.partitions:
             partition.broadcast(barrier)
         self._pass(barrier.checkpoint_id)
-        self._taken_ms = self._clock.monotonic_ms()
+        self._snapshot_end_ms = self._clock.monotonic_ms()
         if error is not None:
             self._decline(error)
             return True
-        self._answer.statistics.sync_ms = round(self._taken_ms - self._cut_ms)
+        self._answer.statistics.sync_ms = round(self._snapshot_end_ms - self._snapshot_start_ms)
         watermark = None if task.watermark == NO_TIMESTAMP else task.watermark
         self._snapshot = TaskSnapshot(
             operators={
@@ -217,7 +219,7 @@ class TaskCheckpoints:
         statistics = self._answer.statistics
         statistics.state_bytes = writer.state_bytes
         statistics.reused_bytes = writer.reused_bytes
-        statistics.async_ms = round(self._clock.monotonic_ms() - self._taken_ms)
+        statistics.async_ms = round(self._clock.monotonic_ms() - self._snapshot_end_ms)
         self._answer.snapshot = self._snapshot.SerializeToString()
         self._send(pb.FromSlot(checkpoint_acknowledged=self._answer))
 
@@ -225,7 +227,7 @@ class TaskCheckpoints:
         """Decline the checkpoint with the given error. The task keeps running."""
         self._drop()
         task = self._task
-        operator = task.chain.pardon()
+        operator = task.chain.clear_failure()
         reason = failure_of(error, task=task.info.name_with_subtasks, operator=operator)
         declined = pb.CheckpointDeclined(
             checkpoint_id=self._answer.checkpoint_id, attempt_id=task.info.attempt_id, reason=reason

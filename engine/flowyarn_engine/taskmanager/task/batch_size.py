@@ -102,7 +102,7 @@ class BatchSize:
         self._per_record_s = 0.0
         self._column_rows_max = COLUMN_ROWS_MAX
 
-    def anew(self) -> BatchSize:
+    def fresh_copy(self) -> BatchSize:
         """Return a new instance with the same limits and no measurements."""
         return BatchSize(self._rows_max, self._target_s)
 

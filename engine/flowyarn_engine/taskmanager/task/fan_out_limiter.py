@@ -29,15 +29,15 @@ class FanOutLimiter:
         self._per_row = 0.0
         self._before = 0
 
-    def rows(self, wanted: int) -> int:
-        """Return the number of rows to pass to the chain, between 1 and `wanted`."""
+    def rows(self, requested: int) -> int:
+        """Return the number of rows to pass to the chain, between 1 and `requested`."""
         partitions = self._partitions
         if not partitions:
-            return wanted
+            return requested
         self._before = sum([partition.records_out for partition in partitions])
         capacity = min([partition.batch_rows() for partition in partitions])
-        if wanted * self._per_row <= capacity:
-            return wanted
+        if requested * self._per_row <= capacity:
+            return requested
         return int(capacity / self._per_row) or 1
 
     def measured(self, rows: int) -> None:

@@ -17,15 +17,15 @@ class Waker:
     """The sleep and wake-up mechanism of a task thread that does not run the I/O loop."""
 
     def __init__(self) -> None:
-        self._rung = threading.Event()
+        self._woken = threading.Event()
         #: Wakes the thread to look for work; may be called from any thread.
-        self.wake: Callable[[], None] = self._rung.set
+        self.wake: Callable[[], None] = self._woken.set
 
     def run(self, timeout_s: float | None) -> None:
         """Sleep until `wake` or the timeout. Return at once if woken since the last call."""
         if timeout_s != 0.0:
-            self._rung.wait(timeout_s)
-        self._rung.clear()
+            self._woken.wait(timeout_s)
+        self._woken.clear()
 
 
 class SlotMailbox:

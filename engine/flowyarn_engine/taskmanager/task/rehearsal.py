@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from flowyarn.io.filesystems import create_anew, join, write_all
+from flowyarn.io.filesystems import join, recreate, write_all
 from flowyarn.records.batch import MAX_WATERMARK
 from flowyarn.system.read_only import blocked_effects, enter_read_only_mode
 from flowyarn_engine.graph.job_graph_pb2 import JobVertex
@@ -80,21 +80,21 @@ class RehearsedChain(Chain):
     See `Chain` for the other parameters.
 
     Args:
-        said: A `RehearsalConfig` as JSON.
+        config_json: A `RehearsalConfig` as JSON.
         task: The subtask that runs the chain.
         make_context: A factory that must return `RehearsedContext` objects.
     """
 
     def __init__(
         self,
-        said: str,
+        config_json: str,
         task: TaskInfo,
         vertex: JobVertex,
         load_blob: Callable[[str], bytes],
         make_context: ContextFactory,
         partitions: Sequence[PartitionBinding],
     ) -> None:
-        config = msgspec.json.decode(said, type=RehearsalConfig)
+        config = msgspec.json.decode(config_json, type=RehearsalConfig)
         self._process = _process()
         self._path = join(config.directory, f"{vertex.id}-{task.subtask_index}{NOTES_SUFFIX}")
         self._state_bytes: int | None = None
@@ -125,9 +125,9 @@ class RehearsedChain(Chain):
         try:
             super().close()
         finally:
-            self._write_notes()
+            self._write_report()
 
-    def _write_notes(self) -> None:
+    def _write_report(self) -> None:
         errors: Counter[str] = Counter()
         for operator in self.operators.values():
             assert isinstance(operator.context, RehearsedContext), (
@@ -142,5 +142,5 @@ class RehearsedChain(Chain):
             errors=dict(errors),
             refused=blocked_effects(),
         )
-        with create_anew(self._path) as file:
+        with recreate(self._path) as file:
             write_all(file, msgspec.json.encode(report))

@@ -18,11 +18,11 @@ from typing import Any, Final
 from flowyarn_engine.operators.operator import Operator
 
 #: The approximate measured cost of processing one record alone and forwarding its results.
-ALONE_S: Final = 0.00005
+SINGLE_RECORD_COST_S: Final = 0.00005
 #: The initial budget of a task, enough for its first 50 records.
-FIRST_S: Final = 50 * ALONE_S
+FIRST_S: Final = 50 * SINGLE_RECORD_COST_S
 #: The maximum budget. The cap ensures that a backlog after a long idle period is processed quickly.
-CREDIT_S_MAX: Final = 200 * ALONE_S
+CREDIT_S_MAX: Final = 200 * SINGLE_RECORD_COST_S
 #: The minimum idle period that earns budget, in seconds. Shorter pauses also occur when tasks on
 #: other threads cannot keep up.
 PAUSE_S: Final = 0.05
@@ -34,22 +34,22 @@ SLOW_S: Final = 0.001
 LATE_S: Final = 0.1
 #: The share of a slow call's duration that is added to the budget. It lets consistently slow
 #: functions receive all records one at a time.
-SLOW_SHARE: Final = ALONE_S / SLOW_S
+SLOW_SHARE: Final = SINGLE_RECORD_COST_S / SLOW_S
 
 
 class SingleRecordBudget:
     """The time that one task may spend on processing records one at a time.
 
     Args:
-        first_s: The initial budget in seconds.
-        most_s: The maximum budget in seconds. 0 disables single-record mode.
+        initial_s: The initial budget in seconds.
+        max_s: The maximum budget in seconds. 0 disables single-record mode.
     """
 
     __slots__ = ("_credit_s", "_most_s")
 
-    def __init__(self, first_s: float = 0.0, most_s: float = 0.0) -> None:
-        self._credit_s = first_s
-        self._most_s = most_s
+    def __init__(self, initial_s: float = 0.0, max_s: float = 0.0) -> None:
+        self._credit_s = initial_s
+        self._most_s = max_s
 
     @classmethod
     def for_task(cls, operators: Iterable[Operator[Any]], batch: bool) -> SingleRecordBudget:
@@ -79,7 +79,7 @@ class SingleRecordBudget:
         if seconds >= rows * SLOW_S or seconds >= LATE_S:
             self._credit_s = min(self._credit_s + SLOW_SHARE * seconds, self._most_s)
         if self._credit_s > 0:
-            self._credit_s -= ALONE_S
+            self._credit_s -= SINGLE_RECORD_COST_S
 
 
 def _may_wait(operator: Operator[Any]) -> bool:

@@ -37,7 +37,7 @@ from flowyarn_engine.network.elements import (
 )
 from flowyarn_engine.operators.chain import Chain
 from flowyarn_engine.operators.operator import PollStatus, TaskInfo
-from flowyarn_engine.taskmanager.failures.dead_letter_replay import call_again
+from flowyarn_engine.taskmanager.failures.dead_letter_replay import replay_dead_letters
 from flowyarn_engine.taskmanager.snapshot.state_reader import read_state
 from flowyarn_engine.taskmanager.task.batch_size import BatchSize, Stopwatch
 from flowyarn_engine.taskmanager.task.busy_time import BusyTime
@@ -77,7 +77,7 @@ class Task:
         clock: The clock for measuring durations.
         size: Determines how many rows the chain receives per call.
         restore: The state to restore, or None to start without state.
-        caution: The budget for single-record mode, or None to disable that mode.
+        single_record_budget: The budget for single-record mode, or None to disable that mode.
 
     Attributes:
         barriers: The barrier handler, set if the job has checkpoints.
@@ -96,7 +96,7 @@ class Task:
         clock: Clock,
         size: BatchSize | None = None,
         restore: TaskRestore | None = None,
-        caution: SingleRecordBudget | None = None,
+        single_record_budget: SingleRecordBudget | None = None,
     ) -> None:
         self.info = info
         self.chain = chain
@@ -109,19 +109,19 @@ class Task:
         self.data_ended = False
         self.restored_ended = restore is not None and restore.ended
         self._restore = restore
-        self._do: Callable[[], Outcome] = self._process
+        self._next_action: Callable[[], Outcome] = self._process
         #: The barrier for which the task must take its state: at once, or when its operators have
         #: finished the current batch.
         self._barrier: Barrier | None = None
         #: The ID of the checkpoint after which the task is paused, as in stop-with-savepoint.
-        self._held_by: int | None = None
+        self._paused_by: int | None = None
         self._clock = clock
         self._size = size or BatchSize()
         #: The sub-batch size for operators inside the chain, where columnar batches are converted
         #: to rows.
-        self._pieces = self._size.anew()
+        self._pieces = self._size.fresh_copy()
         chain.piece_rows = self._pieces.rows(False)
-        self._caution = caution or SingleRecordBudget()
+        self._single_record_budget = single_record_budget or SingleRecordBudget()
         chain.single_record_mode = self.single_record_mode
         self._outflow = FanOutLimiter(self.partitions)
         self._ending = False
@@ -130,7 +130,7 @@ class Task:
         #: one, or with two inputs one for each.
         self._pending: deque[tuple[RecordBatch, int, int]] = deque()
         #: Whether the last piece came directly from the gate while another batch was pending.
-        self._let_pass = False
+        self._overtaken = False
         inputs = gate.input_index if gate is not None else ()
         self._two_inputs = len(set(inputs)) > 1
         self._valve = TwoInputValve(inputs) if self._two_inputs else WatermarkValve(len(inputs))
@@ -143,7 +143,7 @@ class Task:
     @property
     def single_record_mode(self) -> bool:
         """Whether records are processed one at a time because the next call may be slow."""
-        return self._caution.has_budget
+        return self._single_record_budget.has_budget
 
     @property
     def watermark(self) -> int:
@@ -167,7 +167,7 @@ class Task:
         if restore is None:
             self.chain.open()
         elif self.restored_ended:
-            self._do = self._end_again
+            self._next_action = self._end_restored
         else:
             self.chain.restore(read_state(restore, self.guard))
             self.chain.open()
@@ -175,7 +175,7 @@ class Task:
                 # Records that were late before the restore must be late after it.
                 self._valve.restore(restore.watermark)
                 self.chain.process_watermark(restore.watermark)
-            call_again(self.chain, self.info)
+            replay_dead_letters(self.chain, self.info)
 
     # ------------------------------------------------------------------------------- running
 
@@ -185,22 +185,22 @@ class Task:
         self.times.resumed(started)
         self.work.resumed()
         monotonic_ms = self._clock.monotonic_ms
-        emitted_before = self._given() if self.single_record_mode else 0
-        outcome = self._do()
+        emitted_before = self._records_emitted() if self.single_record_mode else 0
+        outcome = self._next_action()
         while outcome is Outcome.MORE and monotonic_ms() < deadline_ms:
-            if self.single_record_mode and self._given() > emitted_before:
+            if self.single_record_mode and self._records_emitted() > emitted_before:
                 break  # deliver the output before the next call
-            outcome = self._do()
+            outcome = self._next_action()
         self.work.paused()
         self.times.paused(time.perf_counter(), outcome)
         return outcome
 
-    def rested(self, seconds: float) -> None:
+    def on_idle(self, seconds: float) -> None:
         """Record a period in which both the task and its thread were idle."""
-        self._caution.on_idle(seconds)
+        self._single_record_budget.on_idle(seconds)
         self.chain.single_record_mode = self.single_record_mode
 
-    def _given(self) -> int:
+    def _records_emitted(self) -> int:
         """Return the number of records emitted to other tasks so far."""
         return sum([partition.records_out for partition in self.partitions])
 
@@ -209,7 +209,7 @@ class Task:
 
         This requires output capacity, no unfinished work, and that the task may still receive data.
         """
-        if self._barrier is not None or self.data_ended or self.holds_still:
+        if self._barrier is not None or self.data_ended or self.is_paused:
             return False
         return not self.chain.suspended and self.chain.available()
 
@@ -221,8 +221,8 @@ class Task:
         if chain.suspended:
             return self._resume()
         if self._pending:
-            self._let_pass = self._others_may_pass() and self._take_next()
-            if not self._let_pass:
+            self._overtaken = self._may_overtake() and self._take_next()
+            if not self._overtaken:
                 self._feed()
             return Outcome.MORE
         if self._ending:
@@ -244,7 +244,7 @@ class Task:
             self._take_control(channel, element)
         return True
 
-    def _others_may_pass(self) -> bool:
+    def _may_overtake(self) -> bool:
         """Return whether another channel's element may overtake the rest of a pending batch.
 
         With a slow function, the rest of the batch may take minutes, and the other input may carry
@@ -253,7 +253,7 @@ class Task:
         """
         return (
             self._two_inputs
-            and not self._let_pass
+            and not self._overtaken
             and not any([batch.watermarks for batch, _, _ in self._pending])
         )
 
@@ -268,7 +268,7 @@ class Task:
         rows, elapsed_s = self.chain.piece_rows, started.elapsed_s()
         self._pieces.measured(rows, elapsed_s)
         self.chain.piece_rows = self._pieces.rows(False)
-        self._learn(1 if self.single_record_mode else rows, elapsed_s)
+        self._update_budget(1 if self.single_record_mode else rows, elapsed_s)
         return Outcome.MORE
 
     def _poll_source(self) -> Outcome:
@@ -282,7 +282,7 @@ class Task:
             elapsed_s = started.elapsed_s()
             self._size.measured(emitted, elapsed_s)
             self._outflow.measured(rows)
-            self._learn(emitted, elapsed_s)
+            self._update_budget(emitted, elapsed_s)
         if status == PollStatus.MORE:
             return Outcome.MORE
         if status == PollStatus.NOTHING:
@@ -341,13 +341,13 @@ class Task:
         self._size.measured(len(piece), elapsed_s)
         self._outflow.measured(len(piece))
         self.gate.took(len(piece), elapsed_s)
-        self._learn(len(piece), elapsed_s)
+        self._update_budget(len(piece), elapsed_s)
         if piece.has_columns:
             self._size.columns_used(as_rows=piece.has_rows)
 
-    def _learn(self, rows: int, elapsed_s: float) -> None:
+    def _update_budget(self, rows: int, elapsed_s: float) -> None:
         """Update the single-record budget with the duration of a call to the chain."""
-        self._caution.on_call(rows, elapsed_s)
+        self._single_record_budget.on_call(rows, elapsed_s)
         self.chain.single_record_mode = self.single_record_mode
 
     def _take_control(self, channel: int, element: object) -> None:
@@ -356,7 +356,7 @@ class Task:
             if combined is not None:
                 self.chain.process_watermark(combined)
         elif isinstance(element, StreamStatus):
-            self._tell(self._valve.status(channel, element.idle))
+            self._forward_progress(self._valve.status(channel, element.idle))
         elif isinstance(element, Barrier):
             assert self.barriers is not None, "received a barrier without a barrier handler"
             self.barriers.on_barrier(channel, element)
@@ -364,7 +364,7 @@ class Task:
             assert isinstance(element, EndOfData | EndOfInput), f"unknown element {element!r}"
             self._end_channel(channel)
 
-    def _tell(self, progress: Progress) -> None:
+    def _forward_progress(self, progress: Progress) -> None:
         if progress.idle is False:
             self.chain.process_status(False)
         if progress.watermark is not None:
@@ -374,7 +374,7 @@ class Task:
 
     def _end_channel(self, channel: int) -> None:
         assert self.gate is not None, "a channel requires an input gate"
-        self._tell(self._valve.end(channel))
+        self._forward_progress(self._valve.end(channel))
         input_index = self.gate.input_index[channel]
         channels = self._open_channels[input_index]
         channels.discard(channel)
@@ -391,39 +391,39 @@ class Task:
         # Output emitted while operators finish is not part of any state, so the snapshot must wait
         # until they are done.
         if not self._finishing:
-            self._do = self._take_snapshot
+            self._next_action = self._take_snapshot
 
     def abort_snapshot(self, checkpoint_id: int) -> None:
         """Resume processing if the task is snapshotting or paused for the aborted checkpoint."""
         if self._barrier is not None and self._barrier.checkpoint_id <= checkpoint_id:
-            self._go_on()
-        elif self._held_by is not None and self._held_by <= checkpoint_id:
-            self._held_by = None
-            self._go_on()
+            self._leave_snapshot()
+        elif self._paused_by is not None and self._paused_by <= checkpoint_id:
+            self._paused_by = None
+            self._leave_snapshot()
 
     def _take_snapshot(self) -> Outcome:
         barrier = self._barrier
         assert self.barriers is not None and barrier is not None, "no snapshot is in progress"
         if not self.barriers.snapshot(barrier):
             return self._resume()
-        self._go_on()
+        self._leave_snapshot()
         if barrier.stop and not self.data_ended:
-            self._held_by = barrier.checkpoint_id
-            self._do = self._hold_still
+            self._paused_by = barrier.checkpoint_id
+            self._next_action = self._run_paused
         return Outcome.MORE
 
     @property
-    def holds_still(self) -> bool:
+    def is_paused(self) -> bool:
         """Whether the task must not emit, because the final checkpoint would miss the output."""
-        return self._held_by is not None
+        return self._paused_by is not None
 
-    def _hold_still(self) -> Outcome:
+    def _run_paused(self) -> Outcome:
         return Outcome.IDLE
 
-    def _go_on(self) -> None:
+    def _leave_snapshot(self) -> None:
         """Leave the snapshot phase and resume the previous activity."""
         self._barrier = None
-        self._do = self._stay if self.data_ended else self._process
+        self._next_action = self._poll_barriers if self.data_ended else self._process
 
     # ----------------------------------------------------------------------------------- end
 
@@ -438,7 +438,7 @@ class Task:
             return Outcome.MORE
         return self._close() if self.barriers is None else self._end_data()
 
-    def _end_again(self) -> Outcome:
+    def _end_restored(self) -> Outcome:
         """Signal the end of input to the new consumers of a task restored as finished."""
         self._valve.restore(MAX_WATERMARK)
         for partition in self.partitions:
@@ -452,11 +452,11 @@ class Task:
             partition.broadcast(EndOfData())
         self.data_ended = True
         self._finishing = False
-        self._do = self._stay if self._barrier is None else self._take_snapshot
+        self._next_action = self._poll_barriers if self._barrier is None else self._take_snapshot
         self.barriers.on_data_ended()
         return Outcome.MORE
 
-    def _stay(self) -> Outcome:
+    def _poll_barriers(self) -> Outcome:
         """Handle barriers that arrive after the end of data."""
         polled = self.gate.poll() if self.gate is not None else None
         if polled is None:
@@ -470,8 +470,8 @@ class Task:
 
     def close_soon(self) -> None:
         """Close the task in its next slice, once the job needs no more checkpoints from it."""
-        assert self.data_ended or self.holds_still, "the task still has data to process"
-        self._do = self._close
+        assert self.data_ended or self.is_paused, "the task still has data to process"
+        self._next_action = self._close
 
     def _close(self) -> Outcome:
         self.chain.close()

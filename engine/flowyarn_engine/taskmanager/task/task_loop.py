@@ -48,10 +48,13 @@ WAITS_MS: Final = 20.0
 
 #: The maximum time (ms) that a task in single-record mode waits for downstream tasks to consume its
 #: output.
-TAKEN_MS_MAX: Final = 2.0
+DOWNSTREAM_WAIT_MS_MAX: Final = 2.0
 
 #: Source and sink modules. Replaying their functions would repeat reads and writes.
-_AT_THE_ENDS: Final = ("flowyarn_engine.operators.sources.", "flowyarn_engine.operators.sinks.")
+_SOURCE_AND_SINK_MODULES: Final = (
+    "flowyarn_engine.operators.sources.",
+    "flowyarn_engine.operators.sinks.",
+)
 
 #: The length of a job ID prefix that is enough to identify the job.
 SHOWN_ID_DIGITS: Final = 8
@@ -205,7 +208,7 @@ class TaskLoop:
         for entry in self._running[:]:
             assert entry.task is not None, "a running entry has a task"
             if entry.outcome is Outcome.IDLE or not progress:
-                self._within(entry, entry.task.flush)
+                self._call_in_task(entry, entry.task.flush)
         if self._takes_checkpoints:
             progress |= self._write_state(progress)
         current.task = None  # network activity belongs to no task
@@ -228,7 +231,11 @@ class TaskLoop:
             while entry.waiting and task.quiescent():
                 entry.waiting.pop(0)()
             started_ms = self._clock.monotonic_ms()
-            if task.single_record_mode and started_ms < entry.after_ms and self._others_take(entry):
+            if (
+                task.single_record_mode
+                and started_ms < entry.after_ms
+                and self._downstream_busy(entry)
+            ):
                 return True
             expected_slice_ms = inf if task.single_record_mode else entry.slice_ms
             if expected_slice_ms > WAITS_MS:
@@ -241,7 +248,7 @@ class TaskLoop:
             # If a function sleeps, the next slice may take just as long. Flush the output that
             # would become due by then, so that downstream tasks receive it in this turn.
             if task.single_record_mode:
-                entry.after_ms = now_ms + TAKEN_MS_MAX
+                entry.after_ms = now_ms + DOWNSTREAM_WAIT_MS_MAX
                 task.flush_ahead(inf)
             else:
                 task.flush_due(now_ms + entry.slice_ms)
@@ -257,7 +264,7 @@ class TaskLoop:
         # Any input that arrived in the meantime has already woken the mailbox.
         return outcome is Outcome.MORE or (bool(entry.waiting) and task.quiescent())
 
-    def _others_take(self, entry: _Entry) -> bool:
+    def _downstream_busy(self, entry: _Entry) -> bool:
         """Return whether later tasks in the loop are busy, possibly with this task's output."""
         downstream = self._running[self._running.index(entry) + 1 :]
         return any([other.outcome is Outcome.MORE for other in downstream])
@@ -294,7 +301,7 @@ class TaskLoop:
             entry = self._entries.get(timer.attempt_id)
             if entry is not None and entry.task is not None:
                 advance = entry.task.chain.advance_processing_time
-                self._give_in_order(entry, partial(advance, timer.operator_id, passed_ms))
+                self._dispatch_when_quiescent(entry, partial(advance, timer.operator_id, passed_ms))
                 fired = True
         return fired
 
@@ -305,7 +312,7 @@ class TaskLoop:
         slept_s = (self._clock.monotonic_ms() - now_ms) / 1000
         for entry in self._running:
             if entry.outcome is Outcome.IDLE and entry.task is not None:
-                entry.task.rested(slept_s)
+                entry.task.on_idle(slept_s)
 
     def _sleep_s(self, now_ms: float) -> float:
         """Return the seconds until the next timer, flush or metrics report is due."""
@@ -350,12 +357,12 @@ class TaskLoop:
             notice = message.notify_checkpoint
             for entry, checkpoints in self._checkpoints_of(notice.attempt_ids):
                 notify = partial(checkpoints.notify, notice.checkpoint_id, notice.completed)
-                self._within(entry, notify)
+                self._call_in_task(entry, notify)
                 self._release_events(entry)
         elif kind == "end_sources":
             for entry, _ in self._checkpoints_of(message.end_sources.attempt_ids):
                 assert entry.task is not None, "an entry with checkpoints has a task"
-                self._within(entry, entry.task.end_source)
+                self._call_in_task(entry, entry.task.end_source)
         elif kind == "close_tasks":
             for entry, _ in self._checkpoints_of(message.close_tasks.attempt_ids):
                 assert entry.task is not None, "an entry with checkpoints has a task"
@@ -434,18 +441,18 @@ class TaskLoop:
             self._cancel(entry, failure)
             return
         logger.warning("%s failed", name, exc_info=error)
-        if self._keep_call(entry, error) and not failure.hint:
+        if self._capture_failed_call(entry, error) and not failure.hint:
             job = entry.info.job_id[:SHOWN_ID_DIGITS]
             failure.hint = f"run `flow debug {job}` to replay the failed call in pdb"
         self._report(entry, pb.FAILED, failure)
         self._release(entry)
 
-    def _keep_call(self, entry: _Entry, error: BaseException) -> bool:
+    def _capture_failed_call(self, entry: _Entry, error: BaseException) -> bool:
         """Report the failed call for `flow debug`, and return whether one was captured."""
-        step = None if entry.task is None else entry.task.chain.failed_step
+        step = None if entry.task is None else entry.task.chain.failed_id_and_operator
         if step is None or not (self._factory.keeps_failed_calls and isinstance(error, Exception)):
             return False
-        if type(step[1]).__module__.startswith(_AT_THE_ENDS):
+        if type(step[1]).__module__.startswith(_SOURCE_AND_SINK_MODULES):
             return False
         from flowyarn_engine.taskmanager.failures.capture import failed_call
 
@@ -459,10 +466,10 @@ class TaskLoop:
         self._send(pb.FromSlot(failed_call=pb.FailedCall(text=call)))
         return True
 
-    def _cancel(self, entry: _Entry, where: pb.Failure | None = None) -> None:
+    def _cancel(self, entry: _Entry, failure: pb.Failure | None = None) -> None:
         entry.guard.cancelled = True
         self._release(entry)
-        self._report(entry, pb.CANCELED, where)
+        self._report(entry, pb.CANCELED, failure)
 
     def _end(self, entry: _Entry, state: pb.ExecutionState) -> None:
         self._report(entry, state)
@@ -495,26 +502,26 @@ class TaskLoop:
 
     # ------------------------------------------------------------------------- calls into a task
 
-    def _give(self, entry: _Entry, action: Callable[[], None]) -> None:
+    def _dispatch(self, entry: _Entry, action: Callable[[], None]) -> None:
         """Call into a task's chain, deferring the call until the task is open.
 
         Mail and events are delivered even to a suspended chain, which may be waiting for them. The
         chain buffers the resulting output if necessary. Calls are also deferred while the task is
         paused after the job's final checkpoint, because it must not emit then.
         """
-        if entry.task is None or entry.state != pb.RUNNING or entry.task.holds_still:
+        if entry.task is None or entry.state != pb.RUNNING or entry.task.is_paused:
             entry.waiting.append(action)
         else:
-            self._within(entry, action)
+            self._call_in_task(entry, action)
 
-    def _give_in_order(self, entry: _Entry, action: Callable[[], None]) -> None:
+    def _dispatch_when_quiescent(self, entry: _Entry, action: Callable[[], None]) -> None:
         """Call into the chain as soon as it has output capacity and no unfinished work."""
         if entry.state == pb.RUNNING and entry.task is not None and entry.task.quiescent():
-            self._within(entry, action)
+            self._call_in_task(entry, action)
         else:
             entry.waiting.append(action)
 
-    def _within(self, entry: _Entry, action: Callable[[], None]) -> None:
+    def _call_in_task(self, entry: _Entry, action: Callable[[], None]) -> None:
         """Call `action`, and treat any exception as a failure of the task."""
         current.task = entry.info
         try:
@@ -527,7 +534,7 @@ class TaskLoop:
     def _run_mail(self, attempt_id: str, action: Callable[[], None]) -> None:
         entry = self._entries.get(attempt_id)
         if entry is not None:
-            self._give(entry, action)
+            self._dispatch(entry, action)
 
     def _on_operator_event(self, event: pb.OperatorEvent) -> None:
         for entry in list(self._entries.values()):
@@ -555,7 +562,7 @@ class TaskLoop:
                 entry.held_back.append(event)
             elif not task.restored_ended:
                 handle = partial(task.chain.handle_event, event.operator_id, event.payload)
-                self._give(entry, handle)
+                self._dispatch(entry, handle)
 
     # --------------------------------------------------------------------------------- reporting
 

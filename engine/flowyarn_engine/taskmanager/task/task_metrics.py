@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.records.batch import MAX_WATERMARK
-from flowyarn_engine.metrics.registry import OperatorMetricGroup, Rates, plain
+from flowyarn_engine.metrics.registry import OperatorMetricGroup, Rates, sanitize_metric_name
 from flowyarn_engine.operators.operator import TaskInfo
 from flowyarn_engine.rpc import control_pb2 as pb
 
@@ -72,7 +72,7 @@ class TaskMetricsReporter:
         if task is not None:
             for name, watermark in task.chain.watermarks_by_name().items():
                 if watermark != NO_TIMESTAMP:
-                    values[f"{plain(name)}.currentOutputWatermark"] = watermark
+                    values[f"{sanitize_metric_name(name)}.currentOutputWatermark"] = watermark
         counts |= {
             "numRecordsIn": io.records_in,
             "numRecordsOut": io.records_out,
@@ -82,14 +82,14 @@ class TaskMetricsReporter:
             "idleTimeMs": io.idle_ms,
             "backPressuredTimeMs": io.back_pressured_ms,
         }
-        rates = self._rates.of(counts)
+        rates = self._rates.compute(counts)
         values.update({f"{name}PerSecond": rate for name, rate in rates.items()})
         if task is not None:
             values.update(self._busy_parts(task, rates["busyTimeMs"]))
             values.update(_queue(task, rates))
             values.update(_lag(io, now_ms))
         for operator_name, group in self._groups.items():
-            for name, value in group.values(plain(operator_name)):
+            for name, value in group.values(sanitize_metric_name(operator_name)):
                 values[name] = value
         return report
 
@@ -97,7 +97,7 @@ class TaskMetricsReporter:
         """Divide the busy time into computing, waiting and engine time, by last minute's shares."""
         work = task.work
         spent = {"Computing": work.computing, "Waiting": work.waiting, "Engine": work.engine}
-        rates = self._work_rates.of(spent)
+        rates = self._work_rates.compute(spent)
         total = sum(rates.values())
         return {
             f"busy{part}TimeMsPerSecond": busy_ms * rate / total if total else 0.0
@@ -133,7 +133,7 @@ def _operator_counts(task: Task) -> dict[str, float]:
     counts: dict[str, float] = {}
     is_source = task.gate is None
     for name, (records_in, records_out) in task.chain.records_by_name().items():
-        scope = plain(name)
+        scope = sanitize_metric_name(name)
         counts[f"{scope}.numRecordsIn"] = records_out if is_source else records_in
         counts[f"{scope}.numRecordsOut"] = records_out
         is_source = False  # only the first operator of a chain can be a source

@@ -19,13 +19,13 @@ class TimerQueue:
 
     def __init__(self) -> None:
         self._heap: list[Timer] = []
-        self._known: set[Timer] = set()
+        self._registered: set[Timer] = set()
 
     def register(self, attempt_id: str, operator_id: str, when_ms: int) -> None:
         """Add a timer unless it is already registered."""
         timer = Timer(when_ms, attempt_id, operator_id)
-        if timer not in self._known:
-            self._known.add(timer)
+        if timer not in self._registered:
+            self._registered.add(timer)
             heapq.heappush(self._heap, timer)
 
     def next_ms(self) -> int | None:
@@ -37,12 +37,12 @@ class TimerQueue:
         due_timers = []
         while self._heap and self._heap[0].when_ms <= now_ms:
             timer = heapq.heappop(self._heap)
-            self._known.discard(timer)
+            self._registered.discard(timer)
             due_timers.append(timer)
         return due_timers
 
     def forget(self, attempt_id: str) -> None:
         """Drop every timer of a task that has ended."""
         self._heap = [timer for timer in self._heap if timer.attempt_id != attempt_id]
-        self._known = set(self._heap)
+        self._registered = set(self._heap)
         heapq.heapify(self._heap)

@@ -112,7 +112,9 @@ class WatermarkValve:
         if idle:
             state.aligned = False
             self._holding -= was_holding
-            return self._left(held_back=self._waits or state.watermark == self._watermark)
+            return self._on_channel_inactive(
+                held_back=self._waits or state.watermark == self._watermark
+            )
         state.aligned = self._waits or state.watermark >= self._watermark
         self._holding += self._holds(state)
         if self._idle:
@@ -130,9 +132,9 @@ class WatermarkValve:
         self._active -= not state.idle
         state.ended = True
         state.aligned = False
-        return self._left(held_back=True)
+        return self._on_channel_inactive(held_back=True)
 
-    def _left(self, held_back: bool) -> Progress:
+    def _on_channel_inactive(self, held_back: bool) -> Progress:
         """Return the update after a channel, which may have held back others, idles or ends."""
         if self._active:
             return Progress(watermark=self._advance())

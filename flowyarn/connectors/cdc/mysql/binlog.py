@@ -122,11 +122,11 @@ def read_query(event: bytes, event_type: int = QUERY) -> tuple[str, str]:
     end = at + schema_size
     statement = event[end + 1 :]
     if event_type == COMPRESSED_QUERY:
-        statement = _unpacked(statement)
+        statement = _decompress(statement)
     return event[at:end].decode(errors="replace"), statement.decode(errors="replace")
 
 
-def _unpacked(data: bytes) -> bytes:
+def _decompress(data: bytes) -> bytes:
     """Decompress MariaDB data, skipping the width byte and the size that precede it."""
     return zlib.decompress(data[1 + (data[0] & 7) :])
 
@@ -197,4 +197,4 @@ def read_rows(event: bytes, event_type: int) -> LoggedRows:
         is_whole = is_whole and not missing
     if event_type not in _COMPRESSED:
         return LoggedRows(event, at, is_whole)
-    return LoggedRows(_unpacked(event[at:]), 0, is_whole)
+    return LoggedRows(_decompress(event[at:]), 0, is_whole)

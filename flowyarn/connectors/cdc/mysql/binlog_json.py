@@ -128,8 +128,8 @@ def double_text(value: float) -> str:
 
 def _opaque(type_code: int, data: bytes) -> str:
     """Format a value of a MySQL type that JSON lacks, as created by CAST."""
-    if type_code in _OPAQUE_TEXTS:
-        return _OPAQUE_TEXTS[type_code](data)
+    if type_code in _OPAQUE_FORMATTERS:
+        return _OPAQUE_FORMATTERS[type_code](data)
     return f'"base64:type{type_code}:{base64.b64encode(data).decode()}"'
 
 
@@ -161,7 +161,7 @@ def _time(data: bytes) -> str:
     return f'"{sign}{abs(number) >> 36 & 1023:02}:{minute:02}:{second:02}.{micros:06}"'
 
 
-_OPAQUE_TEXTS: Final[dict[int, Callable[[bytes], str]]] = {
+_OPAQUE_FORMATTERS: Final[dict[int, Callable[[bytes], str]]] = {
     7: _datetime,
     10: _date,
     11: _time,

@@ -64,29 +64,30 @@ def can_read(column: LoggedColumn) -> bool:
     return column.type_code in _LAYOUTS and bool(codec_of(column.charset))
 
 
-def row_reader(columns: Sequence[LoggedColumn], wanted: Sequence[int]) -> RowReader:
+def row_reader(columns: Sequence[LoggedColumn], projection: Sequence[int]) -> RowReader:
     """Compile a row reader for a table.
 
     Args:
         columns: All columns of the table, as described by the binlog.
-        wanted: The indexes of the columns to return, in output order. Other columns are skipped.
+        projection: The indexes of the columns to return, in output order. Other columns are
+            skipped.
     """
     layouts = [_LAYOUTS[column.type_code](column) for column in columns]
-    return _Code(layouts, frozenset(wanted)).compiled(wanted)
+    return _Code(layouts, frozenset(projection)).compiled(projection)
 
 
 class _Code:
     """The code generator for a row reader."""
 
-    def __init__(self, layouts: Sequence[_Layout], wanted: frozenset[int]) -> None:
+    def __init__(self, layouts: Sequence[_Layout], projection: frozenset[int]) -> None:
         self._layouts = layouts
-        self._wanted = wanted
+        self._projection = projection
         self._names: dict[str, Any] = {"undefined": UNDEFINED}
         self._lines: list[str] = []
 
-    def compiled(self, wanted: Sequence[int]) -> RowReader:
+    def compiled(self, projection: Sequence[int]) -> RowReader:
         nulls = (len(self._layouts) + 7) // 8
-        row = "".join([f"v{index}, " for index in wanted])
+        row = "".join([f"v{index}, " for index in projection])
         self._lines = [
             "def read(data, at, end):",
             " rows = []",
@@ -130,11 +131,11 @@ class _Code:
         if not indexes:
             return []
         codes = [
-            layout.code if index in self._wanted else f"{struct.calcsize('<' + layout.code)}x"
+            layout.code if index in self._projection else f"{struct.calcsize('<' + layout.code)}x"
             for index, layout in ((index, self._layouts[index]) for index in indexes)
         ]
         reader = struct.Struct("<" + "".join(codes))
-        selected = [index for index in indexes if index in self._wanted]
+        selected = [index for index in indexes if index in self._projection]
         if not selected:
             return [f"{pad}at += {reader.size}"]
         name = f"unpack{indexes[0]}_{len(indexes)}"
@@ -153,7 +154,7 @@ class _Code:
         _, width, convert, codec = self._layouts[index]
         length = "data[at]" if width == 1 else f"int.from_bytes(data[at:at+{width}], 'little')"
         lines = [f"{pad}begin = at + {width}; at = begin + {length}"]
-        if index not in self._wanted:
+        if index not in self._projection:
             return lines
         value = "data[begin:at]"
         if codec == "utf_8":

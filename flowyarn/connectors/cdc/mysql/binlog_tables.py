@@ -19,7 +19,7 @@ VAR_STRING: Final = 253
 STRING: Final = 254
 
 _NUMBERS: Final = frozenset({1, 2, 3, FLOAT, 5, 8, 9, 246})
-_TEXTS: Final = frozenset({VARCHAR, BLOB, VAR_STRING, STRING})
+_STRING_TYPES: Final = frozenset({VARCHAR, BLOB, VAR_STRING, STRING})
 #: Maps each column type to the size of its metadata in bytes. Other types have no metadata.
 _DETAIL_BYTES: Final[Mapping[int, int]] = {
     **dict.fromkeys((FLOAT, 5, 17, 18, 19, 140, 242, 245, 249, 250, 251, BLOB, 255), 1),
@@ -64,8 +64,8 @@ class TableMap(NamedTuple):
 
 def read_table_name(definition: bytes) -> tuple[str, str]:
     """Return the database name and table name from the result of `table_definition`."""
-    schema, at = _short_text(definition, 2)
-    return schema, _short_text(definition, at)[0]
+    schema, at = _read_short_string(definition, 2)
+    return schema, _read_short_string(definition, at)[0]
 
 
 def read_table(definition: bytes, charsets: Mapping[int, str]) -> TableMap:
@@ -75,8 +75,8 @@ def read_table(definition: bytes, charsets: Mapping[int, str]) -> TableMap:
         definition: The result of `table_definition`.
         charsets: Maps the server's collation IDs to character set names.
     """
-    schema, at = _short_text(definition, 2)
-    name, at = _short_text(definition, at)
+    schema, at = _read_short_string(definition, 2)
+    name, at = _read_short_string(definition, at)
     count, at = length_encoded(definition, at)
     type_codes = definition[at : at + count]
     size, at = length_encoded(definition, at + count)
@@ -110,7 +110,7 @@ _WORDS_DEFAULT_CHARSET: Final = 10
 _WORDS_CHARSETS: Final = 11
 
 
-def _short_text(data: bytes, at: int) -> tuple[str, int]:
+def _read_short_string(data: bytes, at: int) -> tuple[str, int]:
     """Read a length-prefixed, null-terminated string and return it with its end offset."""
     end = at + 1 + data[at]
     return data[at + 1 : end].decode(), end + 1
@@ -125,26 +125,32 @@ def _optional_fields(definition: bytes, at: int) -> Iterator[tuple[int, bytes]]:
 
 
 def _described(
-    columns: Sequence[LoggedColumn], more: Mapping[int, bytes], charsets: Mapping[int, str]
+    columns: Sequence[LoggedColumn],
+    optional_fields: Mapping[int, bytes],
+    charsets: Mapping[int, str],
 ) -> Iterator[LoggedColumn]:
     """Yield the columns, completed with the optional metadata."""
-    names = _texts(more[_COLUMN_NAMES], "utf8mb4")
-    signs = int.from_bytes(more.get(_SIGNS, b""), "big")
-    sign_bit = 8 * len(more.get(_SIGNS, b""))
-    string_count = sum(column.type_code in _TEXTS for column in columns)
+    names = _read_strings(optional_fields[_COLUMN_NAMES], "utf8mb4")
+    signs = int.from_bytes(optional_fields.get(_SIGNS, b""), "big")
+    sign_bit = 8 * len(optional_fields.get(_SIGNS, b""))
+    string_count = sum(column.type_code in _STRING_TYPES for column in columns)
     enum_set_count = sum(column.type_code in (ENUM, SET) for column in columns)
-    string_collations = iter(_collations(more, _DEFAULT_CHARSET, _CHARSETS, string_count))
-    enum_set_collations = iter(
-        _collations(more, _WORDS_DEFAULT_CHARSET, _WORDS_CHARSETS, enum_set_count)
+    string_collations = iter(
+        _collations(optional_fields, _DEFAULT_CHARSET, _CHARSETS, string_count)
     )
-    words = {code: _word_lists(more.get(field, b"")) for code, field in _WORD_FIELDS.items()}
+    enum_set_collations = iter(
+        _collations(optional_fields, _WORDS_DEFAULT_CHARSET, _WORDS_CHARSETS, enum_set_count)
+    )
+    words = {
+        code: _word_lists(optional_fields.get(field, b"")) for code, field in _WORD_FIELDS.items()
+    }
     for column in columns:
         type_code = column.type_code
         column = column._replace(name=next(names))
         if type_code in _NUMBERS:
             sign_bit -= 1
             column = column._replace(is_unsigned=bool(signs >> sign_bit & 1))
-        elif type_code in _TEXTS:
+        elif type_code in _STRING_TYPES:
             column = column._replace(charset=charsets[next(string_collations)])
         elif type_code in _WORD_FIELDS:
             charset = charsets[next(enum_set_collations)]
@@ -156,15 +162,17 @@ def _described(
 _WORD_FIELDS: Final = {ENUM: _ENUM_WORDS, SET: _SET_WORDS}
 
 
-def _collations(more: Mapping[int, bytes], default: int, each: int, count: int) -> list[int]:
+def _collations(
+    optional_fields: Mapping[int, bytes], default: int, per_column: int, count: int
+) -> list[int]:
     """Return the collation ID of each string column.
 
     The binlog lists either all collations, or a default and the exceptions to it.
     """
-    numbers = _numbers(more.get(each, b""))
-    if numbers or default not in more:
+    numbers = _numbers(optional_fields.get(per_column, b""))
+    if numbers or default not in optional_fields:
         return numbers
-    first, *others = _numbers(more[default])
+    first, *others = _numbers(optional_fields[default])
     collations = [first] * count
     for index, collation in zip(others[::2], others[1::2], strict=True):
         collations[index] = collation
@@ -179,7 +187,7 @@ def _numbers(data: bytes) -> list[int]:
     return numbers
 
 
-def _texts(data: bytes, charset: str) -> Iterator[str]:
+def _read_strings(data: bytes, charset: str) -> Iterator[str]:
     at = 0
     while at < len(data):
         size, at = length_encoded(data, at)
@@ -246,7 +254,7 @@ def decoded(data: bytes, charset: str) -> str:
     return data.decode(codec_of(charset), UNDEFINED)
 
 
-def _as_it_is(error: UnicodeError) -> tuple[str, int]:
+def _decode_as_latin1(error: UnicodeError) -> tuple[str, int]:
     """Decode undefined bytes as Latin-1, as MySQL's latin1 (otherwise cp1252) does."""
     assert isinstance(error, UnicodeDecodeError)
     return error.object[error.start : error.end].decode("latin_1"), error.end
@@ -254,4 +262,4 @@ def _as_it_is(error: UnicodeError) -> tuple[str, int]:
 
 #: The name of the `bytes.decode` error handler for bytes that a codec does not define.
 UNDEFINED: Final = "flowyarn.mysql"
-codecs.register_error(UNDEFINED, _as_it_is)
+codecs.register_error(UNDEFINED, _decode_as_latin1)

@@ -32,7 +32,7 @@ _PACKET_BYTES_MAX: Final = 0xFFFFFF
 _RECEIVED_BYTES: Final = 1 << 18
 _CHECKSUM_BYTES: Final = 4
 #: The timeout for receiving events that are already in the binlog, in seconds.
-_ANSWER_MAX_S: Final = 60.0
+_RESPONSE_TIMEOUT_S: Final = 60.0
 
 
 class BinlogServerError(Exception):
@@ -79,7 +79,7 @@ class BinlogStream:
         command = struct.pack("<BIHI", _COM_BINLOG_DUMP, offset, flags, server_id)
         self._send(command + file.encode())
 
-    def begin_behind(self, server_id: int, gtids: bytes, ends: bool = False) -> None:
+    def begin_after_gtids(self, server_id: int, gtids: bytes, ends: bool = False) -> None:
         """Request all MySQL transactions that are not in a GTID set (see `GtidSet.encoded`)."""
         flags = _THROUGH_GTID | (_NON_BLOCK if ends else 0)
         command = struct.pack("<BHII", _COM_BINLOG_DUMP_GTID, flags, server_id, 0)
@@ -129,7 +129,7 @@ class BinlogStream:
             event = self.read()
             if event is not None:
                 yield event
-            elif not self.has_ended and not self.wait(_ANSWER_MAX_S):
+            elif not self.has_ended and not self.wait(_RESPONSE_TIMEOUT_S):
                 raise TimeoutError("timed out waiting for the server to send its binlog")
 
     def wait(self, timeout_s: float) -> bool:
@@ -196,7 +196,7 @@ def query_columns(
         data = packet()
         if data[0] == _END and len(data) < 9:
             break
-        block.append(_texts(data, width))
+        block.append(_split_row(data, width))
         if len(block) == rows:
             yield list(zip(*block, strict=True))
             block = []
@@ -204,7 +204,7 @@ def query_columns(
         yield list(zip(*block, strict=True))
 
 
-def _texts(data: bytes, width: int) -> list[bytes | None]:
+def _split_row(data: bytes, width: int) -> list[bytes | None]:
     """Split a result row packet into its undecoded values."""
     at = 0
     row: list[bytes | None] = []

@@ -58,7 +58,7 @@ class MySqlLog(Log):
             with server.errors():
                 self._catalog = catalog = Catalog(self._connection)
                 self._order = Order(catalog)
-                begin = _where_to_begin(server, catalog, position)
+                begin = _resolve_start_position(server, catalog, position)
                 self._reader = TransactionReader(
                     catalog.server_id,
                     catalog.is_mariadb,
@@ -72,9 +72,9 @@ class MySqlLog(Log):
         except BaseException:
             self.close()
             raise
-        self._told_position = position
+        self._reported_position = position
         self._idle_s = 0.0
-        self._heard_s = time.monotonic()
+        self._last_received_s = time.monotonic()
 
     def fetch(self) -> LogBlock | None:
         stream = self._stream
@@ -87,46 +87,46 @@ class MySqlLog(Log):
                     self._reader.take(event, changes)
                     if len(changes) >= BLOCK_CHANGES:
                         break
-                elif changes or not self._hear(stream):
+                elif changes or not self._receive(stream):
                     break
         except BinlogServerError as server_error:
-            raise self._refused(server_error) from server_error
+            raise self._translate_error(server_error) from server_error
         except OSError as error:
             raise InputError(f"lost the connection to {self._server.address}: {error}") from error
         position = self._reader.position
-        if not changes and not self._is_time_to_tell(position):
+        if not changes and not self._should_report(position):
             return None
-        self._told_position = position
+        self._reported_position = position
         return LogBlock(changes, position)
 
-    def _hear(self, stream: BinlogStream) -> bool:
+    def _receive(self, stream: BinlogStream) -> bool:
         """Receive more data, and return False if none arrives."""
         now_s = time.monotonic()
         if stream.wait(_WAIT_S):
-            self._heard_s = now_s
+            self._last_received_s = now_s
             return True
-        if now_s > self._heard_s + _SILENT_MAX_S:
+        if now_s > self._last_received_s + _SILENT_MAX_S:
             raise TimeoutError(f"no data received for {_SILENT_MAX_S} s")
         return False
 
-    def _is_time_to_tell(self, position: Position) -> bool:
+    def _should_report(self, position: Position) -> bool:
         """Return whether to report a position without changes, to keep checkpoints current."""
         now_s = time.monotonic()
-        if position == self._told_position or now_s < self._idle_s + _IDLE_INTERVAL_S:
+        if position == self._reported_position or now_s < self._idle_s + _IDLE_INTERVAL_S:
             return False
         self._idle_s = now_s
         return True
 
-    def _refused(self, said: BinlogServerError) -> Exception:
-        if said.number != _CANNOT_SEND or "same server" in str(said):
+    def _translate_error(self, error: BinlogServerError) -> Exception:
+        if error.number != _CANNOT_SEND or "same server" in str(error):
             return InputError(
-                f"{self._server.address} terminated the binlog stream: {said}",
+                f"{self._server.address} terminated the binlog stream: {error}",
                 hint="'server-id' must be a number or range that no other server or replication "
                 "client uses"
-                if "same server" in str(said)
+                if "same server" in str(error)
                 else None,
             )
-        return _lost(self._server, self._reader.position, str(said))
+        return _lost(self._server, self._reader.position, str(error))
 
     def ranks(self, table: Table, bounds: Sequence[Key], keys: Sequence[Key]) -> list[int]:
         with self._server.errors():
@@ -138,7 +138,7 @@ class MySqlLog(Log):
         self._connection._force_close()
 
 
-def _where_to_begin(server: Server, catalog: Catalog, position: Position) -> Position:
+def _resolve_start_position(server: Server, catalog: Catalog, position: Position) -> Position:
     """Return the position to resume from on this server, which may be a different server.
 
     Raises:

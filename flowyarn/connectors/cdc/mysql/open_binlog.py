@@ -47,5 +47,5 @@ def open_stream(
         )
         stream.begin(server.replica_id(), "", 4, ends)
     else:
-        stream.begin_behind(server.replica_id(), GtidSet(position.gtids).encoded(), ends)
+        stream.begin_after_gtids(server.replica_id(), GtidSet(position.gtids).encoded(), ends)
     return stream

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any, Final
 
-from flowyarn.connectors.cdc.database import Key, Table, ranks_here
+from flowyarn.connectors.cdc.database import Key, Table, local_ranks
 from flowyarn.connectors.cdc.mysql.catalog import Catalog, quoted
 from flowyarn.connectors.cdc.mysql.server import query
 
@@ -43,10 +43,10 @@ class Order:
             collations = [collations_by_column[table.columns[position]] for position in table.key]
             self._collations[table.path] = collations
         if not any(collations):
-            return ranks_here(bounds, keys)
-        return self._ask(collations, bounds, keys)
+            return local_ranks(bounds, keys)
+        return self._rank_on_server(collations, bounds, keys)
 
-    def _ask(
+    def _rank_on_server(
         self,
         collations: Sequence[tuple[str, str] | None],
         bounds: Sequence[Key],

@@ -13,7 +13,7 @@ from flowyarn.connectors.cdc.mysql.order import KEY_TYPES
 from flowyarn.connectors.cdc.mysql.server import Server, query
 from flowyarn.connectors.cdc.mysql.snapshots import log_end
 from flowyarn.connectors.cdc.mysql.transactions import Position, TransactionReader
-from flowyarn.connectors.cdc.mysql.values import OF_TEXTS
+from flowyarn.connectors.cdc.mysql.values import TEXT_DECODERS
 from flowyarn.connectors.cdc.selection import Selection
 from flowyarn.errors import ConfigurationError
 
@@ -92,7 +92,7 @@ class Preparation:
         key = self._key(catalog, schema, name)
         names = (*selected, *[column_name for column_name in key if column_name not in selected])
         for column_name in names:
-            _see_that_it_can_be_read(path, columns[column_name])
+            _check_column_supported(path, columns[column_name])
         for column_name in key:
             if columns[column_name].data_type not in KEY_TYPES:
                 raise ConfigurationError(
@@ -202,9 +202,9 @@ class Preparation:
 _BEGINS: Final = (binlog.GTID, binlog.ANONYMOUS_GTID, binlog.MARIADB_GTID)
 
 
-def _see_that_it_can_be_read(path: str, column: Column) -> None:
-    if column.data_type not in OF_TEXTS or not binlog_tables.codec_of(column.charset):
-        unsupported = column.data_type if column.data_type not in OF_TEXTS else column.charset
+def _check_column_supported(path: str, column: Column) -> None:
+    if column.data_type not in TEXT_DECODERS or not binlog_tables.codec_of(column.charset):
+        unsupported = column.data_type if column.data_type not in TEXT_DECODERS else column.charset
         raise ConfigurationError(
             f"cannot read column {column.name!r} of table {path}: {unsupported} is not supported",
             hint="declare the table without that column",

@@ -27,7 +27,9 @@ _SESSION: Final = (
 )
 #: Non-retryable error codes: access denied (1044, 1045, 1142, 1143, 1227, 1698), unknown database
 #: (1049) or table (1146), and unsupported authentication method (1251, 2059).
-_LASTING: Final = frozenset({1044, 1045, 1049, 1142, 1143, 1146, 1227, 1251, 1698, 2059})
+_NON_RETRYABLE_ERRORS: Final = frozenset(
+    {1044, 1045, 1049, 1142, 1143, 1146, 1227, 1251, 1698, 2059}
+)
 _TLS_ERROR: Final = 2026
 
 #: Whether connections are encrypted: if the server supports it, always, or never.
@@ -74,7 +76,9 @@ class Server:
         import pymysql
 
         def is_transient(error: Exception) -> bool:
-            return not isinstance(error, RuntimeError) and error.args[0] not in _LASTING
+            return (
+                not isinstance(error, RuntimeError) and error.args[0] not in _NON_RETRYABLE_ERRORS
+            )
 
         outage = OutageLog(logger)
         try:
@@ -151,7 +155,7 @@ class Server:
         number = (
             error.number if isinstance(error, BinlogServerError) else next(iter(error.args), None)
         )
-        if number not in _LASTING:
+        if number not in _NON_RETRYABLE_ERRORS:
             return InputError(message)
         return ConfigurationError(
             message,

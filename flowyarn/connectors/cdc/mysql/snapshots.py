@@ -31,12 +31,12 @@ from flowyarn.connectors.cdc.mysql.transactions import Position, TransactionRead
 #: the server cannot report which commits are visible.
 _COMMIT_MAX_S: Final = 2.0
 #: The maximum number of cached positions.
-_NOTES_MAX: Final = 100
+_CACHE_ENTRIES_MAX: Final = 100
 #: The maximum number of keys per query.
 _KEYS_MAX: Final = 1000
 
 
-class _Note(NamedTuple):
+class _CacheEntry(NamedTuple):
     time_s: float
     position: Position
 
@@ -49,16 +49,16 @@ class BinlogOffsetCache:
     """
 
     def __init__(self) -> None:
-        self._notes: deque[_Note] = deque(maxlen=_NOTES_MAX)
+        self._entries: deque[_CacheEntry] = deque(maxlen=_CACHE_ENTRIES_MAX)
 
     def add(self, position: Position) -> None:
         """Record the current end of the binlog."""
-        self._notes.append(_Note(time.monotonic(), position))
+        self._entries.append(_CacheEntry(time.monotonic(), position))
 
     def visible(self, catalog: Catalog) -> Position:
         """Return the latest position before which a new snapshot sees all commits. May block."""
         server = catalog.server_id
-        entries = [entry for entry in self._notes if entry.position.server == server]
+        entries = [entry for entry in self._entries if entry.position.server == server]
         if catalog.has_gtids:
             executed = catalog.executed()
             executed_gtids = GtidSet(executed)
@@ -66,10 +66,10 @@ class BinlogOffsetCache:
                 if GtidSet(entry.position.gtids) <= executed_gtids:
                     return entry.position
             return Position(server, "", 0, executed)
-        commit_s = _COMMIT_MAX_S + _waits_for_replicas_s(catalog)
+        commit_s = _COMMIT_MAX_S + _replica_timeout_s(catalog)
         if not entries or time.monotonic() - entries[0].time_s < commit_s:
             self.add(Position(server, *catalog.log_end(), ""))
-            entries.append(self._notes[-1])
+            entries.append(self._entries[-1])
             time.sleep(max(0.0, entries[0].time_s + commit_s - time.monotonic()))
         now_s = time.monotonic()
         return next(
@@ -78,10 +78,10 @@ class BinlogOffsetCache:
 
 
 #: Returns this process's offset cache for a server.
-known_places = cache(lambda server: BinlogOffsetCache())
+offset_cache_for = cache(lambda server: BinlogOffsetCache())
 
 
-def _waits_for_replicas_s(catalog: Catalog) -> float:
+def _replica_timeout_s(catalog: Catalog) -> float:
     """Return the maximum time that a logged commit waits for replicas, in seconds."""
     settings = dict(query(catalog.connection, "SHOW VARIABLES LIKE 'rpl_semi_sync_%'"))
     for name in ("source", "master"):
@@ -153,7 +153,7 @@ def open_snapshot(
     if catalog.is_mariadb:
         file, offset = _begin_exact(catalog)
         return SnapshotMarker(BinlogOffset(catalog.server_id, file_number(file), offset))
-    cached_offsets = known_places(server)
+    cached_offsets = offset_cache_for(server)
     begin = cached_offsets.visible(catalog)
     query(connection, "START TRANSACTION WITH CONSISTENT SNAPSHOT")
     end = catalog.log_end()

@@ -136,7 +136,7 @@ class MySqlCdc(CdcTable):
             local_time = LocalTime(zone)
         except (KeyError, ValueError) as error:
             raise SqlError(f"{_TIME_ZONE}: unknown time zone {zone!r}") from error
-        adjustments: Adjustments = {"TIMESTAMP": local_time, "ARRAY": words}
+        adjustments: Adjustments = {"TIMESTAMP": local_time, "ARRAY": set_members}
         return {
             field.name: adjustments[field.data_type.name]
             for field in table.schema.physical_fields
@@ -164,6 +164,6 @@ class LocalTime:
         return value.astimezone(ZoneInfo(self.zone)).replace(tzinfo=None)
 
 
-def words(value: Any) -> Any:
+def set_members(value: Any) -> Any:
     """Split a SET value into a list of its members."""
     return list(filter(None, value.split(","))) if isinstance(value, str) else value

@@ -8,7 +8,7 @@ from typing import Any, Final
 from flowyarn.connectors.cdc.database import Table, Values
 from flowyarn.connectors.cdc.mysql.catalog import Catalog, Column, quoted
 from flowyarn.connectors.cdc.mysql.connection import query_columns, with_values
-from flowyarn.connectors.cdc.mysql.values import OF_TEXTS
+from flowyarn.connectors.cdc.mysql.values import TEXT_DECODERS
 from flowyarn.errors import InputLostError
 
 #: The default number of rows per fetch.
@@ -43,7 +43,7 @@ def select_rows(
             hint="remove the column from the table declaration, and restart the job",
         )
     columns = [columns_by_name[name] for name in table.columns]
-    converters = [OF_TEXTS[column.data_type] for column in columns]
+    converters = [TEXT_DECODERS[column.data_type] for column in columns]
     sql = (
         f"SELECT {', '.join(map(_expression, columns))} "
         f"FROM {quoted(table.schema)}.{quoted(table.name)} WHERE {condition}"

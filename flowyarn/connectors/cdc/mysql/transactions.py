@@ -16,7 +16,9 @@ from flowyarn.connectors.cdc.mysql.catalog import BinlogOffset, Column, file_num
 from flowyarn.connectors.cdc.mysql.gtids import GtidSet, MariaDbGtids
 from flowyarn.errors import InputLostError
 
-_COPY_AGAIN: Final = "start the job without its checkpoints to take a new snapshot of the tables"
+_RESNAPSHOT_HINT: Final = (
+    "start the job without its checkpoints to take a new snapshot of the tables"
+)
 #: Matches statements that change rows or remove a table without logging row events.
 _STATEMENT: Final = re.compile(
     r"(?:\s|/\*.*?\*/)*(truncate|insert|update|delete|replace|load"
@@ -39,14 +41,14 @@ class Position(NamedTuple):
         offset: The byte offset in the file.
         gtids: The GTIDs of all earlier transactions, or "" if unknown. They allow reading to resume
             on another server.
-        told: The number of the transaction's changes that were already emitted.
+        emitted_count: The number of the transaction's changes that were already emitted.
     """
 
     server: str
     file: str
     offset: int
     gtids: str
-    told: int = 0
+    emitted_count: int = 0
 
     @property
     def place(self) -> BinlogOffset:
@@ -103,7 +105,7 @@ class TransactionReader:
         self._gtid: tuple[Any, ...] | None = None
         self._is_open = False
         self._count = 0
-        self._skipped = position.told
+        self._skipped = position.emitted_count
         #: Table ID in the current file -> the table's reader, or None if the table is not captured.
         self._readers: dict[bytes, _TableReader | None] = {}
         self._definitions: dict[bytes, _TableReader | None] = {}
@@ -128,7 +130,9 @@ class TransactionReader:
         if header.event_type == binlog.ROTATE:
             self._file, offset = binlog.read_rotate(event)
             if not self._is_open and not self._begins_by_gtids:
-                self._position = self._position._replace(file=self._file, offset=offset, told=0)
+                self._position = self._position._replace(
+                    file=self._file, offset=offset, emitted_count=0
+                )
             self._readers.clear()
         elif header.event_type == binlog.TRANSACTION_PAYLOAD:
             for inner in binlog.unpack_transaction(event):
@@ -153,7 +157,7 @@ class TransactionReader:
         elif event_type == binlog.XA_PREPARE:
             self._end(header)
         elif event_type == binlog.PARTIAL_UPDATE_ROWS:
-            self._refuse_partial(event)
+            self._reject_partial_update(event)
         elif event_type == binlog.TAGGED_GTID:
             raise InputLostError("the binlog contains tagged GTIDs, which are not supported")
         elif self._commit is None and not self._begins_by_gtids:
@@ -161,7 +165,7 @@ class TransactionReader:
                 self._gtids = self._gtids or GtidSet.decoded(event[binlog.HEADER_BYTES :])
             # The event may be the last one of the log.
             if header.end > self._position.offset:
-                self._position = self._position._replace(offset=header.end, told=0)
+                self._position = self._position._replace(offset=header.end, emitted_count=0)
 
     # ---------------------------------------------------------------------------- transactions
 
@@ -173,11 +177,11 @@ class TransactionReader:
             self._gtid = gtid[:3]
             self._is_open = not gtid.is_statement
             self._is_prepared = gtid.is_prepared
-        self._note_begin(header)
+        self._start_transaction(header)
 
     _is_prepared = False
 
-    def _note_begin(self, header: binlog.Header) -> None:
+    def _start_transaction(self, header: binlog.Header) -> None:
         """Start a new transaction at the event with this header."""
         offset = header.end - header.size
         separator = ":" if isinstance(self._gtids, GtidSet) else "-"
@@ -200,7 +204,7 @@ class TransactionReader:
             self._gtids_changed = True
         # The end offset of an event at 4 GB overflows 32 bits. A new file follows such an event.
         if header.end > self._position.offset:
-            self._position = self._position._replace(offset=header.end, told=0)
+            self._position = self._position._replace(offset=header.end, emitted_count=0)
         self._commit = self._gtid = None
         self._is_open = self._is_prepared = False
         self._skipped = 0
@@ -208,7 +212,7 @@ class TransactionReader:
     def _take_statement(self, schema: str, statement: str, header: binlog.Header) -> None:
         word = statement[:8].upper()
         if self._commit is None:
-            self._note_begin(header)
+            self._start_transaction(header)
         if word == "BEGIN" or word == "XA START":
             self._is_open = True
             self._is_prepared = word == "XA START"
@@ -266,7 +270,7 @@ class TransactionReader:
                 raise InputLostError(
                     f"table {table.path} was altered, and the binlog does not describe its "
                     "earlier columns",
-                    hint=f"SET GLOBAL binlog_row_metadata = 'FULL'; then {_COPY_AGAIN}",
+                    hint=f"SET GLOBAL binlog_row_metadata = 'FULL'; then {_RESNAPSHOT_HINT}",
                 )
             columns = tuple([column for column in described if column is not None])
         return _TableReader(table, columns)
@@ -282,13 +286,13 @@ class TransactionReader:
                 f"table {path} was modified by an XA transaction",
                 detail="the binlog contains its rows before the commit, even if it is never "
                 "committed",
-                hint=_COPY_AGAIN,
+                hint=_RESNAPSHOT_HINT,
             )
         rows = binlog.read_rows(event, event_type)
         if not rows.is_whole:
             raise InputLostError(
                 f"the binlog does not contain all columns of table {path}",
-                hint=f"SET GLOBAL binlog_row_image = 'FULL'; then {_COPY_AGAIN}",
+                hint=f"SET GLOBAL binlog_row_image = 'FULL'; then {_RESNAPSHOT_HINT}",
             )
         event_changes = reader.changes(rows, event_type, self._commit)
         self._count += len(event_changes)
@@ -296,14 +300,14 @@ class TransactionReader:
             return
         skipped_here = max(0, self._skipped - self._count + len(event_changes))
         changes += event_changes[skipped_here:] if skipped_here else event_changes
-        self._position = self._position._replace(told=self._count)
+        self._position = self._position._replace(emitted_count=self._count)
 
-    def _refuse_partial(self, event: bytes) -> None:
+    def _reject_partial_update(self, event: bytes) -> None:
         reader = self._readers[binlog.table_number(event)]
         if reader is not None:
             raise InputLostError(
                 f"the binlog contains partial JSON updates for table {reader.table.path}",
-                hint=f"SET GLOBAL binlog_row_value_options = ''; then {_COPY_AGAIN}",
+                hint=f"SET GLOBAL binlog_row_value_options = ''; then {_RESNAPSHOT_HINT}",
             )
 
 
@@ -311,9 +315,11 @@ def _hint(word: str) -> str:
     """Return the error hint for a statement that logs no row events."""
     if word in _EMPTYING:
         keep = "set 'debezium.skipped.operations' = 't' to keep the rows that were already read"
-        return f"{_COPY_AGAIN}; or {keep}"
+        return f"{_RESNAPSHOT_HINT}; or {keep}"
     return (
-        _COPY_AGAIN if word == "ALTER" else f"SET GLOBAL binlog_format = 'ROW'; then {_COPY_AGAIN}"
+        _RESNAPSHOT_HINT
+        if word == "ALTER"
+        else f"SET GLOBAL binlog_format = 'ROW'; then {_RESNAPSHOT_HINT}"
     )
 
 

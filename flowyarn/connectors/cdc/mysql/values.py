@@ -184,7 +184,7 @@ def _time(data: bytes) -> datetime.time:
 
 
 #: Type in `information_schema.columns.data_type` -> the function that reads a value from text.
-OF_TEXTS: Final[dict[str, Callable[[bytes], Any]]] = {
+TEXT_DECODERS: Final[dict[str, Callable[[bytes], Any]]] = {
     **dict.fromkeys(("tinyint", "smallint", "mediumint", "int", "bigint", "year"), int),
     **dict.fromkeys(("char", "varchar", "enum", "set", "json"), _text),
     **dict.fromkeys(("tinytext", "text", "mediumtext", "longtext"), _text),

@@ -25,7 +25,7 @@ from flowyarn.connectors.cdc.database import (
     Table,
 )
 from flowyarn.connectors.cdc.postgres.log import Position, PostgresLog
-from flowyarn.connectors.cdc.postgres.order import named, quoted
+from flowyarn.connectors.cdc.postgres.order import qualified_name, quoted
 from flowyarn.connectors.cdc.postgres.preparation import Preparation
 from flowyarn.connectors.cdc.postgres.server import Server
 from flowyarn.connectors.cdc.postgres.slot import ON_REQUEST, Slot
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from psycopg import Connection
 
 #: The time budget of one call to `cut`, in seconds.
-_CUT_S: Final = 1.0
+_SPLIT_BUDGET_S: Final = 1.0
 #: The maximum number of chunks per table if no chunk size is configured. Each chunk needs a
 #: snapshot marker until the WAL reader has passed it.
 _CHUNKS_MAX: Final = 1000
@@ -109,13 +109,13 @@ class PostgresDatabase(Database):
     def cut(self, table: Table, low: Key | None) -> tuple[Sequence[Key], bool]:
         key = _key(table)
         bounds: list[Key] = []
-        end_s = time.monotonic() + _CUT_S
+        end_s = time.monotonic() + _SPLIT_BUDGET_S
         with self.server.session() as connection:
             rows = self.chunk_rows or _chunk_rows(connection, table)
             while time.monotonic() < end_s:
                 where, values = _between(table, low, None)
                 bound = connection.execute(
-                    f"SELECT {key} FROM ONLY {named(table)} WHERE {where} "
+                    f"SELECT {key} FROM ONLY {qualified_name(table)} WHERE {where} "
                     f"ORDER BY {key} OFFSET {rows - 1} LIMIT 1",
                     values,
                 ).fetchone()
@@ -132,10 +132,10 @@ class PostgresDatabase(Database):
         where, values = _between(table, low, high)
         with self.server.session() as connection:
             connection.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
-            marker = SnapshotMarker(_seen(connection))
+            marker = SnapshotMarker(_current_snapshot(connection))
             with connection.cursor("chunk") as cursor:
                 cursor.execute(
-                    f"SELECT {columns} FROM ONLY {named(table)} WHERE {where} "
+                    f"SELECT {columns} FROM ONLY {qualified_name(table)} WHERE {where} "
                     f"ORDER BY {_key(table)}",
                     values,
                 )
@@ -165,7 +165,7 @@ class PostgresDatabase(Database):
         return bool(position.lsn >= mark.seen.lsn)
 
 
-def _seen(connection: Connection[Any]) -> TransactionSnapshot:
+def _current_snapshot(connection: Connection[Any]) -> TransactionSnapshot:
     """Return the snapshot of the open transaction."""
     row = connection.execute("SELECT txid_current_snapshot()::text").fetchone()
     assert row is not None

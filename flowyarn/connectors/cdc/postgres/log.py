@@ -42,7 +42,7 @@ _IDLE_INTERVAL_S: Final = 1.0
 _PUBLICATION_INTERVAL_S: Final = 30.0
 #: The maximum wait for a dead reader's slot to become free, in seconds. The server disconnects an
 #: unresponsive client after a minute.
-TAKEN_MAX_S: Final = 90.0
+SLOT_BUSY_TIMEOUT_S: Final = 90.0
 #: The maximum number of messages per `fetch`, including those of tables that are not captured.
 _MESSAGES_MAX: Final = 10_000
 
@@ -54,16 +54,16 @@ class Position(NamedTuple):
         system: The server's system identifier.
         lsn: The LSN after the last completely read transaction.
         transaction: The commit LSN of a partially read transaction, or 0.
-        told: The number of that transaction's changes that were already read.
+        emitted_count: The number of that transaction's changes that were already read.
     """
 
     system: str
     lsn: int
     transaction: int = 0
-    told: int = 0
+    emitted_count: int = 0
 
 
-def as_text(lsn: int) -> str:
+def format_lsn(lsn: int) -> str:
     """Format an LSN in PostgreSQL's notation."""
     return f"{lsn >> 32:X}/{lsn & 0xFFFFFFFF:X}"
 
@@ -93,7 +93,7 @@ class PostgresLog(Log):
         self._position = position
         self._ignores_truncate = ignores_truncate
         self._stream: ReplicationStream | None = None
-        self._taken_until_s = time.monotonic() + TAKEN_MAX_S
+        self._slot_busy_deadline_s = time.monotonic() + SLOT_BUSY_TIMEOUT_S
         self._outage = OutageLog(logger)
         self._relations: dict[int, _Relation | None] = {}
         self._order: Order | None = None
@@ -103,7 +103,7 @@ class PostgresLog(Log):
         #: The number of changes of the first transaction that were emitted before the restore.
         self._skipped = 0
         self._status_s = self._idle_s = 0.0
-        self._told_position = position
+        self._emitted_position = position
         #: The publication's tables at the last check.
         self._published: dict[tuple[str, str], Published] = {}
         self._publication_s = 0.0
@@ -135,13 +135,13 @@ class PostgresLog(Log):
         if self._commit is None and stream.reached > self._position.lsn:
             self._position = Position(self._position.system, stream.reached)
         if not changes:
-            self._see_that_tables_are_published()
-            if not self._is_time_to_tell():
+            self._check_tables_published()
+            if not self._should_emit_position():
                 return None
-        self._told_position = self._position
+        self._emitted_position = self._position
         return LogBlock(changes, self._position)
 
-    def _see_that_tables_are_published(self) -> None:
+    def _check_tables_published(self) -> None:
         """Periodically check that the captured tables are still published.
 
         The WAL does not report a renamed or dropped table. Its changes simply stop.
@@ -182,10 +182,10 @@ class PostgresLog(Log):
             )
         self._published = published_tables
 
-    def _is_time_to_tell(self) -> bool:
+    def _should_emit_position(self) -> bool:
         """Return whether to emit a position without changes, so that the server can free WAL."""
         now_s = time.monotonic()
-        if self._position == self._told_position or now_s < self._idle_s + _IDLE_INTERVAL_S:
+        if self._position == self._emitted_position or now_s < self._idle_s + _IDLE_INTERVAL_S:
             return False
         self._idle_s = now_s
         return True
@@ -199,7 +199,7 @@ class PostgresLog(Log):
             lsn, time_ms, xid = pgoutput.read_begin(message)
             self._commit = Commit(xid, time_ms, {"lsn": lsn, "txId": xid})
             self._count = 0
-            self._skipped = self._position.told if lsn == self._position.transaction else 0
+            self._skipped = self._position.emitted_count if lsn == self._position.transaction else 0
             self._position = self._position._replace(transaction=lsn)
         elif first == pgoutput.COMMIT:
             self._position = Position(self._position.system, pgoutput.read_commit(message))
@@ -209,7 +209,7 @@ class PostgresLog(Log):
             table = self._tables.get((relation.schema, relation.name))
             self._relations[relation.oid] = None if table is None else _Relation(relation, table)
         elif first == pgoutput.TRUNCATE and not self._ignores_truncate:
-            self._refuse_truncate(pgoutput.read_truncated(message))
+            self._reject_truncate(pgoutput.read_truncated(message))
 
     def _take_change(self, message: bytes, changes: list[Change]) -> None:
         self._count += 1
@@ -221,9 +221,9 @@ class PostgresLog(Log):
         if relation is not None:
             before, after = relation.values(change)
             changes.append(Change(relation.table, before, after, self._commit))
-        self._position = self._position._replace(told=self._count)
+        self._position = self._position._replace(emitted_count=self._count)
 
-    def _refuse_truncate(self, oids: Sequence[int]) -> None:
+    def _reject_truncate(self, oids: Sequence[int]) -> None:
         tables = [relation.table.path for oid in oids if (relation := self._relations.get(oid))]
         if tables:
             raise InputLostError(
@@ -238,7 +238,7 @@ class PostgresLog(Log):
 
     def _open(self) -> ReplicationStream | None:
         """Start streaming from the slot. Return None if another reader is using it."""
-        self._see_that_nothing_is_lost()
+        self._check_no_changes_lost()
         stream = ReplicationStream(self._server.conninfo)
         system = stream.system_identifier()
         if system != self._position.system:
@@ -259,7 +259,7 @@ class PostgresLog(Log):
                 f"cannot read replication slot {self._slot.name}: {start_error}",
                 detail=f"database: {self._server.address}",
             )
-        if time.monotonic() > self._taken_until_s:
+        if time.monotonic() > self._slot_busy_deadline_s:
             raise InputError(
                 f"replication slot {self._slot.name} is in use by another client: {start_error}",
                 hint="use a different 'slot.name' for each job",
@@ -269,7 +269,7 @@ class PostgresLog(Log):
         time.sleep(_WAIT_S)
         return None
 
-    def _see_that_nothing_is_lost(self) -> None:
+    def _check_no_changes_lost(self) -> None:
         """Check that the slot still retains all changes after the current position.
 
         If the slot has advanced past the requested LSN, the server silently starts at the slot's
@@ -284,7 +284,7 @@ class PostgresLog(Log):
                 "FROM pg_replication_slots s WHERE slot_name = %s",
                 (self._slot.name,),
             ).fetchone()
-        loss_message = f"changes since {as_text(self._position.lsn)} are lost"
+        loss_message = f"changes since {format_lsn(self._position.lsn)} are lost"
         hint = "start the job without its checkpoints to take a new snapshot of the tables"
         if row is None:
             raise InputLostError(
@@ -304,7 +304,7 @@ class PostgresLog(Log):
         if confirmed is not None and int(confirmed) > self._position.lsn:
             raise InputLostError(
                 f"{loss_message}: the replication slot {self._slot.name} has advanced to "
-                f"{as_text(int(confirmed))}",
+                f"{format_lsn(int(confirmed))}",
                 detail="the slot was read by another job, or by this job up to a later checkpoint",
                 hint=hint,
             )

@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.connectors.cdc.database import Key, Table, ranks_here
+from flowyarn.connectors.cdc.database import Key, Table, local_ranks
 from flowyarn.connectors.cdc.postgres.server import Server
 
 if TYPE_CHECKING:
     from psycopg import Connection
 
 #: Types that sort the same way in Python and on the server.
-_SAME_HERE: Final = (
+_LOCALLY_SORTABLE_TYPES: Final = (
     "smallint",
     "integer",
     "bigint",
@@ -42,12 +42,12 @@ class _Column:
 
     Attributes:
         collation: The collation's SQL name, or "" for the database default or no collation.
-        same_here: Whether the values sort the same way in Python and on the server.
+        sorts_locally: Whether the values sort the same way in Python and on the server.
     """
 
     type_name: str
     collation: str
-    same_here: bool
+    sorts_locally: bool
 
 
 def quoted(name: str) -> str:
@@ -55,7 +55,7 @@ def quoted(name: str) -> str:
     return '"{}"'.format(name.replace('"', '""').replace("%", "%%"))
 
 
-def named(table: Table) -> str:
+def qualified_name(table: Table) -> str:
     """Return the quoted, schema-qualified name of a table."""
     return f"{quoted(table.schema)}.{quoted(table.name)}"
 
@@ -73,9 +73,9 @@ class Order:
         columns = self._columns.get(table.path)
         if columns is None:
             columns = self._columns[table.path] = self._key_columns(table)
-        if all(column.same_here for column in columns):
-            return ranks_here(bounds, keys)
-        return self._ask(columns, bounds, keys)
+        if all(column.sorts_locally for column in columns):
+            return local_ranks(bounds, keys)
+        return self._query_ranks(columns, bounds, keys)
 
     def _key_columns(self, table: Table) -> list[_Column]:
         rows = self._connected().execute(_TYPES_SQL, (table.schema, table.name)).fetchall()
@@ -83,14 +83,14 @@ class Order:
             name: _Column(
                 type_name,
                 collation or "",
-                type_name in _SAME_HERE
+                type_name in _LOCALLY_SORTABLE_TYPES
                 or (type_name in ("text", "character varying") and bool(is_c)),
             )
             for name, type_name, collation, is_c in rows
         }
         return [columns[table.columns[position]] for position in table.key]
 
-    def _ask(
+    def _query_ranks(
         self, columns: Sequence[_Column], bounds: Sequence[Key], keys: Sequence[Key]
     ) -> list[int]:
         """Sort the bounds and keys on the server, and count the bounds before each key."""

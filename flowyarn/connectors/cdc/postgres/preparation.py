@@ -9,8 +9,8 @@ from threading import Event
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.connectors.cdc.database import Start, Startup, StartupMode, Table
-from flowyarn.connectors.cdc.postgres.log import TAKEN_MAX_S, Position
-from flowyarn.connectors.cdc.postgres.order import named, quoted
+from flowyarn.connectors.cdc.postgres.log import SLOT_BUSY_TIMEOUT_S, Position
+from flowyarn.connectors.cdc.postgres.order import qualified_name, quoted
 from flowyarn.connectors.cdc.postgres.publication import published
 from flowyarn.connectors.cdc.postgres.replication import ReplicationStream
 from flowyarn.connectors.cdc.postgres.server import Server
@@ -68,7 +68,7 @@ _OPEN_TRANSACTION_S: Final = 10.0
 _PAUSE_S: Final = 0.1
 
 
-class _Found(NamedTuple):
+class _CatalogTable(NamedTuple):
     """A table in the server's catalog."""
 
     schema: str
@@ -138,10 +138,10 @@ class Preparation:
 
     # ---------------------------------------------------------------------------------- tables
 
-    def _find(self, connection: Connection[Any]) -> list[_Found]:
+    def _find(self, connection: Connection[Any]) -> list[_CatalogTable]:
         all_tables = {
             (table.schema, table.name): table
-            for table in map(_Found._make, connection.execute(_TABLES_SQL))
+            for table in map(_CatalogTable._make, connection.execute(_TABLES_SQL))
         }
         selected_tables = [
             all_tables[names] for names in self._selection.choose(all_tables, self._server.address)
@@ -173,34 +173,36 @@ class Preparation:
                 )
         return selected_tables
 
-    def _table(self, connection: Connection[Any], found: _Found) -> Table:
-        types = dict(connection.execute(_COLUMNS_SQL, (found.oid,)).fetchall())
+    def _table(self, connection: Connection[Any], catalog_table: _CatalogTable) -> Table:
+        types = dict(connection.execute(_COLUMNS_SQL, (catalog_table.oid,)).fetchall())
         selected_columns = list(
             types if self._selection.columns is None else self._selection.columns
         )
         missing = [name for name in selected_columns if name not in types]
         if missing:
             raise ConfigurationError(
-                f"table {found.path} has no replicated column {missing[0]!r}",
+                f"table {catalog_table.path} has no replicated column {missing[0]!r}",
                 detail=f"available columns: {', '.join(types)}; generated columns are not "
                 "replicated",
             )
-        key = self._key(connection, found, types)
+        key = self._key(connection, catalog_table, types)
         if "real" in [types[name] for name in key]:
             raise ConfigurationError(
-                f"cannot split table {found.path} into chunks: a key column has type real",
+                f"cannot split table {catalog_table.path} into chunks: a key column has type real",
                 hint="set 'scan.incremental.snapshot.chunk.key-column' to another unique column",
             )
         columns = (*selected_columns, *[name for name in key if name not in selected_columns])
-        return Table(found.schema, found.name, columns, tuple(map(columns.index, key)))
+        return Table(
+            catalog_table.schema, catalog_table.name, columns, tuple(map(columns.index, key))
+        )
 
     def _key(
-        self, connection: Connection[Any], found: _Found, logged: Collection[str]
+        self, connection: Connection[Any], catalog_table: _CatalogTable, logged: Collection[str]
     ) -> list[str]:
         """Return the columns that uniquely identify a row."""
         keys = [
             columns
-            for columns, has_values in connection.execute(_KEYS_SQL, (found.oid,))
+            for columns, has_values in connection.execute(_KEYS_SQL, (catalog_table.oid,))
             if has_values and all(name in logged for name in columns)
         ]
         key_column = self._selection.key
@@ -212,7 +214,7 @@ class Preparation:
             "no primary key" if key_column is None else f"no unique index on {key_column!r} alone"
         )
         raise ConfigurationError(
-            f"table {found.path} has {reason}, so its rows cannot be uniquely identified",
+            f"table {catalog_table.path} has {reason}, so its rows cannot be uniquely identified",
             hint="a unique index on NOT NULL columns is sufficient",
         )
 
@@ -326,7 +328,7 @@ class Preparation:
                 f"replication slot {name} belongs to another database",
                 hint="choose another 'slot.name'",
             )
-        end_s = time.monotonic() + TAKEN_MAX_S
+        end_s = time.monotonic() + SLOT_BUSY_TIMEOUT_S
         while (reader := self._slot_column(connection, "active_pid")) is not None:
             if time.monotonic() > end_s:
                 raise ConfigurationError(
@@ -365,7 +367,7 @@ def _table_list(connection: Connection[Any], tables: Sequence[Table]) -> str:
                 "in 'debezium.publication.name'",
             )
     # Without ONLY, child tables would be published too, whatever their replica identity.
-    return ", ".join([f"ONLY {named(table)}" for table in tables])
+    return ", ".join([f"ONLY {qualified_name(table)}" for table in tables])
 
 
 def _value(connection: Connection[Any], sql: str) -> Any:

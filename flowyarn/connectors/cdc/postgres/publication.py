@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from flowyarn.connectors.cdc.database import Table
-from flowyarn.connectors.cdc.postgres.order import named
+from flowyarn.connectors.cdc.postgres.order import qualified_name
 
 if TYPE_CHECKING:
     from psycopg import Connection
@@ -36,6 +36,6 @@ def published(connection: Connection[Any], publication: str) -> dict[tuple[str, 
 
 def exists(connection: Connection[Any], table: Table) -> bool:
     """Return whether the table exists."""
-    name = named(table).replace("%%", "%")
+    name = qualified_name(table).replace("%%", "%")
     row = connection.execute("SELECT to_regclass(%s) IS NOT NULL", (name,)).fetchone()
     return row is not None and bool(row[0])

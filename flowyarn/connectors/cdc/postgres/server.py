@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.connectors.postgres_errors import refusal_may_pass
+from flowyarn.connectors.postgres_errors import is_transient_connect_error
 from flowyarn.errors import ConfigurationError, InputError
 from flowyarn.io.retry import Backoff, OutageLog, retry
 
@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 
 #: Types that are converted to native Python values. All other types remain strings in the server's
 #: text format.
-_OWN_TYPES: Final = (
+_NATIVE_TYPES: Final = (
     *("bool", "int2", "int4", "int8", "float4", "float8", "numeric"),
     *("text", "varchar", "bpchar", "name", "char", "bytea"),
     *("date", "time", "timestamp", "timestamptz"),
@@ -93,14 +93,14 @@ class Server:
                 lambda: psycopg.connect(self.conninfo, autocommit=True, context=ValueContext()),
                 psycopg.OperationalError,
                 Backoff(self.retry_timeout_s),
-                is_transient=lambda error: refusal_may_pass(str(error).strip()),
+                is_transient=lambda error: is_transient_connect_error(str(error).strip()),
                 on_retry=lambda error: outage.warn(
                     "Waiting for the %s reason=%s", self.address, str(error).strip()
                 ),
             )
         except psycopg.OperationalError as error:
             reason = str(error).strip()
-            if refusal_may_pass(reason):
+            if is_transient_connect_error(reason):
                 raise InputError(f"cannot connect to the {self.address}: {reason}") from error
             raise ConfigurationError(
                 f"the {self.address} rejected the connection: {reason}",
@@ -141,7 +141,7 @@ def adapters() -> AdaptersMap:
 
     adapters_map = AdaptersMap(psycopg.adapters)
     for info in adapters_map.types:
-        if info.name not in _OWN_TYPES:
+        if info.name not in _NATIVE_TYPES:
             adapters_map.register_loader(info.oid, TextLoader)
     adapters_map.register_loader("date", _loader(datetime.date.fromisoformat, datetime.date))
     for name, zone in (("timestamp", None), ("timestamptz", datetime.UTC)):

@@ -12,7 +12,7 @@ from typing import Final
 
 from flowyarn.client.packaging.archive import Member
 from flowyarn.client.packaging.bytecode import cache_name, compiled
-from flowyarn.deployment.yarn.environment.elf import inheriting, read_dynamic, with_rpath
+from flowyarn.deployment.yarn.environment.elf import read_dynamic, runpath_to_rpath, with_rpath
 from flowyarn.deployment.yarn.environment.installation import Installation
 from flowyarn.deployment.yarn.environment.shared_libraries import LibrarySearch
 
@@ -41,7 +41,7 @@ def environment_members(installation: Installation, cache: Path) -> list[Member]
     _, libraries = native_files(installation)
     members = list(_interpreter(installation))
     generated_files = {
-        **installation.texts,
+        **installation.generated_files,
         f"{installation.packages}/flowyarn-sources.pth": _SOURCES_PTH,
     }
     for name, text in generated_files.items():
@@ -116,7 +116,7 @@ def _interpreter(installation: Installation) -> Iterator[Member]:
             return binary.read_bytes()  # a static binary loads no libraries
         # Python from conda or python-build-standalone has this path already.
         if _LIBRARIES in dynamic.rpath + dynamic.runpath:
-            return inheriting(binary.read_bytes())
+            return runpath_to_rpath(binary.read_bytes())
         return with_rpath(binary.read_bytes(), _LIBRARIES)
 
     yield Member(f"bin/{name}", patched, executable=True)
@@ -139,7 +139,7 @@ def _file(
     if libraries and _is_binary(name):
         dynamic = read_dynamic(path)
         if dynamic is not None and dynamic.runpath and libraries.keys() & set(dynamic.needed):
-            return Member(name, lambda: inheriting(path.read_bytes()), executable)
+            return Member(name, lambda: runpath_to_rpath(path.read_bytes()), executable)
     return Member(name, path.read_bytes, executable)
 
 

@@ -44,8 +44,8 @@ class Distributions:
     editable_info: list[str] = field(default_factory=list)
 
 
-def look_at_again(site_directories: Sequence[Path], cache: Path) -> Distributions:
-    """Return the result of `look_at`, cached until a site directory is modified.
+def scan_distributions_cached(site_directories: Sequence[Path], cache: Path) -> Distributions:
+    """Return the result of `scan_distributions`, cached until a site directory is modified.
 
     Args:
         site_directories: The directories to scan. Installing or removing a package changes their
@@ -60,14 +60,14 @@ def look_at_again(site_directories: Sequence[Path], cache: Path) -> Distribution
             return Distributions(**cached["found"])
     except (FileNotFoundError, ValueError, KeyError, TypeError):
         pass
-    distributions = look_at(site_directories)
+    distributions = scan_distributions(site_directories)
     partial = cache_file.with_name(f"{cache_file.name}.{os.getpid()}")
     partial.write_text(json.dumps({"times": times, "found": asdict(distributions)}))
     partial.rename(cache_file)
     return distributions
 
 
-def look_at(site_directories: Sequence[Path]) -> Distributions:
+def scan_distributions(site_directories: Sequence[Path]) -> Distributions:
     """Find the excluded and the editable distributions in the site directories."""
     distributions = Distributions()
     installed: dict[str, metadata.PathDistribution] = {}
@@ -151,9 +151,13 @@ def _needed_elsewhere(installed: Mapping[str, metadata.PathDistribution]) -> set
     }
 
 
-def _requirements(one: metadata.PathDistribution, extras: Collection[str] = ("",)) -> Iterator[str]:
-    """Yield the names of the distributions that `one` needs on this platform with `extras`."""
-    for text in one.requires or ():
+def _requirements(
+    distribution: metadata.PathDistribution, extras: Collection[str] = ("",)
+) -> Iterator[str]:
+    """Yield the names of the distributions that `distribution` needs on this platform with
+    `extras`.
+    """
+    for text in distribution.requires or ():
         try:
             requirement = Requirement(text)
         except InvalidRequirement:
@@ -164,18 +168,21 @@ def _requirements(one: metadata.PathDistribution, extras: Collection[str] = ("",
             yield canonicalize_name(requirement.name)
 
 
-def _requested(one: metadata.PathDistribution) -> bool:
-    installer = (one.read_text("INSTALLER") or "").strip()
-    return installer not in _MARKING_INSTALLERS or (_info_directory(one) / "REQUESTED").exists()
+def _requested(distribution: metadata.PathDistribution) -> bool:
+    installer = (distribution.read_text("INSTALLER") or "").strip()
+    return (
+        installer not in _MARKING_INSTALLERS
+        or (_info_directory(distribution) / "REQUESTED").exists()
+    )
 
 
-def _is_editable(one: metadata.PathDistribution) -> bool:
-    text = one.read_text("direct_url.json")
+def _is_editable(distribution: metadata.PathDistribution) -> bool:
+    text = distribution.read_text("direct_url.json")
     return text is not None and bool(json.loads(text).get("dir_info", {}).get("editable"))
 
 
-def _info_directory(one: metadata.PathDistribution) -> Path:
-    path = one._path  # there is no public attribute for the path
+def _info_directory(distribution: metadata.PathDistribution) -> Path:
+    path = distribution._path  # there is no public attribute for the path
     assert isinstance(path, Path), "a distribution in a directory has a path"
     return path
 

@@ -3,8 +3,8 @@
 The loader searches the DT_RPATH of the binary that needs a library, then those of the binaries that
 loaded it, and finally that of the executable. If the binary has a DT_RUNPATH, the loader ignores
 all DT_RPATH entries. One DT_RPATH in the interpreter therefore serves every extension module and
-library, provided that none has a DT_RUNPATH. `inheriting` converts such entries to DT_RPATH. Unlike
-LD_LIBRARY_PATH, this does not affect child processes.
+library, provided that none has a DT_RUNPATH. `runpath_to_rpath` converts such entries to DT_RPATH.
+Unlike LD_LIBRARY_PATH, this does not affect child processes.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ def _needed_versions(data: _Data) -> Iterator[bytes]:
         library += next_library
 
 
-def inheriting(data: bytes) -> bytes:
+def runpath_to_rpath(data: bytes) -> bytes:
     """Return the binary with DT_RUNPATH changed to DT_RPATH.
 
     Unlike DT_RUNPATH, DT_RPATH does not hide the interpreter's search path.
@@ -152,18 +152,18 @@ def _dynamic(data: _Data) -> Dynamic | None:
         return None
     start = _file_offset(segments, table)
 
-    def texts(wanted: int) -> list[str]:
+    def strings(entry_tag: int) -> list[str]:
         values = []
         for _, tag, value in entries:
-            if tag == wanted:
+            if tag == entry_tag:
                 end = data.find(b"\0", start + value)
                 values.append(bytes(data[start + value : end]).decode())
         return values
 
-    def directories(wanted: int) -> tuple[str, ...]:
-        return tuple(part for text in texts(wanted) for part in text.split(":") if part)
+    def directories(entry_tag: int) -> tuple[str, ...]:
+        return tuple(part for text in strings(entry_tag) for part in text.split(":") if part)
 
-    return Dynamic(tuple(texts(_DT_NEEDED)), directories(_DT_RPATH), directories(_DT_RUNPATH))
+    return Dynamic(tuple(strings(_DT_NEEDED)), directories(_DT_RPATH), directories(_DT_RUNPATH))
 
 
 def _segments(data: _Data) -> list[_Segment]:

@@ -13,13 +13,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from flowyarn.deployment.yarn.environment.distributions import editable_sources, look_at_again
+from flowyarn.deployment.yarn.environment.distributions import (
+    editable_sources,
+    scan_distributions_cached,
+)
 
 #: Directories of the standard library that no job needs.
-_STDLIB_LEFT_OUT: Final = re.compile(
+_EXCLUDED_STDLIB_DIRECTORIES: Final = re.compile(
     r"test|tests|idlelib|ensurepip|tkinter|turtledemo|config-.*|site-packages|dist-packages"
 )
-_STDLIB_FILES_LEFT_OUT: Final = re.compile(
+_EXCLUDED_STDLIB_FILES: Final = re.compile(
     r"(_tkinter|_test\w*|_ctypes_test|_?xx\w+|nis)\..*so|turtle\.py|EXTERNALLY-MANAGED"
 )
 #: Packages that are known to work without their build and test files.
@@ -31,7 +34,7 @@ _TRIMMED_DIRECTORIES: Final = re.compile("tests|include")
 _TRIMMED_SUFFIXES: Final = (".a", ".h", ".pxd", ".pxi", ".pyi", ".pyx")
 #: flowyarn's own packages. They are packed separately because they change more often than their
 #: dependencies.
-_OWN: Final = ("flowyarn", "flowyarn_engine")
+_FLOWYARN_PACKAGES: Final = ("flowyarn", "flowyarn_engine")
 
 
 @dataclass
@@ -52,7 +55,7 @@ class Installation:
     stdlib: str
     environment: dict[str, str] = field(default_factory=dict)
     sources: dict[str, str] = field(default_factory=dict)
-    texts: dict[str, str] = field(default_factory=dict)
+    generated_files: dict[str, str] = field(default_factory=dict)
     site_directories: list[Path] = field(default_factory=list)
     left_out: list[str] = field(default_factory=list)
 
@@ -79,7 +82,7 @@ def find_installation(cache: Path) -> Installation:
     installation = Installation(Path("/proc/self/exe").resolve(), f"{sys.platlibdir}/{version}")
     _add_stdlib(installation, sysconfig.get_path("stdlib"))
     installation.site_directories = _site_directories()
-    installed = look_at_again(installation.site_directories, cache)
+    installed = scan_distributions_cached(installation.site_directories, cache)
     installation.left_out = installed.left_out
     for info in installed.editable_info:
         _add_tree(installation.sources, os.path.basename(info), info)
@@ -88,7 +91,7 @@ def find_installation(cache: Path) -> Installation:
         with os.scandir(directory) as entries:
             for entry in entries:
                 _add_entry(installation, entry, excluded_paths)
-    _add_own(installation)
+    _add_flowyarn_packages(installation)
     return installation
 
 
@@ -114,45 +117,55 @@ def _site_directories() -> list[Path]:
     return [directory for directory in directories if directory.is_dir()]
 
 
-def _add_stdlib(found: Installation, directory: str) -> None:
-    for name, path in _walk(directory, _STDLIB_LEFT_OUT):
-        if not _STDLIB_FILES_LEFT_OUT.fullmatch(os.path.basename(name)):
-            found.environment[f"{found.stdlib}/{name}"] = path
+def _add_stdlib(installation: Installation, directory: str) -> None:
+    for name, path in _walk(directory, _EXCLUDED_STDLIB_DIRECTORIES):
+        if not _EXCLUDED_STDLIB_FILES.fullmatch(os.path.basename(name)):
+            installation.environment[f"{installation.stdlib}/{name}"] = path
 
 
-def _add_entry(found: Installation, entry: os.DirEntry[str], apart: set[str]) -> None:
+def _add_entry(
+    installation: Installation, entry: os.DirEntry[str], excluded_paths: set[str]
+) -> None:
     """Add an entry of a site directory, unless it is packed separately or excluded."""
     name = entry.name
-    if entry.path in apart or name == "__pycache__" or name.startswith(("__editable__", "~")):
+    if (
+        entry.path in excluded_paths
+        or name == "__pycache__"
+        or name.startswith(("__editable__", "~"))
+    ):
         return
     if name.endswith(".pth"):
-        _follow(found, Path(entry.path))
-    elif name in _OWN:
-        _add_tree(found.sources, name, entry.path)
+        _add_pth_file(installation, Path(entry.path))
+    elif name in _FLOWYARN_PACKAGES:
+        _add_tree(installation.sources, name, entry.path)
     elif entry.is_file():
-        found.environment.setdefault(f"{found.packages}/{name}", entry.path)
+        installation.environment.setdefault(f"{installation.packages}/{name}", entry.path)
     else:
         trimmed = name in _TRIMMED
         for relative_name, path in _walk(entry.path, _TRIMMED_DIRECTORIES if trimmed else None):
-            if path not in apart and not (trimmed and relative_name.endswith(_TRIMMED_SUFFIXES)):
+            if path not in excluded_paths and not (
+                trimmed and relative_name.endswith(_TRIMMED_SUFFIXES)
+            ):
                 # Two directories may contain parts of one package: the first on `sys.path` wins.
-                found.environment.setdefault(f"{found.packages}/{name}/{relative_name}", path)
+                installation.environment.setdefault(
+                    f"{installation.packages}/{name}/{relative_name}", path
+                )
 
 
-def _follow(found: Installation, pth: Path) -> None:
+def _add_pth_file(installation: Installation, pth: Path) -> None:
     """Add the sources that a .pth file makes importable, and preserve its other code lines."""
     sources, code = editable_sources(pth)
     for name, path in sources.items():
         if path.exists() and not any(
-            path.is_relative_to(directory) for directory in found.site_directories
+            path.is_relative_to(directory) for directory in installation.site_directories
         ):
             target = name if path.suffix == ".so" else name.replace(".", "/")
-            _add_tree(found.sources, target + ".py" * (path.suffix == ".py"), str(path))
+            _add_tree(installation.sources, target + ".py" * (path.suffix == ".py"), str(path))
     if code:
-        found.texts[f"{found.packages}/{pth.name}"] = "\n".join([*code, ""])
+        installation.generated_files[f"{installation.packages}/{pth.name}"] = "\n".join([*code, ""])
 
 
-def _add_own(found: Installation) -> None:
+def _add_flowyarn_packages(installation: Installation) -> None:
     """Add flowyarn if it is not installed but imported from PYTHONPATH or the working directory."""
     import flowyarn.errors
     import flowyarn_engine
@@ -160,8 +173,8 @@ def _add_own(found: Installation) -> None:
     # `flowyarn.__file__` is None if the program is next to a checkout directory named flowyarn.
     for module in (flowyarn.errors, flowyarn_engine):
         name = module.__name__.partition(".")[0]
-        if f"{name}/__init__.py" not in found.sources:
-            _add_tree(found.sources, name, os.path.dirname(module.__file__ or ""))
+        if f"{name}/__init__.py" not in installation.sources:
+            _add_tree(installation.sources, name, os.path.dirname(module.__file__ or ""))
 
 
 def _add_tree(files: dict[str, str], name: str, path: str) -> None:
@@ -173,7 +186,7 @@ def _add_tree(files: dict[str, str], name: str, path: str) -> None:
 
 
 def _walk(
-    directory: str, left_out: re.Pattern[str] | None = None, below: str = ""
+    directory: str, excluded: re.Pattern[str] | None = None, prefix: str = ""
 ) -> Iterator[tuple[str, str]]:
     """Recursively yield each file's relative name and path, skipping bytecode and hidden files."""
     with os.scandir(directory) as entries:
@@ -182,7 +195,7 @@ def _walk(
             if name == "__pycache__" or name[0] == "." or name.endswith(".pyc"):
                 continue
             if entry.is_dir():
-                if left_out is None or not left_out.fullmatch(name):
-                    yield from _walk(entry.path, left_out, f"{below}{name}/")
+                if excluded is None or not excluded.fullmatch(name):
+                    yield from _walk(entry.path, excluded, f"{prefix}{name}/")
             elif entry.is_file():
-                yield f"{below}{name}", entry.path
+                yield f"{prefix}{name}", entry.path

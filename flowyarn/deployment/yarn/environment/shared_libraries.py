@@ -13,19 +13,21 @@ from typing import Final
 from flowyarn.deployment.yarn.environment.elf import Dynamic, read_dynamic
 
 #: Libraries that every node must provide: the C library and hardware drivers.
-_OF_THE_NODE: Final = re.compile(
+_PROVIDED_BY_NODE: Final = re.compile(
     r"(ld-linux.*|linux-vdso|lib(c|m|pthread|dl|rt|util|resolv|anl|mvec|nsl|nss_\w+|thread_db"
     r"|BrokenLocale|c_malloc_debug|cuda|nvidia-\S+|GL|EGL|GLX|GLdispatch|OpenGL|drm\S*))\.so\b.*"
 )
 #: libnsl.so.2 and libcrypt are no longer part of the C library, so they are packed.
-_NOT_OF_THE_NODE: Final = re.compile(r"libnsl\.so\.2")
+_NOT_PROVIDED_BY_NODE: Final = re.compile(r"libnsl\.so\.2")
 _CACHE_LINE: Final = re.compile(r"^\s+(\S+) \(([^)]*)\) => (.*)$")
 _DEFAULT_DIRECTORIES: Final = ("/lib64", "/usr/lib64", "/lib", "/usr/lib", "/usr/local/lib")
 
 
-def is_of_the_node(name: str) -> bool:
+def is_provided_by_node(name: str) -> bool:
     """Return whether a library must be provided by the node instead of being shipped."""
-    return _OF_THE_NODE.fullmatch(name) is not None and not _NOT_OF_THE_NODE.fullmatch(name)
+    return _PROVIDED_BY_NODE.fullmatch(name) is not None and not _NOT_PROVIDED_BY_NODE.fullmatch(
+        name
+    )
 
 
 class LibrarySearch:
@@ -54,7 +56,7 @@ class LibrarySearch:
             binary = todo.pop()
             dynamic = read_dynamic(binary)
             for name in dynamic.needed if dynamic is not None else ():
-                if name in libraries or is_of_the_node(name):
+                if name in libraries or is_provided_by_node(name):
                     continue
                 assert dynamic is not None, "a binary without a dynamic section has no dependencies"
                 path = self._find(name, binary, dynamic)

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from flowyarn.client.packaging.archive import FASTEST, ArchiveResult, Member, write_archive
-from flowyarn.deployment.archive_store import SUFFIX, ArchiveStore, Report, now_and_then
+from flowyarn.deployment.archive_store import SUFFIX, ArchiveStore, Report, throttle_reports
 from flowyarn.deployment.yarn.environment.contents import (
     ENVIRONMENT,
     SOURCES,
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
 #: The older half of a cache directory is deleted when it exceeds this number of files. The bytecode
 #: of this many files takes about 30 MB.
-_KEPT_MAX: Final = 3000
+_CACHED_FILES_MAX: Final = 3000
 #: The number of archives retained on this machine. An environment takes about 200 MB, and a source
 #: archive about 6 MB.
 _ARCHIVES_MAX: Final = 4
@@ -103,7 +103,7 @@ def ship_environment(
         )
     store = ArchiveStore(filesystem, base_url, report)
     store.make_directory()  # fail early, before the slow packing
-    cache = _Known(cache_directory("envs"))
+    cache = _ArchiveCache(cache_directory("envs"))
     installation = find_installation(cache.directory)
     key = fingerprint(installation.environment, _FORMAT, sys.version, str(installation.interpreter))
     environment = cache.find_or_make(
@@ -130,7 +130,7 @@ def ship_environment(
     )
 
 
-class _Known:
+class _ArchiveCache:
     """A local cache that maps fingerprints to archives.
 
     Args:
@@ -147,7 +147,7 @@ class _Known:
         store: ArchiveStore,
         key: str,
         members: Callable[[], list[Member]],
-        what: str,
+        description: str,
         report: Report,
         level: int = FASTEST,
     ) -> str:
@@ -162,12 +162,12 @@ class _Known:
         if sha256 and (cached_archive := self.directory / f"{sha256}{SUFFIX}").exists():
             # The archive was already packed for another cluster or another user's directory, so it
             # only has to be uploaded.
-            store.keep(sha256, SUFFIX, cached_archive, what)
+            store.keep(sha256, SUFFIX, cached_archive, description)
             return sha256
         self._prune()
         with tempfile.NamedTemporaryFile(dir=self.directory, prefix="packing-") as packed:
-            written = _pack(members, Path(packed.name), what, report, level)
-            store.keep(written.sha256, SUFFIX, Path(packed.name), what)
+            written = _pack(members, Path(packed.name), description, report, level)
+            store.keep(written.sha256, SUFFIX, Path(packed.name), description)
             self._keep_archive(Path(packed.name), written.sha256)
         partial = metadata_file.with_name(f"{metadata_file.name}.{os.getpid()}")
         partial.write_text(json.dumps({"sha256": written.sha256, "bytes": written.size}))
@@ -199,30 +199,33 @@ class _Known:
         """Evict old files, since each source change leaves bytecode and a metadata file behind."""
         for directory in (self.directory, self.byte_code):
             files = [path for path in directory.iterdir() if path.is_file()]
-            if len(files) > _KEPT_MAX:
+            if len(files) > _CACHED_FILES_MAX:
                 files.sort(key=lambda path: path.stat().st_mtime)
                 for file in files[: len(files) // 2]:
                     file.unlink(missing_ok=True)
 
 
 def _pack(
-    members: Callable[[], list[Member]], path: Path, what: str, report: Report, level: int
+    members: Callable[[], list[Member]], path: Path, description: str, report: Report, level: int
 ) -> ArchiveResult:
-    report(f"packing {what} (once)")
+    report(f"packing {description} (once)")
     started = time.monotonic()
-    report_progress = now_and_then(report)
+    report_progress = throttle_reports(report)
     try:
         written = write_archive(
-            members(), path, lambda size: report_progress(f"packing {what}: {size >> 20} MB"), level
+            members(),
+            path,
+            lambda size: report_progress(f"packing {description}: {size >> 20} MB"),
+            level,
         )
     except ValueError as error:
         raise ProgramError(
-            f"cannot pack {what}: {sys.executable}",
+            f"cannot pack {description}: {sys.executable}",
             detail=str(error),
             hint="use -pyexec to specify a Python interpreter that is installed on all nodes",
         ) from error
     report(
-        f"packed {what}: {written.files} files, {written.size >> 20} MB "
+        f"packed {description}: {written.files} files, {written.size >> 20} MB "
         f"({time.monotonic() - started:.1f} s)"
     )
     return written

@@ -129,17 +129,17 @@ class AggregatedLogs:
                     continue
                 if path not in self._read:
                     modified = float(entry.get("modification_time") or 0) / 1000
-                    self._read[path] = list(self._of_node(fs, path, entry["size"], modified))
+                    self._read[path] = list(self._node_files(fs, path, entry["size"], modified))
                 files += self._read[path]
         return files
 
-    def _of_node(
-        self, on: AbstractFileSystem, path: str, length: int, modified: float
+    def _node_files(
+        self, fs: AbstractFileSystem, path: str, length: int, modified: float
     ) -> Iterator[AggregatedFile]:
         """Yield the log files of the containers of one node."""
         node = path.rpartition("/")[2].rpartition("_")[0]
         try:
-            for key, value in TFile(_reader(on, path), length).records():
+            for key, value in TFile(_reader(fs, path), length).records():
                 container = key[2:].decode("utf-8", "replace")
                 if not container.startswith("container_"):
                     continue
@@ -154,8 +154,8 @@ class AggregatedLogs:
             ) from error
 
 
-def _reader(on: AbstractFileSystem, path: str) -> ReadAt:
-    file = on.open(path, "rb")
+def _reader(fs: AbstractFileSystem, path: str) -> ReadAt:
+    file = fs.open(path, "rb")
     lock = threading.Lock()
 
     def read_at(offset: int, size: int) -> bytes:

@@ -22,9 +22,9 @@ from flowyarn.errors import ClusterError
 #: after a ResourceManager restart), application, attempt and container number.
 _ID = re.compile(r"container_(?:e(\d+)_)?\d+_\d+_(\d+)_(\d+)")
 #: The number of IDs after the last known container that the first refresh probes.
-_BEYOND: Final = 4
+_LOOKAHEAD: Final = 4
 #: The number of concurrent requests, and the maximum number of requests per search.
-_ASKING: Final = 16
+_CONCURRENT_REQUESTS: Final = 16
 _SEARCHES_MAX: Final = 4000
 
 
@@ -74,7 +74,7 @@ class ContainerNames:
     def __init__(self) -> None:
         self._first_epochs: dict[int, int] = {}
 
-    def see(self, container_ids: Iterable[str]) -> None:
+    def register(self, container_ids: Iterable[str]) -> None:
         """Register container IDs to track the first epoch of each attempt."""
         for numbers in map(ContainerNumbers.of, container_ids):
             first_epoch = self._first_epochs.get(numbers.attempt, numbers.epoch)
@@ -82,7 +82,7 @@ class ContainerNames:
 
     def process(self, container_id: str, host: str) -> LogProcess:
         """Return the process that runs in a container, with a unique name."""
-        self.see([container_id])
+        self.register([container_id])
         numbers = ContainerNumbers.of(container_id)
         first = numbers.epoch == self._first_epochs[numbers.attempt]
         role = JOB_MANAGER if first and numbers.number == 1 else TASK_MANAGER
@@ -115,14 +115,14 @@ class Containers:
         self._node_manager = node_manager
         self._application_id = application_id
         self._report = report
-        self._known: dict[str, Container] = {}
+        self._containers_by_id: dict[str, Container] = {}
         self._tried: set[str] = set()
         self._first = True
 
     @property
-    def known(self) -> list[Container]:
+    def discovered(self) -> list[Container]:
         """All containers found so far, sorted by attempt, epoch and number."""
-        return sorted(self._known.values(), key=lambda container: container.numbers)
+        return sorted(self._containers_by_id.values(), key=lambda container: container.numbers)
 
     def refresh(self) -> None:
         """Update the containers from the ResourceManager and the nodes.
@@ -142,8 +142,8 @@ class Containers:
             for member in members if isinstance(members, list) else [members]:
                 live.add(str(member["containerId"]))
                 self._add(member["containerId"], member.get("nodeHttpAddress"))
-        for name, container in self._known.items():
-            self._known[name] = replace(container, running=name in live)
+        for name, container in self._containers_by_id.items():
+            self._containers_by_id[name] = replace(container, running=name in live)
         missing = self._missing()
         if missing:
             self._search(missing)
@@ -153,25 +153,28 @@ class Containers:
         name, address = str(container_id or ""), str(node or "")
         if not _ID.fullmatch(name) or not address or address.startswith("N/A"):
             return  # the container is not placed on a node yet
-        if name not in self._known:
+        if name not in self._containers_by_id:
             host = address.rpartition("//")[2].partition(":")[0]
             process = self._names.process(name, host)
-            self._known[name] = Container(process, address, ContainerNumbers.of(name), True)
+            self._containers_by_id[name] = Container(
+                process, address, ContainerNumbers.of(name), True
+            )
 
     def _missing(self) -> list[str]:
         """Return the untried IDs that may belong to finished containers, oldest first."""
         missing = []
         # Containers are numbered separately for each epoch and attempt.
         stems = {
-            name.rpartition("_")[0]: container.numbers for name, container in self._known.items()
+            name.rpartition("_")[0]: container.numbers
+            for name, container in self._containers_by_id.items()
         }
         for stem in sorted(stems, key=lambda stem: stems[stem]):
             members = {
                 container.numbers.number
-                for name, container in self._known.items()
+                for name, container in self._containers_by_id.items()
                 if name.rpartition("_")[0] == stem
             }
-            last = max(members) + (_BEYOND if self._first else 0)
+            last = max(members) + (_LOOKAHEAD if self._first else 0)
             missing += [
                 f"{stem}_{number:06d}" for number in range(1, last + 1) if number not in members
             ]
@@ -186,8 +189,8 @@ class Containers:
             for node_info in self._resource_manager.nodes()
             if node_info.state == "RUNNING" and node_info.web_address
         ]
-        with ThreadPoolExecutor(_ASKING) as pool:
-            node_results = pool.map(self._knows, nodes)
+        with ThreadPoolExecutor(_CONCURRENT_REQUESTS) as pool:
+            node_results = pool.map(self._has_application, nodes)
             nodes = [
                 node
                 for node, has_application in zip(nodes, node_results, strict=True)
@@ -207,12 +210,14 @@ class Containers:
                 ):
                     if has_container:
                         self._add(name, node.address)
-                        self._known[name] = replace(self._known[name], running=False)
+                        self._containers_by_id[name] = replace(
+                            self._containers_by_id[name], running=False
+                        )
                 missing = self._missing() if self._first else []
 
-    def _knows(self, node: NodeManager) -> bool:
+    def _has_application(self, node: NodeManager) -> bool:
         try:
-            return node.knows(self._application_id)
+            return node.has_application(self._application_id)
         except ClusterError as error:
             self._report(f"{error.message}: {error.detail}")
             return False

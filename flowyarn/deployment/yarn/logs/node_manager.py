@@ -18,7 +18,7 @@ from urllib.parse import quote, urlencode, urlsplit
 
 from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachableError
 from flowyarn.hadoop.security.gssapi import GssError
-from flowyarn.hadoop.security.kerberos import refused
+from flowyarn.hadoop.security.kerberos import to_authentication_error
 from flowyarn.hadoop.web_client import HadoopWebClient
 from flowyarn.system.http import Response
 
@@ -66,14 +66,14 @@ class NodeManager:
         self.address = parts.netloc
         self._user = user
 
-    def knows(self, application_id: str) -> bool:
+    def has_application(self, application_id: str) -> bool:
         """Return whether this node has running containers or retained logs of the application.
 
         Raises:
             ClusterError: If the NodeManager does not respond or rejects the request.
         """
         try:
-            with self._ask(f"apps/{application_id}", {}):
+            with self._request(f"apps/{application_id}", {}):
                 return True
         except ContainerUnknownError:
             return False
@@ -85,7 +85,7 @@ class NodeManager:
             ContainerUnknownError: If the NodeManager does not have the container.
             ClusterError: If the NodeManager does not respond or rejects the request.
         """
-        with self._ask(f"containers/{container}/logs", {}) as response:
+        with self._request(f"containers/{container}/logs", {}) as response:
             try:
                 payload = json.loads(response.read())
                 return _remote_files(payload)
@@ -108,7 +108,9 @@ class NodeManager:
         tail_size = max(1, size - offset + _SLACK_BYTES) if offset else 0
         while True:
             parameters = {"size": str(-tail_size)} if offset else {}
-            with self._ask(f"containers/{container}/logs/{quote(name)}", parameters) as response:
+            with self._request(
+                f"containers/{container}/logs/{quote(name)}", parameters
+            ) as response:
                 length = _length(response)
                 start = max(0, length - tail_size) if offset else 0
                 # The file has grown by more than the slack, so the response starts after `offset`.
@@ -130,16 +132,16 @@ class NodeManager:
             skip = max(0, skip - len(data))
 
     @contextmanager
-    def _ask(self, path: str, parameters: dict[str, str]) -> Iterator[Response]:
+    def _request(self, path: str, parameters: dict[str, str]) -> Iterator[Response]:
         """Yield the response to a GET request, and convert errors in sending or reading it."""
         url = f"{self._url}/{path}?{urlencode({**parameters, 'user.name': self._user})}"
         try:
             with self._client.request("GET", url, TIMEOUT_S, follow_redirects=False) as response:
                 if response.status != HTTPStatus.OK:
-                    raise self._refused(response.status, response.read())
+                    raise self._response_error(response.status, response.read())
                 yield response
         except GssError as error:
-            raise refused(error) from error
+            raise to_authentication_error(error) from error
         except OSError as error:
             raise self._unreachable(error) from error
 
@@ -150,7 +152,7 @@ class NodeManager:
             detail=f"{reason or type(error).__name__}; the logs of its containers are not shown",
         )
 
-    def _refused(self, status: int, body: bytes) -> ClusterError:
+    def _response_error(self, status: int, body: bytes) -> ClusterError:
         text = body.decode("utf-8", "replace")
         try:
             text = str(json.loads(text)["RemoteException"]["message"])
@@ -186,8 +188,8 @@ def _length(answer: Response) -> int:
     return length
 
 
-def _remote_files(said: Any) -> list[RemoteFile]:
-    info = said.get("containerLogsInfo") or {}
+def _remote_files(payload: Any) -> list[RemoteFile]:
+    info = payload.get("containerLogsInfo") or {}
     remote_files = []
     for entry in info if isinstance(info, list) else [info]:
         if entry.get("logAggregationType", "LOCAL") != "LOCAL":

@@ -38,10 +38,10 @@ SETTLED_S: Final = 10.0
 #: The final states of log aggregation, after which no more logs are uploaded.
 _COLLECTED: Final = ("SUCCEEDED", "FAILED", "TIME_OUT", "DISABLED")
 _WAITING: Final = ("NEW", "NEW_SAVING", "SUBMITTED", "ACCEPTED")
-_ASKING: Final = 8
+_CONCURRENT_REQUESTS: Final = 8
 
 #: A predicate that selects the processes whose logs are read.
-Wanted = Callable[[LogProcess], bool]
+ProcessFilter = Callable[[LogProcess], bool]
 
 
 class YarnLogs:
@@ -51,7 +51,7 @@ class YarnLogs:
         hadoop: The cluster's configuration.
         application_id: The YARN application ID.
         report: A callback for messages that explain missing logs. Each message is reported once.
-        wanted: A predicate that selects the containers.
+        process_filter: A predicate that selects the containers.
         rest: A function that returns a REST client for the application's JobManager. It is used if
             YARN hides the application's details.
     """
@@ -61,15 +61,15 @@ class YarnLogs:
         hadoop: HadoopConfiguration,
         application_id: str,
         report: Callable[[str], None],
-        wanted: Wanted = lambda _: True,
+        process_filter: ProcessFilter = lambda _: True,
         rest: Callable[[], RestClient] | None = None,
     ) -> None:
         self._hadoop = hadoop
         self._rest = rest
-        self._of_job_manager: RestLogs | None = None
+        self._rest_logs: RestLogs | None = None
         self._application_id = application_id
         self._report_to = report
-        self._wanted = wanted
+        self._process_filter = process_filter
         self._resource_manager = ResourceManager(hadoop)
         self._nodes: dict[str, NodeManager] = {}
         self._names = ContainerNames()
@@ -82,7 +82,7 @@ class YarnLogs:
         self._final: dict[str, list[LogFile]] = {}
         self._ended_at: float | None = None
         self._by_command: list[LogFile] | None = None
-        self._told: set[str] = set()
+        self._reported: set[str] = set()
 
     def look(self) -> LogListing:
         """Return the log files that are currently available.
@@ -93,30 +93,30 @@ class YarnLogs:
         """
         app = self._application()
         if app is None:
-            return self._forgotten()
+            return self._list_unknown_application()
         state = str(app["state"])
-        if state in ENDED and self._of_job_manager is not None:
+        if state in ENDED and self._rest_logs is not None:
             self._report(f"{self._application_id} has ended; `flow logs` shows its last lines")
             return LogListing((), ended=True)
         if state in ENDED and _is_hidden(app):
-            return self._hidden_after_the_end(str(app["user"]))
+            return self._list_finished_hidden(str(app["user"]))
         if state in ENDED:
-            return self._after_the_end(app)
+            return self._list_finished(app)
         if state in _WAITING:
             self._report(f"{self._application_id} is waiting to start")
             return LogListing((), ended=False)
         if self._rest is not None and _is_hidden(app):
-            self._of_job_manager = self._of_job_manager or RestLogs(
-                self._rest(), self._report, self._wanted
+            self._rest_logs = self._rest_logs or RestLogs(
+                self._rest(), self._report, self._process_filter
             )
-            return self._of_job_manager.look()
+            return self._rest_logs.look()
         self._containers.refresh()
         return LogListing(self._on_nodes(), ended=False)
 
     def processes(self) -> list[LogProcess]:
         """Return the containers discovered so far, including those that the filter excludes."""
         processes = {
-            container.process.id: container.process for container in self._containers.known
+            container.process.id: container.process for container in self._containers.discovered
         }
         if self._collected is not None:
             for file in self._collected.files():
@@ -133,12 +133,14 @@ class YarnLogs:
 
     def _on_nodes(self) -> list[LogFile]:
         containers = [
-            container for container in self._containers.known if self._wanted(container.process)
+            container
+            for container in self._containers.discovered
+            if self._process_filter(container.process)
         ]
-        with ThreadPoolExecutor(_ASKING) as pool:
-            return [file for files in pool.map(self._of_container, containers) for file in files]
+        with ThreadPoolExecutor(_CONCURRENT_REQUESTS) as pool:
+            return [file for files in pool.map(self._container_files, containers) for file in files]
 
-    def _of_container(self, container: Container) -> list[LogFile]:
+    def _container_files(self, container: Container) -> list[LogFile]:
         final = self._final.get(container.process.id)
         if final is not None:
             return final
@@ -181,14 +183,14 @@ class YarnLogs:
 
     # ------------------------------------------------------------------------ finished application
 
-    def _after_the_end(self, app: dict[str, Any]) -> LogListing:
+    def _list_finished(self, app: dict[str, Any]) -> LogListing:
         now = time.monotonic()
         self._ended_at = self._ended_at or now
         status = str(app.get("logAggregationStatus") or "")
         done = status in _COLLECTED or now - self._ended_at > COLLECT_TIMEOUT_S
         collected = self._from_hdfs(str(app["user"]), done)
         aggregated_ids = {file.process.id for file in collected}
-        node_files = [] if not self._containers.known else self._on_nodes()
+        node_files = [] if not self._containers.discovered else self._on_nodes()
         files = [
             *collected,
             *(file for file in node_files if file.process.id not in aggregated_ids),
@@ -202,7 +204,7 @@ class YarnLogs:
             self._explain(status, files)
         return LogListing(files, ended=done, settling=not done)
 
-    def _hidden_after_the_end(self, user: str) -> LogListing:
+    def _list_finished_hidden(self, user: str) -> LogListing:
         """List the logs on HDFS when YARN does not report whether aggregation is complete."""
         now = time.monotonic()
         self._ended_at = self._ended_at or now
@@ -230,23 +232,23 @@ class YarnLogs:
         except UnknownFormatError as error:
             if not done:
                 return []
-            self._by_command = self._ask_command(user, error)
+            self._by_command = self._from_yarn_command(user, error)
             return self._by_command
-        self._names.see(file.container for file in files)
+        self._names.register(file.container for file in files)
         log_files = []
         for file in files:
             process = self._names.process(file.container, file.node)
-            if self._wanted(process):
+            if self._process_filter(process):
                 log_files.append(
                     LogFile(process, file.name, file.size, file.modified, None, True, file.read)
                 )
         return log_files
 
-    def _ask_command(self, user: str, error: UnknownFormatError) -> list[LogFile]:
+    def _from_yarn_command(self, user: str, error: UnknownFormatError) -> list[LogFile]:
         logs = logs_by_command(self._application_id, user, error)
-        return [file for file in logs if self._wanted(file.process)]
+        return [file for file in logs if self._process_filter(file.process)]
 
-    def _forgotten(self) -> LogListing:
+    def _list_unknown_application(self) -> LogListing:
         """List the logs that may remain on HDFS for an application unknown to the
         ResourceManager.
         """
@@ -288,8 +290,8 @@ class YarnLogs:
         return self._nodes[address]
 
     def _report(self, text: str) -> None:
-        if text not in self._told:
-            self._told.add(text)
+        if text not in self._reported:
+            self._reported.add(text)
             self._report_to(text)
 
 

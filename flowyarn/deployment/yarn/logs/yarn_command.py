@@ -20,12 +20,12 @@ TIMEOUT_S: Final = 600.0
 _READ_BYTES: Final = 1 << 18
 
 
-def logs_by_command(application_id: str, user: str, why: UnknownFormatError) -> list[LogFile]:
+def logs_by_command(application_id: str, user: str, cause: UnknownFormatError) -> list[LogFile]:
     """Run `yarn logs` and return the log files of all containers of a finished application.
 
     Args:
         user: The application's owner.
-        why: The error that made this fallback necessary.
+        cause: The error that made this fallback necessary.
 
     Raises:
         ClusterError: If the command also fails.
@@ -42,7 +42,7 @@ def logs_by_command(application_id: str, user: str, why: UnknownFormatError) -> 
         failure = f"could not fall back to `yarn logs`: {error}"
     if failure:
         output.close()
-        raise ClusterError(why.message, detail=f"{why.detail}\n{failure}") from why
+        raise ClusterError(cause.message, detail=f"{cause.detail}\n{failure}") from cause
     shared_output = _Output(output)
     weakref.finalize(shared_output, output.close)
     return list(_parse(shared_output))
@@ -82,7 +82,7 @@ def _parse(output: _Output) -> Iterator[LogFile]:
         if key == "Container":
             container, _, place = value.strip().partition(" on ")
             node = place.rpartition("_")[0] or place
-            names.see([container])
+            names.register([container])
         elif key in ("LogType", "LogFile"):
             name, length = value.strip(), 0
         elif key == "LogLength":

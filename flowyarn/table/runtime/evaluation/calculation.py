@@ -99,7 +99,7 @@ class Calculation:
     # -------------------------------------------------------------------------------- columns
 
     @cached_property
-    def _on_columns(self) -> tuple[Any, Sequence[Any]] | None:
+    def _vectorized(self) -> tuple[Any, Sequence[Any]] | None:
         from flowyarn.table.runtime.vectorized.expressions import NotVectorizable, column
 
         if self.kinds or not self.columns:
@@ -115,7 +115,7 @@ class Calculation:
     @property
     def knows_columns(self) -> bool:
         """Whether the calculation can be vectorized."""
-        return self._on_columns is not None
+        return self._vectorized is not None
 
     def of_columns(self, batch: pa.RecordBatch) -> tuple[pa.RecordBatch, pa.Array | None] | None:
         """Evaluate the calculation on a columnar batch.
@@ -129,10 +129,10 @@ class Calculation:
         from flowyarn.records.arrow import arrow_schema
         from flowyarn.table.runtime.vectorized.expressions import full
 
-        assert self._on_columns is not None, (
+        assert self._vectorized is not None, (
             "the caller must check that the calculation can be vectorized"
         )
-        test, columns = self._on_columns
+        test, columns = self._vectorized
         schema = arrow_schema(self.output_type)
         mask = None
         try:

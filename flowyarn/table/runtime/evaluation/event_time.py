@@ -42,18 +42,20 @@ class RowTimes(BatchTimestampExtractor):
         return Calculation(None, (self.time,), self.zone)
 
     @cached_property
-    def _places(self) -> list[int]:
+    def _column_indices(self) -> list[int]:
         """The indices of the columns that the expression reads, in ascending order."""
         return sorted(self._calculation.fields)
 
     @cached_property
-    def _of_places(self) -> Calculation:
-        """The calculation rewritten for records that contain only the columns in `_places`."""
+    def _narrowed_calculation(self) -> Calculation:
+        """The calculation rewritten for records that contain only the columns in
+        `_column_indices`.
+        """
 
         def change(part: Expression) -> Expression | None:
             if not isinstance(part, Reference):
                 return None
-            return Reference(part.data_type, self._places.index(part.index))
+            return Reference(part.data_type, self._column_indices.index(part.index))
 
         return Calculation(None, (rewrite(self.time, change),), self.zone)
 
@@ -77,21 +79,23 @@ class RowTimes(BatchTimestampExtractor):
             computed = self._calculation.of_columns(batch.columns())
             if computed is not None:
                 return milliseconds_of(computed[0].column(0))
-        return _milliseconds(self._of_places.project(self._chosen(batch)))
+        return _milliseconds(self._narrowed_calculation.project(self._narrowed_rows(batch)))
 
-    def _chosen(self, batch: RecordBatch) -> Sequence[Any]:
+    def _narrowed_rows(self, batch: RecordBatch) -> Sequence[Any]:
         """Return one tuple per row, containing only the columns that the expression reads."""
         from flowyarn.records.arrow import rows_from_columns
 
-        if not self._places:
+        if not self._column_indices:
             return [()] * len(batch)
         type_info = batch.type_info
         assert isinstance(type_info, RowTypeInfo | TupleTypeInfo), (
             "a table source must produce rows or tuples"
         )
         types = type_info.get_field_types()
-        columns: pa.RecordBatch = batch.columns().select(self._places)
-        return rows_from_columns(columns, Types.TUPLE([types[index] for index in self._places]))
+        columns: pa.RecordBatch = batch.columns().select(self._column_indices)
+        return rows_from_columns(
+            columns, Types.TUPLE([types[index] for index in self._column_indices])
+        )
 
 
 def _milliseconds(rows: Sequence[Any]) -> array[int]:

@@ -17,7 +17,7 @@ from flowyarn.records.conversion import wrapped
 from flowyarn.records.data_types import DataType
 from flowyarn.system.text import short
 from flowyarn.table.functions.casts import converter
-from flowyarn.table.functions.operators import fitting
+from flowyarn.table.functions.operators import numeric_coercion
 from flowyarn.table.functions.registry import built_ins
 from flowyarn.table.plan.expressions import (
     Apply,
@@ -33,7 +33,7 @@ from flowyarn.table.plan.expressions import (
 from flowyarn.table.sql.balanced_trees import too_deep
 
 #: Constants of these types are written as literals into the generated Python source.
-_WRITTEN: Final = (int, str, bool, type(None))
+_LITERAL_TYPES: Final = (int, str, bool, type(None))
 
 
 class RowSource:
@@ -73,7 +73,7 @@ class RowSource:
 
     @value.register
     def _(self, expression: Constant) -> str:
-        if type(expression.value) in _WRITTEN:
+        if type(expression.value) in _LITERAL_TYPES:
             return repr(expression.value)
         return self._name(expression.value)
 
@@ -83,7 +83,7 @@ class RowSource:
         convert = converter(source_type, target_type, self._zone)
         if convert is None:
             return self.value(expression.value)
-        name = self._name(_told(convert, target_type, expression.safe))
+        name = self._name(_checked_cast(convert, target_type, expression.safe))
         return self._unless_null((expression.value,), lambda values: f"{name}({values[0]})")
 
     @value.register
@@ -115,7 +115,7 @@ class RowSource:
         else:
             call_it = function.function(types) if function.typed else function.function
             name = self._name(call_it)
-            fit = fitting(expression.data_type) if function.fits else None
+            fit = numeric_coercion(expression.data_type) if function.fits else None
             fit_name = "" if fit is None else self._name(fit)
             zone = f"{self._name(self._zone)}, " if function.zoned else ""
 
@@ -130,12 +130,14 @@ class RowSource:
         self, arguments: Sequence[Expression], call: Callable[[Sequence[str]], str]
     ) -> str:
         """Return the source for a call that evaluates to None if any argument is None."""
-        tests, values = self._known(arguments, "is None")
+        tests, values = self._null_checks(arguments, "is None")
         if not tests:
             return call(values)
         return f"(None if {' or '.join(tests)} else {call(values)})"
 
-    def _known(self, arguments: Sequence[Expression], test: str) -> tuple[list[str], list[str]]:
+    def _null_checks(
+        self, arguments: Sequence[Expression], test: str
+    ) -> tuple[list[str], list[str]]:
         """Return the null checks for nullable arguments, and each argument's source after them."""
         tests, values = [], []
         for argument in arguments:
@@ -168,31 +170,35 @@ class RowSource:
 
     def truth(self, expression: Expression) -> str:
         """Return Python source that is truthy if the expression is TRUE, not FALSE or NULL."""
-        return self._decided(expression, True)
+        return self._truth_test(expression, True)
 
-    def _decided(self, expression: Expression, wanted: bool) -> str:
-        """Return Python source that is truthy if the expression equals `wanted` and is not NULL."""
+    def _truth_test(self, expression: Expression, expected: bool) -> str:
+        """Return Python source that is truthy if the expression equals `expected` and is not
+        NULL.
+        """
         if isinstance(expression, Apply):
             if expression.function == "NOT":
-                return self._decided(expression.arguments[0], not wanted)
+                return self._truth_test(expression.arguments[0], not expected)
             if expression.function in ("AND", "OR"):
-                word = " and " if (expression.function == "AND") == wanted else " or "
-                parts = [self._decided(argument, wanted) for argument in expression.arguments]
+                word = " and " if (expression.function == "AND") == expected else " or "
+                parts = [self._truth_test(argument, expected) for argument in expression.arguments]
                 return f"({word.join(parts)})"
             function = built_ins()[expression.function]
             types = [argument.data_type for argument in expression.arguments]
             source = function.source and function.source(types, expression.data_type)
             if function.strict and source is not None and expression.data_type.nullable:
-                tests, values = self._known(expression.arguments, "is not None")
+                tests, values = self._null_checks(expression.arguments, "is not None")
                 decided = source.format(*values)
-                return f"({' and '.join([*tests, decided if wanted else f'not {decided}'])})"
+                return f"({' and '.join([*tests, decided if expected else f'not {decided}'])})"
         value = self.value(expression)
-        if wanted:
+        if expected:
             return value
         return f"({value} is False)" if expression.data_type.nullable else f"(not {value})"
 
 
-def _told(convert: Callable[[Any], Any], wanted: DataType, safe: bool) -> Callable[[Any], Any]:
+def _checked_cast(
+    convert: Callable[[Any], Any], target_type: DataType, safe: bool
+) -> Callable[[Any], Any]:
     """Wrap a converter to raise `SqlError` for invalid values, or to return None if `safe`."""
 
     def cast(value: Any) -> Any:
@@ -202,7 +208,7 @@ def _told(convert: Callable[[Any], Any], wanted: DataType, safe: bool) -> Callab
             if safe:
                 return None
             raise SqlError(
-                f"{short(value)} cannot be cast to {wanted}",
+                f"{short(value)} cannot be cast to {target_type}",
                 hint="use TRY_CAST to get NULL for such values",
             ) from error
 
@@ -233,7 +239,7 @@ def _function(source: RowSource, result: str) -> RowFunction:
     return function
 
 
-def _with_columns(
+def _with_vectorized_calls(
     expressions: Sequence[Expression],
     zone: datetime.tzinfo,
     make: Callable[[Sequence[Expression]], RowFunction],
@@ -244,23 +250,23 @@ def _with_columns(
     """
     calls: list[UserCall] = []
     for node in [part for expression in expressions for part in walk(expression)]:
-        if _takes_columns(node) and not any(map(_takes_columns, [*walk(node)][1:])):
+        if _is_vectorized_call(node) and not any(map(_is_vectorized_call, [*walk(node)][1:])):
             assert isinstance(node, UserCall), "a vectorized call must be a UserCall"
             if node not in calls:
                 calls.append(node)
     if not calls:
         return make(expressions)
 
-    def change(one: Expression) -> Expression | None:
-        if isinstance(one, Reference):
-            return replace(one, index=one.index + len(calls))
-        if isinstance(one, UserCall) and one in calls:
-            return Reference(one.data_type, calls.index(one))
+    def change(expression: Expression) -> Expression | None:
+        if isinstance(expression, Reference):
+            return replace(expression, index=expression.index + len(calls))
+        if isinstance(expression, UserCall) and expression in calls:
+            return Reference(expression.data_type, calls.index(expression))
         return None
 
     arguments = [row_projection(call.arguments, zone) for call in calls]
     changed = [rewrite(expression, change) for expression in expressions]
-    evaluate_rest = _with_columns(changed, zone, make)
+    evaluate_rest = _with_vectorized_calls(changed, zone, make)
 
     def calculate(rows: Sequence[Any]) -> list[Any]:
         if not rows:
@@ -274,7 +280,7 @@ def _with_columns(
     return calculate
 
 
-def _takes_columns(expression: Expression) -> bool:
+def _is_vectorized_call(expression: Expression) -> bool:
     return isinstance(expression, UserCall) and expression.function.vectorized
 
 
@@ -285,7 +291,7 @@ def row_filter(condition: Expression, zone: datetime.tzinfo) -> RowFunction:
         source = RowSource(zone)
         return _function(source, source.truth(conditions[0]))
 
-    return _with_columns([condition], zone, make)
+    return _with_vectorized_calls([condition], zone, make)
 
 
 def row_projection(columns: Sequence[Expression], zone: datetime.tzinfo) -> RowFunction:
@@ -295,7 +301,7 @@ def row_projection(columns: Sequence[Expression], zone: datetime.tzinfo) -> RowF
         source = RowSource(zone)
         return _function(source, f"({''.join([f'{source.value(value)}, ' for value in values])})")
 
-    return _with_columns(columns, zone, make)
+    return _with_vectorized_calls(columns, zone, make)
 
 
 def constant_value(expression: Expression, zone: datetime.tzinfo) -> Any:

@@ -21,7 +21,7 @@ from flowyarn.table.runtime.operators.changelog import (
 
 #: Batches with fewer records than this emit the change for each record. Larger batches, and batches
 #: of pre-aggregated records, emit one net change per key.
-_TOGETHER_MIN: Final = 128
+_MERGE_CHANGES_MIN_RECORDS: Final = 128
 
 
 def _argument(aggregate: Aggregate) -> Callable[[Record], Any]:
@@ -202,7 +202,7 @@ class GroupAggregation(QueryFunction, KeyedProcessFunction):
                 at_end(ctx)
             return None
         group, before = state or (None, None)
-        group = self._counted(group, value)
+        group = self._apply_record(group, value)
         if changes.at_end:
             if state is None:
                 at_end(ctx)
@@ -215,12 +215,14 @@ class GroupAggregation(QueryFunction, KeyedProcessFunction):
         self.groups.update((group, row))
         return changes.update(before, row)
 
-    def _counted(self, held: Sequence[Any] | None, record: Record) -> tuple[Any, ...] | None:
+    def _apply_record(
+        self, previous: Sequence[Any] | None, record: Record
+    ) -> tuple[Any, ...] | None:
         """Return the group after adding or retracting a record, or None if it is then empty."""
-        aggregator, removes = self._aggregator, self._changes.takes_back(record)
-        if held is None and removes:
+        aggregator, removes = self._aggregator, self._changes.is_retraction(record)
+        if previous is None and removes:
             return None  # the group's state has expired
-        group = aggregator.start() if held is None else list(held)
+        group = aggregator.start() if previous is None else list(previous)
         if type(record) is Partial:
             group = aggregator.merged([group, record.group])
         elif removes:
@@ -229,41 +231,41 @@ class GroupAggregation(QueryFunction, KeyedProcessFunction):
             aggregator.add(group, record)
         return tuple(group) if group[0] else None
 
-    def takes_together(self, records: Sequence[Record]) -> bool:
+    def merges_changes(self, records: Sequence[Record]) -> bool:
         """Return whether to emit net changes per key, which is not worthwhile for small batches."""
-        return len(records) >= _TOGETHER_MIN or type(records[0]) is Partial
+        return len(records) >= _MERGE_CHANGES_MIN_RECORDS or type(records[0]) is Partial
 
     def changes_of(
-        self, keys: list[Any], records: list[Record], held: dict[Any, Any]
+        self, keys: list[Any], records: list[Record], states: dict[Any, Any]
     ) -> list[Record]:
         """Aggregate a batch of records and return the net change of each key's row.
 
         Args:
             keys: The key of each record.
-            held: A mapping from each distinct key to its `groups` value or None. It is updated in
+            states: A mapping from each distinct key to its `groups` value or None. It is updated in
                 place.
         """
-        aggregator, before = self._aggregator, _rows(held)
-        if len(held) == len(keys) and set(map(type, records)) == {Partial}:
+        aggregator, before = self._aggregator, _rows(states)
+        if len(states) == len(keys) and set(map(type, records)) == {Partial}:
             start = aggregator.start()
             groups = aggregator.merged_each(
-                [start if state is None else state[0] for state in held.values()],
+                [start if state is None else state[0] for state in states.values()],
                 [record[-1] for record in records],
             )
         else:
             updated_groups = {
-                key: None if state is None else state[0] for key, state in held.items()
+                key: None if state is None else state[0] for key, state in states.items()
             }
             for key, record in zip(keys, records, strict=True):
-                updated_groups[key] = self._counted(updated_groups[key], record)
+                updated_groups[key] = self._apply_record(updated_groups[key], record)
             last = dict(zip(keys, records, strict=True))
-            held.update(dict.fromkeys(held))
+            states.update(dict.fromkeys(states))
             keys = [key for key, group in updated_groups.items() if group is not None]
             records = [last[key] for key in keys]
             groups = [group for group in updated_groups.values() if group is not None]
         rows = map(add, map(self._key, records), aggregator.results_of_each(groups))
-        held.update(zip(keys, zip(groups, rows, strict=True), strict=True))
-        return self._changes.updates(before, _rows(held))
+        states.update(zip(keys, zip(groups, rows, strict=True), strict=True))
+        return self._changes.updates(before, _rows(states))
 
     def on_timer(self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext) -> Any:
         """Emit the key's final row in BATCH mode."""
@@ -277,5 +279,5 @@ class GroupAggregation(QueryFunction, KeyedProcessFunction):
         ]
 
 
-def _rows(held: dict[Any, Any]) -> list[Record | None]:
-    return [None if state is None else state[1] for state in held.values()]
+def _rows(states: dict[Any, Any]) -> list[Record | None]:
+    return [None if state is None else state[1] for state in states.values()]

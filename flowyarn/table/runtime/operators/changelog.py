@@ -19,7 +19,7 @@ from flowyarn.datastream.state import (
 )
 from flowyarn.datastream.state_ttl import StateTtlConfig
 from flowyarn.records.batch import MAX_WATERMARK
-from flowyarn.table.functions.not_a_number import findable
+from flowyarn.table.functions.not_a_number import encode_nan
 
 INSERT: Final = 0
 UPDATE_BEFORE: Final = 1
@@ -62,7 +62,7 @@ class ChangelogSpec:
     ttl_ms: int = 0
     floats: bool = True
 
-    def takes_back(self, record: Record) -> bool:
+    def is_retraction(self, record: Record) -> bool:
         """Return whether the record retracts an earlier row."""
         return self.input_has_row_kind and record[-1] in (UPDATE_BEFORE, DELETE)
 
@@ -86,7 +86,7 @@ class ChangelogSpec:
                     records.append((*after, INSERT) if has_row_kind else after)
             elif after is None:
                 records.append((*before, DELETE))
-            elif before != after and not (floats and findable(before) == findable(after)):
+            elif before != after and not (floats and encode_nan(before) == encode_nan(after)):
                 if upsert_key is None or (
                     upsert_key and any([before[field] != after[field] for field in upsert_key])
                 ):
@@ -97,23 +97,23 @@ class ChangelogSpec:
     def value_state(self, name: str) -> ValueStateDescriptor:
         """Return a descriptor for pickled value state with the configured TTL."""
         descriptor = ValueStateDescriptor(name, Types.PICKLED_BYTE_ARRAY())
-        self._let_expire(descriptor)
+        self._apply_ttl(descriptor)
         return descriptor
 
     def list_state(self, name: str) -> ListStateDescriptor:
         """Return a descriptor for pickled list state with the configured TTL."""
         descriptor = ListStateDescriptor(name, Types.PICKLED_BYTE_ARRAY())
-        self._let_expire(descriptor)
+        self._apply_ttl(descriptor)
         return descriptor
 
     def map_state(self, name: str) -> MapStateDescriptor:
         """Return a descriptor for pickled map state with the configured TTL."""
         pickled = Types.PICKLED_BYTE_ARRAY()
         descriptor = MapStateDescriptor(name, pickled, pickled)
-        self._let_expire(descriptor)
+        self._apply_ttl(descriptor)
         return descriptor
 
-    def _let_expire(self, descriptor: StateDescriptor) -> None:
+    def _apply_ttl(self, descriptor: StateDescriptor) -> None:
         if self.ttl_ms:
             ttl = StateTtlConfig.new_builder(Time.milliseconds(self.ttl_ms)).build()
             descriptor.enable_time_to_live(ttl)
@@ -125,7 +125,7 @@ def identity(row: Record) -> Any:
         hash(row)
     except TypeError:
         return pickle.dumps(row)
-    return findable(row)
+    return encode_nan(row)
 
 
 def at_end(ctx: KeyedProcessFunction.Context | KeyedCoProcessFunction.Context) -> None:

@@ -30,7 +30,7 @@ class IntervalPairs(QueryFunction, ProcessJoinFunction):
         """Return the joined row if the pair satisfies the condition, or else an empty list."""
         matching = self._matching
         row = matching.row(LEFT, left)
-        matches = matching.partners(LEFT, row, [matching.row(RIGHT, right)])
+        matches = matching.matching_rows(LEFT, row, [matching.row(RIGHT, right)])
         return [row + match for match in matches]
 
 
@@ -74,7 +74,7 @@ class OuterIntervalJoin(QueryFunction, KeyedCoProcessFunction):
         matches = []
         has_key = matching.has_key(side, record, False)
         if has_key:
-            matches = self._partners(side, row, time_ms)
+            matches = self._find_matches(side, row, time_ms)
         for match in matches:
             yield matching.pair(side, row, match)
         last_ms = time_ms + self._bounds[side][1]
@@ -86,7 +86,7 @@ class OuterIntervalJoin(QueryFunction, KeyedCoProcessFunction):
         elif not matches and self._outer[side]:
             yield matching.pair(side, row, None)
 
-    def _partners(self, side: int, row: Record, time_ms: int) -> list[Record]:
+    def _find_matches(self, side: int, row: Record, time_ms: int) -> list[Record]:
         """Return the matching rows of the other input, and mark them as matched if needed."""
         lower, upper = self._bounds[side]
         first_ms, last_ms = time_ms + lower, time_ms + upper
@@ -94,7 +94,7 @@ class OuterIntervalJoin(QueryFunction, KeyedCoProcessFunction):
         for span in range(first_ms // self._span_ms, last_ms // self._span_ms + 1):
             entries = spans.get(span) or []
             candidates = [entry[1] for entry in entries if first_ms <= entry[0] <= last_ms]
-            span_matches = self._matching.partners(side, row, candidates)
+            span_matches = self._matching.matching_rows(side, row, candidates)
             matches += span_matches
             if span_matches and self._outer[1 - side]:
                 joined = set(map(id, span_matches))

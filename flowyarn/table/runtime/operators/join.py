@@ -64,7 +64,7 @@ class JoinCondition:
         """Return whether the record's key is free of NULLs and can therefore match."""
         return None not in record[self.widths[side] : len(record) - kinds]
 
-    def partners(self, side: int, row: Record, others: list[Record]) -> list[Record]:
+    def matching_rows(self, side: int, row: Record, others: list[Record]) -> list[Record]:
         """Return the rows in `others`, from the opposite input, that match `row`."""
         if self._condition is None or not others:
             return others
@@ -122,7 +122,9 @@ class RegularJoin(QueryFunction, KeyedCoProcessFunction):
         row = matching.row(side, record)
         matches = []
         if matching.has_key(side, record, self._kinds[side]):
-            matches = matching.partners(side, row, [entry for entry, _, _ in other_rows.values()])
+            matches = matching.matching_rows(
+                side, row, [entry for entry, _, _ in other_rows.values()]
+            )
         entries = [other_rows.get(identity(match)) for match in matches]
         match_count = sum(entry[1] for entry in entries if entry)
         row_key = identity(row)
@@ -137,7 +139,7 @@ class RegularJoin(QueryFunction, KeyedCoProcessFunction):
             return
         change = DELETE if removes else INSERT
         if not match_count and self._outer[side]:
-            yield self._made(matching.pair(side, row, None), change)
+            yield self._output_record(matching.pair(side, row, None), change)
         for entry in entries:
             assert entry is not None, "a matching row must be in state"
             other, times, matches_before = entry
@@ -146,28 +148,28 @@ class RegularJoin(QueryFunction, KeyedCoProcessFunction):
             is_other_outer = self._outer[1 - side]
             for _ in range(times):
                 if is_other_outer and not matches_before and not removes:
-                    yield self._made(matching.pair(side, None, other), DELETE)
-                yield self._made(matching.pair(side, row, other), change)
+                    yield self._output_record(matching.pair(side, None, other), DELETE)
+                yield self._output_record(matching.pair(side, row, other), change)
                 if is_other_outer and not after and removes:
-                    yield self._made(matching.pair(side, None, other), INSERT)
+                    yield self._output_record(matching.pair(side, None, other), INSERT)
 
     def _semi(
-        self, side: int, row: Record, removes: bool, held: list[Any], partners: int
+        self, side: int, row: Record, removes: bool, entries: list[Any], match_count: int
     ) -> Iterator[Record]:
         """Yield the changes to the left rows that have a match (SEMI) or have none (ANTI)."""
         is_semi = self._kind == "SEMI"
         if side == LEFT:
-            if bool(partners) == is_semi:
-                yield self._made(row, DELETE if removes else INSERT)
+            if bool(match_count) == is_semi:
+                yield self._output_record(row, DELETE if removes else INSERT)
             return
-        for other, times, before in held:
+        for other, times, before in entries:
             after = before + (-1 if removes else 1)
             self._rows[LEFT].put(identity(other), (other, times, after))
             if bool(before) != bool(after):
                 change = INSERT if bool(after) == is_semi else DELETE
-                yield from [self._made(other, change)] * times
+                yield from [self._output_record(other, change)] * times
 
-    def _made(self, row: Record, kind: int) -> Record:
+    def _output_record(self, row: Record, kind: int) -> Record:
         return (*row, kind) if self._changes.output_has_row_kind else row
 
 
@@ -194,7 +196,7 @@ class BoundedJoiner:
             row = matching.row(LEFT, record)
             matches = []
             if matching.has_key(LEFT, record, False):
-                matches = matching.partners(LEFT, row, others)
+                matches = matching.matching_rows(LEFT, row, others)
             if self._kind in ("SEMI", "ANTI"):
                 if bool(matches) == (self._kind == "SEMI"):
                     yield row
@@ -236,15 +238,15 @@ class WindowJoin(WindowQueryFunction):
         ms_by_time = {time: to_ms(time) for time in set(times)}
         return [ms_by_time[time] for time in times]
 
-    def add(self, held: dict[Any, Any], records: list[tuple[Any, Record]], side: int) -> None:
+    def add(self, contents: dict[Any, Any], records: list[tuple[Any, Record]], side: int) -> None:
         for key, record in records:
-            if key not in held:
-                held[key] = ([], [])
-            held[key][side].append(record)
+            if key not in contents:
+                contents[key] = ([], [])
+            contents[key][side].append(record)
 
-    def results(self, end_ms: int, held: Iterable[tuple[Any, Any]]) -> Iterator[Record]:
+    def results(self, end_ms: int, contents: Iterable[tuple[Any, Any]]) -> Iterator[Record]:
         """Yield the joined rows of all keys."""
-        for _, sides in held:
+        for _, sides in contents:
             yield from self._pairing.joined(*sides)
 
 
@@ -261,12 +263,12 @@ class BatchJoin(QueryFunction, KeyedCoProcessFunction):
         ]
 
     def process_element1(self, value: Record, ctx: KeyedCoProcessFunction.Context) -> None:
-        self._keep(LEFT, value, ctx)
+        self._buffer(LEFT, value, ctx)
 
     def process_element2(self, value: Record, ctx: KeyedCoProcessFunction.Context) -> None:
-        self._keep(RIGHT, value, ctx)
+        self._buffer(RIGHT, value, ctx)
 
-    def _keep(self, side: int, record: Record, ctx: KeyedCoProcessFunction.Context) -> None:
+    def _buffer(self, side: int, record: Record, ctx: KeyedCoProcessFunction.Context) -> None:
         records = self._rows[side].value()
         if records is None:
             at_end(ctx)
@@ -339,24 +341,27 @@ class TemporalRowTimeJoin(QueryFunction, KeyedCoProcessFunction):
         """Join the rows that were buffered for `timestamp`, and remove obsolete versions."""
         results = self._joined(self._waiting.get(timestamp) or [], timestamp)
         self._waiting.remove(timestamp)
-        for time_ms in self._begun(timestamp)[:-1]:
+        for time_ms in self._version_start_times(timestamp)[:-1]:
             self._versions.remove(time_ms)
         return results
 
-    def _begun(self, time_ms: int) -> list[int]:
+    def _version_start_times(self, time_ms: int) -> list[int]:
         """Return the start times of the versions up to `time_ms`, in ascending order."""
         return sorted([start_ms for start_ms in self._versions if start_ms <= time_ms])
 
     def _joined(self, records: list[Record], time_ms: int) -> list[Record]:
         """Join the records with the version that was valid at `time_ms`."""
-        start_times, matching = self._begun(time_ms) if records else [], self._matching
+        start_times, matching = (
+            self._version_start_times(time_ms) if records else [],
+            self._matching,
+        )
         (version,) = (self._versions.get(start_times[-1]) if start_times else None) or (None,)
         results = []
         for record in records:
             row, change = matching.row(LEFT, record), record[len(record) - self._kinds[LEFT] :]
             matches = []
             if version is not None and matching.has_key(LEFT, record, self._kinds[LEFT]):
-                matches = matching.partners(LEFT, row, [version])
+                matches = matching.matching_rows(LEFT, row, [version])
             if matches or self._outer:
                 results.append(matching.pair(LEFT, row, matches[0] if matches else None) + change)
         return results

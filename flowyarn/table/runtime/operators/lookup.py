@@ -81,42 +81,42 @@ class LookupFunction(QueryFunction, AsyncFunction):
         """Compile the key expressions and start with an empty cache."""
         self._key_of = row_projection(self._keys, time_zone(self._zone))
         #: Key -> (rows, expiration time, time of the last access).
-        self._known: dict[Record, tuple[list[Record], float, float]] = {}
+        self._entries: dict[Record, tuple[list[Record], float, float]] = {}
         self._waiting: dict[Record, asyncio.Future[list[Record]]] = {}
 
     async def async_invoke(self, value: Record) -> list[Record]:
         (key,) = self._key_of([value])
         rows = [] if None in key else await self._rows(key)
-        matches = self._matching.partners(LEFT, value, rows)
+        matches = self._matching.matching_rows(LEFT, value, rows)
         if matches or not self._outer:
             return [value + match for match in matches]
         return [self._matching.pair(LEFT, value, None)]
 
     async def _rows(self, key: Record) -> list[Record]:
-        rows = await self._known_rows(key)
+        rows = await self._get_or_load(key)
         for _ in range(self._retries):
             if rows:
                 break
             await asyncio.sleep(self._delay_ms / 1000)
-            self._known.pop(key, None)
-            rows = await self._known_rows(key)
+            self._entries.pop(key, None)
+            rows = await self._get_or_load(key)
         return rows
 
-    async def _known_rows(self, key: Record) -> list[Record]:
-        entry = self._known.get(key)
+    async def _get_or_load(self, key: Record) -> list[Record]:
+        entry = self._entries.get(key)
         if entry is not None:
             now, (rows, expires_at, last_access) = time.monotonic(), entry
             if now < expires_at and now < last_access + self._cache.read_s:
-                self._known[key] = rows, expires_at, now
+                self._entries[key] = rows, expires_at, now
                 return rows
         if key not in self._waiting:
             loop = asyncio.get_running_loop()
             if not self._waiting:
-                loop.call_soon(lambda: loop.create_task(self._ask()))
+                loop.call_soon(lambda: loop.create_task(self._load_pending()))
             self._waiting[key] = loop.create_future()
         return await self._waiting[key]
 
-    async def _ask(self) -> None:
+    async def _load_pending(self) -> None:
         """Look up all pending keys, cache the rows and resolve the futures."""
         waiting, self._waiting = self._waiting, {}
         try:
@@ -130,10 +130,10 @@ class LookupFunction(QueryFunction, AsyncFunction):
         for key, future in waiting.items():
             rows = rows_of_keys.get(key, [])
             if self._cache.max_rows:
-                self._known.pop(key, None)
+                self._entries.pop(key, None)
                 if rows or self._cache.missing:
-                    self._known[key] = rows, now + self._cache.written_s, now
+                    self._entries[key] = rows, now + self._cache.written_s, now
             if not future.done():
                 future.set_result(rows)
-        while len(self._known) > self._cache.max_rows:
-            del self._known[next(iter(self._known))]
+        while len(self._entries) > self._cache.max_rows:
+            del self._entries[next(iter(self._entries))]

@@ -80,7 +80,7 @@ class _Picks:
     """
 
     def __init__(self, picks: Sequence[MatchValue], zone: str) -> None:
-        self._takes = [
+        self._extractors = [
             (pick, row_projection(pick.values, time_zone(zone)), self._aggregator(pick))
             for pick in picks
         ]
@@ -91,20 +91,20 @@ class _Picks:
 
     def open(self, runtime_context: RuntimeContext) -> None:
         """Open the user-defined aggregate functions."""
-        for _, _, aggregator in self._takes:
+        for _, _, aggregator in self._extractors:
             if aggregator is not None:
                 aggregator.open(runtime_context)
 
     def close(self) -> None:
         """Close the user-defined aggregate functions."""
-        for _, _, aggregator in self._takes:
+        for _, _, aggregator in self._extractors:
             if aggregator is not None:
                 aggregator.close()
 
-    def of(self, rows_of: RowsOf) -> Record:
+    def evaluate(self, rows_of: RowsOf) -> Record:
         """Return the values computed from the matched rows."""
         results: list[Any] = []
-        for pick, values, aggregator in self._takes:
+        for pick, values, aggregator in self._extractors:
             rows = rows_of(pick.variable)
             if aggregator is not None:
                 group = aggregator.start()
@@ -155,7 +155,7 @@ class Definition(RichIterativeCondition):
                 value,
             ]
 
-        return bool(self._passes([self._picks.of(rows_of)])[0])
+        return bool(self._passes([self._picks.evaluate(rows_of)])[0])
 
 
 class Matches(QueryFunction, PatternProcessFunction):
@@ -182,7 +182,7 @@ class Matches(QueryFunction, PatternProcessFunction):
 
     def process_match(self, match: Found, ctx: PatternProcessFunction.Context) -> list[Record]:
         all_rows = [row for name in self._names for row in match.get(name, ())]
-        measures = self._picks.of(lambda name: match.get(name, ()) if name else all_rows)
+        measures = self._picks.evaluate(lambda name: match.get(name, ()) if name else all_rows)
         return [self._key(all_rows[0]) + measures]
 
 
@@ -200,7 +200,7 @@ class RowComparator:
     def _key(self) -> Callable[[Record], tuple[Any, ...]]:
         return sort_key(self._order)
 
-    def compare(self, one: Record, other: Record) -> int:
+    def compare(self, row: Record, other: Record) -> int:
         """Return -1, 0 or 1 if the first row sorts before, with or after the second row."""
-        first, second = self._key(one), self._key(other)
+        first, second = self._key(row), self._key(other)
         return (second < first) - (first < second)

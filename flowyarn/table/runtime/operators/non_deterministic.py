@@ -64,7 +64,7 @@ class NonDeterministicMaterializer(QueryFunction, KeyedProcessFunction):
 
     def open(self, runtime_context: RuntimeContext) -> None:
         #: State: input row -> its output rows, once for each occurrence of the input row.
-        self._made = runtime_context.get_map_state(self._changes.map_state("made"))
+        self._outputs = runtime_context.get_map_state(self._changes.map_state("made"))
         self._rows_of.open(runtime_context)
 
     def close(self) -> None:
@@ -74,16 +74,16 @@ class NonDeterministicMaterializer(QueryFunction, KeyedProcessFunction):
         """Compute and store the output for an added row, or reuse it for a retracted row."""
         row, change = value[:-1], value[-1]
         row_key = identity(row)
-        before: list[list[Record]] = self._made.get(row_key) or []
-        if not self._changes.takes_back(value):
+        before: list[list[Record]] = self._outputs.get(row_key) or []
+        if not self._changes.is_retraction(value):
             rows = list(self._rows_of.rows(row))
-            self._made.put(row_key, [*before, rows])
+            self._outputs.put(row_key, [*before, rows])
         elif before:
             *remaining, rows = before
             if remaining:
-                self._made.put(row_key, remaining)
+                self._outputs.put(row_key, remaining)
             else:
-                self._made.remove(row_key)
+                self._outputs.remove(row_key)
         else:
             # The results have expired (`table.exec.state.ttl`), so they are computed again.
             rows = list(self._rows_of.rows(row))

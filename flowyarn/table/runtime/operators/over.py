@@ -11,8 +11,8 @@ from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.metrics.names import LATE_RECORDS
-from flowyarn.table.functions.analytic import PLACES, values_by_place
-from flowyarn.table.functions.not_a_number import findable
+from flowyarn.table.functions.analytic import ANALYTIC_FUNCTIONS, evaluate_analytic_function
+from flowyarn.table.functions.not_a_number import encode_nan
 from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.plan.ordering import Frame, Order
 from flowyarn.table.runtime.operators.aggregation import Aggregator
@@ -58,7 +58,7 @@ class OverAggregation(QueryFunction, KeyedProcessFunction):
         #: State: time in ms -> the records that wait for the watermark to reach it.
         self._waiting = runtime_context.get_map_state(self._changes.map_state("waiting"))
         #: State: the time of the last processed records; older ones are late.
-        self._taken_ms = runtime_context.get_state(self._changes.value_state("taken"))
+        self._last_processed_ms = runtime_context.get_state(self._changes.value_state("taken"))
         self._late = runtime_context.get_metrics_group().counter(LATE_RECORDS)
 
     def close(self) -> None:
@@ -69,7 +69,7 @@ class OverAggregation(QueryFunction, KeyedProcessFunction):
         if not self._in_event_time:
             return self._with_aggregates([value], ctx.timer_service().current_processing_time())
         time_ms = to_ms(value[self._time])
-        if time_ms <= (self._taken_ms.value() or NO_TIMESTAMP):
+        if time_ms <= (self._last_processed_ms.value() or NO_TIMESTAMP):
             self._late.inc()
             return None
         self._waiting.put(time_ms, [*(self._waiting.get(time_ms) or []), value])
@@ -79,7 +79,7 @@ class OverAggregation(QueryFunction, KeyedProcessFunction):
     def on_timer(self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext) -> Any:
         records = self._waiting.get(timestamp) or []
         self._waiting.remove(timestamp)
-        self._taken_ms.update(timestamp)
+        self._last_processed_ms.update(timestamp)
         return self._with_aggregates(records, timestamp)
 
     def _with_aggregates(self, records: list[Record], time_ms: int) -> list[Record]:
@@ -92,7 +92,7 @@ class OverAggregation(QueryFunction, KeyedProcessFunction):
             aggregator.add(group, record)
             if self._limit is not None:
                 frame.append((time_ms, record))
-            self._leave(group, frame, time_ms)
+            self._evict(group, frame, time_ms)
             if self._unit == "ROWS":
                 output.append(record + aggregator.results(group))
         self._frame.update((group, frame))
@@ -101,7 +101,7 @@ class OverAggregation(QueryFunction, KeyedProcessFunction):
         results = aggregator.results(group)
         return [record + results for record in records]
 
-    def _leave(self, group: list[Any], frame: list[tuple[int, Record]], now_ms: int) -> None:
+    def _evict(self, group: list[Any], frame: list[tuple[int, Record]], now_ms: int) -> None:
         """Remove and retract the records that have fallen out of the frame."""
         if self._limit is None:
             return
@@ -130,7 +130,7 @@ class OverFrames(BatchSort):
             [
                 aggregate
                 for aggregate in aggregates
-                if aggregate.function or aggregate.name not in PLACES
+                if aggregate.function or aggregate.name not in ANALYTIC_FUNCTIONS
             ]
         )
 
@@ -150,7 +150,7 @@ class OverFrames(BatchSort):
         columns = [
             next(aggregated)
             if function in self._aggregates
-            else values_by_place(function.name, function.arguments, rows, peers)
+            else evaluate_analytic_function(function.name, function.arguments, rows, peers)
             for function in self._functions
         ]
         return [row + values for row, values in zip(rows, zip(*columns, strict=True), strict=True)]
@@ -173,7 +173,7 @@ def _peers(rows: list[Record], columns: list[int]) -> list[tuple[int, int]]:
     """Return the index range of each row's peers, the rows that equal it in `columns`."""
     bounds: list[tuple[int, int]] = []
     values = fields(columns)
-    for _, group in groupby(rows, lambda row: findable(values(row))):
+    for _, group in groupby(rows, lambda row: encode_nan(values(row))):
         first, count = len(bounds), sum(1 for _ in group)
         bounds += [(first, first + count)] * count
     return bounds
@@ -189,39 +189,39 @@ def _frames(
             start = 0 if first is None else max(number + first, 0)
             yield start, count if last is None else min(max(number + last + 1, 0), count)
         return
-    starts = _distant(first, rows, order) if first else [bound for bound, _ in peers]
-    ends = _distant(last, rows, order, behind=True) if last else [bound for _, bound in peers]
+    starts = _range_bounds(first, rows, order) if first else [bound for bound, _ in peers]
+    ends = _range_bounds(last, rows, order, strict=True) if last else [bound for _, bound in peers]
     for start, end in zip(starts, ends, strict=True):
         yield 0 if first is None else start, count if last is None else end
 
 
-def _distant(
-    by: Any, rows: list[Record], order: tuple[Order, ...], behind: bool = False
+def _range_bounds(
+    offset: Any, rows: list[Record], order: tuple[Order, ...], strict: bool = False
 ) -> list[int]:
-    """Return, for each row, the index of the RANGE frame bound at offset `by`.
+    """Return, for each row, the index of the RANGE frame bound at offset `offset`.
 
-    The bound is the first row whose sort value is at least the row's value plus `by`. With
-    `behind`, the value must be strictly greater. A descending order reverses the offset and the
+    The bound is the first row whose sort value is at least the row's value plus `offset`. With
+    `strict`, the value must be strictly greater. A descending order reverses the offset and the
     comparison. Rows whose value is NULL form a separate range.
     """
     (sort_column,) = order
     values = [row[sort_column.column] for row in rows]
     non_null = [number for number, value in enumerate(values) if value is not None]
     begin, end = (non_null[0], non_null[-1] + 1) if non_null else (0, 0)
-    by = -by if sort_column.descending else by
+    offset = -offset if sort_column.descending else offset
     precedes = {
         (False, False): operator.lt,
         (False, True): operator.le,
         (True, False): operator.gt,
         (True, True): operator.ge,
-    }[sort_column.descending, behind]
+    }[sort_column.descending, strict]
     bounds, bound = [], begin
     for number, value in enumerate(values):
         if value is None:
             edges = (0, begin) if number < begin else (end, len(rows))
-            bounds.append(edges[behind])
+            bounds.append(edges[strict])
             continue
-        limit = value + by
+        limit = value + offset
         while bound < end and precedes(values[bound], limit):
             bound += 1
         bounds.append(bound)

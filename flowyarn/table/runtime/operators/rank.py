@@ -11,7 +11,7 @@ from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.metrics.names import LATE_RECORDS
-from flowyarn.table.functions.not_a_number import place_of
+from flowyarn.table.functions.not_a_number import index_of
 from flowyarn.table.plan.ordering import Order
 from flowyarn.table.runtime.operators.changelog import (
     DELETE,
@@ -176,9 +176,9 @@ class TopNFunction(QueryFunction, KeyedProcessFunction):
         elif changes.at_end and not rows:
             at_end(ctx)
         before = len(rows)
-        removes = changes.takes_back(value)
+        removes = changes.is_retraction(value)
         if removes:
-            position = place_of(row, rows)
+            position = index_of(row, rows)
             if position < 0:
                 return None  # the row's state has expired, so its change is dropped
             after = rows[:position] + rows[position + 1 :]
@@ -259,13 +259,13 @@ class TimeSort(QueryFunction, KeyedProcessFunction):
     def open(self, runtime_context: RuntimeContext) -> None:
         self._rows = runtime_context.get_map_state(self._changes.map_state("rows"))
         #: State: the time of the last emitted rows; older ones are late.
-        self._given_ms = runtime_context.get_state(self._changes.value_state("given"))
+        self._last_emitted_ms = runtime_context.get_state(self._changes.value_state("given"))
         self._late = runtime_context.get_metrics_group().counter(LATE_RECORDS)
 
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> None:
         """Buffer the row until the watermark reaches its time, or drop it if it is late."""
         time_ms = to_ms(value[self._order[0].column])
-        if time_ms <= (self._given_ms.value() or NO_TIMESTAMP):
+        if time_ms <= (self._last_emitted_ms.value() or NO_TIMESTAMP):
             self._late.inc()
             return
         self._rows.put(time_ms, [*(self._rows.get(time_ms) or []), value])
@@ -274,7 +274,7 @@ class TimeSort(QueryFunction, KeyedProcessFunction):
     def on_timer(self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext) -> Any:
         rows = self._rows.get(timestamp) or []
         self._rows.remove(timestamp)
-        self._given_ms.update(timestamp)
+        self._last_emitted_ms.update(timestamp)
         return sorted(rows, key=sort_key(self._order))
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
-from flowyarn.table.functions.not_a_number import findable
+from flowyarn.table.functions.not_a_number import encode_nan
 from flowyarn.table.runtime.operators.changelog import DELETE, ChangelogSpec, QueryFunction, Record
 
 
@@ -27,10 +27,12 @@ class SinkUpsertMaterializer(QueryFunction, KeyedProcessFunction):
         """Apply the change, and emit an update if the key's latest row is now different."""
         before: list[Record] = self._rows.value() or []
         row = self._changes.without_kind(value)
-        if self._changes.takes_back(value):
-            row_key = findable(row)
+        if self._changes.is_retraction(value):
+            row_key = encode_nan(row)
             indices = [
-                index for index, stored_row in enumerate(before) if findable(stored_row) == row_key
+                index
+                for index, stored_row in enumerate(before)
+                if encode_nan(stored_row) == row_key
             ]
             if not before:
                 # The state of the key has expired, or an old savepoint had none. The table still

@@ -39,7 +39,7 @@ _LAST: Final = datetime.timedelta(milliseconds=1)
 
 #: The size of the cache of window columns. All keys share the same windows, so the columns are
 #: computed only once.
-_WINDOWS_KNOWN: Final = 4_096
+_WINDOW_CACHE_SIZE: Final = 4_096
 
 
 def to_ms(time: datetime.datetime) -> int:
@@ -78,7 +78,7 @@ class Timeline:
             return local_ms
         return to_ms(from_local(to_time(local_ms), self._zone))
 
-    def shown_ms(self, time_ms: int) -> tuple[int, int]:
+    def local_range_ms(self, time_ms: int) -> tuple[int, int]:
         """Return the first and last local time at an instant. They differ at a DST change."""
         if self._zone is None:
             return time_ms, time_ms
@@ -92,7 +92,7 @@ class Timeline:
         return _window_columns(self, start_ms, end_ms)
 
 
-@lru_cache(_WINDOWS_KNOWN)
+@lru_cache(_WINDOW_CACHE_SIZE)
 def _window_columns(timeline: Timeline, start_ms: int, end_ms: int) -> Record:
     return to_time(start_ms), to_time(end_ms), to_time(timeline.timer_ms(end_ms)) - _LAST
 
@@ -218,11 +218,11 @@ class WindowQueryFunction(QueryFunction, ABC):
         """Return the window end for each record of an input, or None if it has no window."""
 
     @abstractmethod
-    def add(self, held: dict[Any, Any], records: list[tuple[Any, Record]], side: int) -> None:
+    def add(self, contents: dict[Any, Any], records: list[tuple[Any, Record]], side: int) -> None:
         """Add (key, record) pairs from an input to a window's per-key contents."""
 
     @abstractmethod
-    def results(self, end_ms: int, held: Iterable[tuple[Any, Any]]) -> Iterator[Record]:
+    def results(self, end_ms: int, contents: Iterable[tuple[Any, Any]]) -> Iterator[Record]:
         """Yield the results of a closed window from its per-key contents."""
 
 
@@ -260,11 +260,11 @@ class _Aggregation(QueryFunction):
         self._aggregator.close()
 
     def _results(
-        self, start_ms: int, end_ms: int, held: Iterable[tuple[Any, Any]]
+        self, start_ms: int, end_ms: int, contents: Iterable[tuple[Any, Any]]
     ) -> Iterator[Record]:
         """Yield a window's result row for each key, skipping empty groups."""
         window, count = self._timeline.columns(start_ms, end_ms), len(self._keys)
-        for key, group in held:
+        for key, group in contents:
             if group[0]:
                 yield (*key_fields(key, count), *window, *self._aggregator.results(group))
 
@@ -287,24 +287,24 @@ class TumblingAggregation(_Aggregation, WindowQueryFunction):
             for record in records
         ]
 
-    def add(self, held: dict[Any, Any], records: list[tuple[Any, Record]], side: int) -> None:
-        aggregator, is_retraction = self._aggregator, self._changes.takes_back
+    def add(self, contents: dict[Any, Any], records: list[tuple[Any, Record]], side: int) -> None:
+        aggregator, is_retraction = self._aggregator, self._changes.is_retraction
         for key, record in records:
-            group = held.get(key)
+            group = contents.get(key)
             if type(record) is Partial:
-                held[key] = (
+                contents[key] = (
                     aggregator.merged([group, record.group]) if group else list(record.group)
                 )
                 continue
             if group is None:
-                group = held[key] = aggregator.start()
+                group = contents[key] = aggregator.start()
             if is_retraction(record):
                 aggregator.retract(group, record)
             else:
                 aggregator.add(group, record)
 
-    def results(self, end_ms: int, held: Iterable[tuple[Any, Any]]) -> Iterator[Record]:
-        return self._results(window_start(self._windows, end_ms), end_ms, held)
+    def results(self, end_ms: int, contents: Iterable[tuple[Any, Any]]) -> Iterator[Record]:
+        return self._results(window_start(self._windows, end_ms), end_ms, contents)
 
 
 class _Windowed(_Aggregation, KeyedProcessFunction):
@@ -329,7 +329,7 @@ class _Windowed(_Aggregation, KeyedProcessFunction):
             return timers.current_watermark()
         return timers.current_processing_time()
 
-    def _ask(self, ctx: KeyedProcessFunction.Context, end_ms: int) -> None:
+    def _register_timer(self, ctx: KeyedProcessFunction.Context, end_ms: int) -> None:
         """Register a timer for the end of the window."""
         timers, due_ms = ctx.timer_service(), self._timeline.timer_ms(end_ms) - 1
         if self._in_event_time:
@@ -338,7 +338,7 @@ class _Windowed(_Aggregation, KeyedProcessFunction):
             timers.register_processing_time_timer(due_ms)
 
     def _count(self, group: list[Any], value: Record) -> None:
-        if self._changes.takes_back(value):
+        if self._changes.is_retraction(value):
             self._aggregator.retract(group, value)
         else:
             self._aggregator.add(group, value)
@@ -379,7 +379,7 @@ class SlicedAggregation(_Windowed):
                 if open_end is None:
                     self._late.inc()  # the row is late for all of its windows
                     return
-                self._ask(ctx, open_end)
+                self._register_timer(ctx, open_end)
             group = self._aggregator.start()
         if type(value) is Partial:
             group = self._aggregator.merged([group, value.group])
@@ -397,7 +397,7 @@ class SlicedAggregation(_Windowed):
                 {end for slice_end_ms in slices for end in window_ends(windows, slice_end_ms)}
             )
             return [row for end in all_ends for row in self._result(key, end, groups)]
-        first, last = self._timeline.shown_ms(timestamp + 1)
+        first, last = self._timeline.local_range_ms(timestamp + 1)
         groups = {
             slice_end_ms: self._slices.get(slice_end_ms)
             for slice_end_ms in slices
@@ -409,7 +409,7 @@ class SlicedAggregation(_Windowed):
         for slice_end_ms in slices[: len(slices) - len(remaining)]:
             self._slices.remove(slice_end_ms)
         if remaining:
-            self._ask(
+            self._register_timer(
                 ctx,
                 next(
                     window_end
@@ -460,7 +460,7 @@ class SessionAggregation(_Windowed):
         )
         sessions = [session for session in sessions if session not in joined]
         self._sessions.update([*sessions, (start, end, group)])
-        self._ask(ctx, end)
+        self._register_timer(ctx, end)
 
     def _joined(self, groups: list[Any], value: Record) -> Any:
         """Merge the groups of the sessions that a record connects, and add the record."""
@@ -534,7 +534,7 @@ class WindowGroupAggregation(_Windowed):
         if not groups:
             if self._timeline.timer_ms(end) - 1 <= self._now(ctx):
                 return
-            self._ask(ctx, end)
+            self._register_timer(ctx, end)
         if start not in groups:
             groups[start] = self._aggregator.start()
         self._count(groups[start], value)
@@ -544,7 +544,7 @@ class WindowGroupAggregation(_Windowed):
         self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext
     ) -> Iterator[Record]:
         """Emit the closed windows. At a DST change, one timer may cover several window ends."""
-        first, last = self._timeline.shown_ms(timestamp + 1)
+        first, last = self._timeline.local_range_ms(timestamp + 1)
         for end in sorted(
             [window_end for window_end in self._groups if first <= window_end <= last]
         ):

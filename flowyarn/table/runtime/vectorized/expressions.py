@@ -38,7 +38,7 @@ _EXACT: Final = pa.decimal256(76, 38)
 
 #: Precision in TO_TIMESTAMP_LTZ -> unit, and the range of numbers that Python's datetime can
 #: represent.
-_MOMENTS: Final = {
+_EPOCH_RANGES: Final = {
     0: ("s", -62_135_596_800, 253_402_300_799),
     3: ("ms", -62_135_596_800_000, 253_402_300_799_999),
 }
@@ -61,10 +61,10 @@ class NotVectorizable(Exception):
 def _ascii_only(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
     """Restrict a string function to ASCII input, on which Python and Arrow always agree."""
 
-    def apply(texts: Any) -> Any:
-        if not pc.all(pc.string_is_ascii(texts), skip_nulls=True, min_count=0).as_py():
+    def apply(strings: Any) -> Any:
+        if not pc.all(pc.string_is_ascii(strings), skip_nulls=True, min_count=0).as_py():
             raise pa.ArrowInvalid("string contains non-ASCII characters")
-        return function(texts)
+        return function(strings)
 
     return apply
 
@@ -144,9 +144,9 @@ def _(expression: Apply) -> Column:
     if name in _FUNCTIONS:
         return _applied(_FUNCTIONS[name], arguments)
     if name == "$FROM_RECORD" and expression.data_type.name == "DECIMAL":
-        return _fitted(column(arguments[0]), *expression.data_type.parameters)
+        return _to_decimal(column(arguments[0]), *expression.data_type.parameters)
     if name == "TO_TIMESTAMP_LTZ":
-        return _moment(*arguments)
+        return _to_timestamp_ltz(*arguments)
     if name == "LIKE" and len(arguments) == 2 and isinstance(arguments[1], Constant):
         return _like(arguments[0], arguments[1].value)
     raise NotVectorizable
@@ -159,14 +159,18 @@ def _like(text: Expression, pattern: str | None) -> Column:
     return lambda batch: pc.match_like(strings(batch), pattern)
 
 
-def _moment(number: Expression, precision: Expression | None = None) -> Column:
+def _to_timestamp_ltz(number: Expression, precision: Expression | None = None) -> Column:
     """Compile TO_TIMESTAMP_LTZ for integer seconds or milliseconds since the epoch."""
     digits = 3 if precision is None else None
     if isinstance(precision, Constant):
         digits = precision.value
-    if number.data_type.name not in INTEGERS or not references(number) or digits not in _MOMENTS:
+    if (
+        number.data_type.name not in INTEGERS
+        or not references(number)
+        or digits not in _EPOCH_RANGES
+    ):
         raise NotVectorizable
-    unit, first, last = _MOMENTS[digits]
+    unit, first, last = _EPOCH_RANGES[digits]
     numbers = _operand(number, DataTypes.BIGINT())
 
     def convert(batch: pa.RecordBatch) -> Any:
@@ -179,11 +183,11 @@ def _moment(number: Expression, precision: Expression | None = None) -> Column:
     return convert
 
 
-def _fitted(texts: Column, precision: int, scale: int) -> Column:
+def _to_decimal(strings: Column, precision: int, scale: int) -> Column:
     """Compile the conversion of a column of numeric strings to a rounded DECIMAL."""
 
     def fit(batch: pa.RecordBatch) -> Any:
-        exact = texts(batch).cast(_EXACT)
+        exact = strings(batch).cast(_EXACT)
         rounded = pc.round(exact, ndigits=scale, round_mode="half_towards_infinity")
         return rounded.cast(pa.decimal128(precision, scale))
 
@@ -206,16 +210,16 @@ def _plain(data_type: DataType) -> pa.DataType:
     return arrow_type(data_type)
 
 
-def _operand(expression: Expression, wanted: DataType) -> Column:
-    """Compile an operand and cast its values to the type `wanted`."""
+def _operand(expression: Expression, target_type: DataType) -> Column:
+    """Compile an operand and cast its values to the type `target_type`."""
     if expression.data_type.name in FLOATS and expression.data_type.name != "DOUBLE":
         raise NotVectorizable
     _plain(expression.data_type) if expression.data_type.name != "NULL" else None
-    kind = _plain(wanted)
+    kind = _plain(target_type)
     if isinstance(expression, Constant) and expression.data_type.name in (*INTEGERS, "NULL"):
         scalar = pa.scalar(expression.value, kind)
         return lambda batch: scalar
-    if expression.data_type.name in TEXTS and wanted.name not in TEXTS:
+    if expression.data_type.name in TEXTS and target_type.name not in TEXTS:
         raise NotVectorizable
     operand = column(expression)
 

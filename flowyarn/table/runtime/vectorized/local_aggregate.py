@@ -133,13 +133,13 @@ class LocalAggregate:
         sums, counts = lists[f"a{number}_sum"], lists[f"a{number}_count"]
         return [(total or 0, count) for total, count in zip(sums, counts, strict=True)]
 
-    def _slice_ends(self, given: pa.Table) -> pa.Array | None:
+    def _slice_ends(self, table: pa.Table) -> pa.Array | None:
         """Return the end of each record's slice in milliseconds, or None if any time is NULL."""
         import numpy as np
         import pyarrow as pa
 
         assert self._time is not None and self._windows is not None
-        column = given.column(self._time)
+        column = table.column(self._time)
         if column.null_count:
             return None
         times = column.cast(pa.timestamp("ms"), safe=False).cast(pa.int64()).to_numpy()

@@ -59,7 +59,7 @@ class Operation:
             do not wait for a SET to complete.
 
     Attributes:
-        carried_out: Set when the statement has been executed or has failed. Rows may still arrive
+        executed: Set when the statement has been executed or has failed. Rows may still arrive
             afterward.
     """
 
@@ -73,7 +73,7 @@ class Operation:
         self._execute = execute
         self._is_query = is_query
         self._after = after
-        self.carried_out = threading.Event()
+        self.executed = threading.Event()
         self._changed = threading.Condition()
         self._status = RUNNING
         self._error: FlowyarnError | None = None
@@ -114,7 +114,7 @@ class Operation:
                 raise SqlError(
                     f"page {number} of this result does not exist or is no longer available"
                 )
-            self._refuse_ended()
+            self._raise_if_ended()
             if self._error is not None:
                 raise self._error
             if self._fields is None:
@@ -136,7 +136,7 @@ class Operation:
         """
         with self._changed:
             self._changed.wait_for(lambda: self._complete or self._is_ended)
-            self._refuse_ended()
+            self._raise_if_ended()
             if self._error is not None:
                 raise self._error
 
@@ -162,9 +162,9 @@ class Operation:
                 # Do not start a statement that was canceled in the meantime.
                 result = None if self._is_ended else self._execute()
             finally:
-                self.carried_out.set()
+                self.executed.set()
             if result is not None:
-                self._take(result)
+                self._buffer_result(result)
         except FlowyarnError as raised:
             error = raised
         except Exception as raised:  # user code may raise anything; report it to the client
@@ -184,14 +184,14 @@ class Operation:
         """Whether the operation was canceled or closed."""
         return self._status in (CANCELED, CLOSED)
 
-    def _refuse_ended(self) -> None:
+    def _raise_if_ended(self) -> None:
         """Raise if canceled or closed, so that a partial result is not mistaken for a complete
         result.
         """
         if self._is_ended:
             raise SqlError(f"the statement was {self._status.lower()} before it completed")
 
-    def _take(self, result: TableResult) -> None:
+    def _buffer_result(self, result: TableResult) -> None:
         """Buffer the statement's result, which is its rows, its job ID or "OK"."""
         client, fields, rows = result.get_job_client(), result.fields, result.collect()
         with self._changed:

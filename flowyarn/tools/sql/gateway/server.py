@@ -13,7 +13,7 @@ from flowyarn.client.rest_client import RestClient
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.datastream.context import ContextEnvironment, set_context
-from flowyarn.tools.sql.gateway.sessions import LOOK_S, SqlSessions
+from flowyarn.tools.sql.gateway.sessions import IDLE_CHECK_INTERVAL_S, SqlSessions
 from flowyarn_engine.entrypoint.process import run_process
 from flowyarn_engine.entrypoint.sql_gateway import serve_gateway
 
@@ -55,7 +55,7 @@ def _cluster(values: Mapping[str, str]) -> RestClient:
 
 async def _close_idle(sessions: SqlSessions) -> None:
     while True:
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(IDLE_CHECK_INTERVAL_S)
         await asyncio.to_thread(sessions.close_idle)
 
 

@@ -90,14 +90,14 @@ class SqlSession:
                 is_query=isinstance(node, Query),
                 after=self._last,
             )
-            self._last = operation.carried_out
+            self._last = operation.executed
             self.operations[handle] = operation
         return operation
 
     def _execute(self, node: Node, text: SqlText, properties: Mapping[str, str]) -> TableResult:
         if isinstance(node, StopJob):
             return stop_job(self._cluster(), node, self._configuration.get(options.SAVEPOINT_DIR))
-        if isinstance(node, Show) and node.what == "JOBS":
+        if isinstance(node, Show) and node.subject == "JOBS":
             return show_jobs(self._cluster())
         with self._lock:
             before = self.properties
@@ -120,9 +120,9 @@ class SqlSession:
             "data": [write(row) for row in page.rows],
         }
 
-    def completions(self, begun: str) -> list[str]:
-        """Return the names and keywords that complete the last word of `begun`."""
-        word = begun.split(" ")[-1]
+    def completions(self, prefix: str) -> list[str]:
+        """Return the names and keywords that complete the last word of `prefix`."""
+        word = prefix.split(" ")[-1]
         with self._lock:
             names: Iterable[str] = [
                 *self._environment.list_tables(),
@@ -146,20 +146,20 @@ class SqlSessions(Gateway):
     Args:
         cluster: A function that returns the cluster's REST client.
         idle_s: The idle time in seconds after which a session is closed. 0 disables the timeout.
-        most: The maximum number of sessions. 0 means unlimited.
+        max_sessions: The maximum number of sessions. 0 means unlimited.
     """
 
-    def __init__(self, cluster: Callable[[], RestClient], idle_s: float, most: int) -> None:
+    def __init__(self, cluster: Callable[[], RestClient], idle_s: float, max_sessions: int) -> None:
         self._cluster = cluster
         self._idle_s = idle_s
-        self._most = most
+        self._max_sessions = max_sessions
         self._sessions: dict[str, SqlSession] = {}
 
     def open(self, properties: Mapping[str, str]) -> str:
         self.close_idle()
-        if self._most and len(self._sessions) >= self._most:
+        if self._max_sessions and len(self._sessions) >= self._max_sessions:
             raise SqlError(
-                f"the limit of {self._most} sessions has been reached",
+                f"the limit of {self._max_sessions} sessions has been reached",
                 hint=f"close a session, or increase {options.GATEWAY_SESSIONS_MAX.key}",
             )
         handle = str(uuid.uuid4())
@@ -237,8 +237,8 @@ class SqlSessions(Gateway):
             response["nextResultUri"] = f"{path}/{number + 1}?rowFormat={row_format}"
         return encode(response)
 
-    def completions(self, handle: str, begun: str) -> list[str]:
-        return self._session(handle).completions(begun)
+    def completions(self, handle: str, prefix: str) -> list[str]:
+        return self._session(handle).completions(prefix)
 
     def _session(self, handle: str) -> SqlSession:
         session = self._sessions.get(handle)
@@ -260,4 +260,4 @@ class SqlSessions(Gateway):
 
 
 #: Interval in seconds between checks for idle sessions.
-LOOK_S: Final = 10.0
+IDLE_CHECK_INTERVAL_S: Final = 10.0

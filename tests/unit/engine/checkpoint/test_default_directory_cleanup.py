@@ -3,7 +3,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from flowyarn_engine.checkpoint.default_directory_cleanup import limit_leftovers
+from flowyarn_engine.checkpoint.default_directory_cleanup import limit_retained_checkpoints
 
 
 def test_oldest_leftover_directories_are_deleted_first(tmp_path: Path) -> None:
@@ -13,9 +13,9 @@ def test_oldest_leftover_directories_are_deleted_first(tmp_path: Path) -> None:
         file.write_bytes(b"x" * 100)
         os.utime(file, (1_000 - age, 1_000 - age))
     (tmp_path / "lives" / "leader-1").mkdir()
-    limit_leftovers(tmp_path, 200, "new")
+    limit_retained_checkpoints(tmp_path, 200, "new")
     assert {path.name for path in tmp_path.iterdir()} == {"lives", "new", "old"}
-    limit_leftovers(tmp_path, 0, "new")
+    limit_retained_checkpoints(tmp_path, 0, "new")
     assert {path.name for path in tmp_path.iterdir()} == {"lives", "new"}, (
         "the newest directory must be retained"
     )

@@ -9,7 +9,7 @@ from flowyarn_engine.checkpoint.history import CheckpointHistory, Restored
 from tests.unit.engine.checkpoint.watched import TASKS, WatchedJob
 
 
-def told(history: CheckpointHistory) -> list[tuple[int, str, str]]:
+def summaries(history: CheckpointHistory) -> list[tuple[int, str, str]]:
     return [(one.checkpoint_id, one.status.value, one.failure) for one in history.checkpoints]
 
 
@@ -48,7 +48,7 @@ def test_failed_checkpoints_report_reason() -> None:
     job.hear(msg.TimerFired(2000), msg.TimerFired(2500))
     job.hear(msg.TimerFired(3000), msg.Stopped("ValueError in Map (2/2)", 3100))
     missing = "timed out after 500 ms waiting for the coordinators of Files"
-    assert told(job.history) == [
+    assert summaries(job.history) == [
         (1, "FAILED", "Map (1/2): disk full"),
         (2, "FAILED", missing),
         (3, "FAILED", "ValueError in Map (2/2)"),
@@ -65,13 +65,13 @@ def test_late_completion_clears_checkpoint_failure(restored: bool) -> None:
     job.begin(1, at_ms=1000)
     job.acknowledge(1, *TASKS, at_ms=1100)
     job.hear(msg.Stopped("Map (1/2) failed", 1200))
-    assert told(job.history) == [(1, "FAILED", "Map (1/2) failed")]
+    assert summaries(job.history) == [(1, "FAILED", "Map (1/2) failed")]
     if restored:
         job.history.restored(1, 2000, "/c/chk-1", is_savepoint=False)
     else:
         job.hear(msg.Published(1, 1300))
     history = job.history
-    assert told(history) == [(1, "COMPLETED", "")]
+    assert summaries(history) == [(1, "COMPLETED", "")]
     assert (history.completed, history.failed, history.last_failed) == (1, 0, None)
     assert list(history.restores) == [Restored(1, 2000, "/c/chk-1", False)] * restored
 

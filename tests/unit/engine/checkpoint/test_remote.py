@@ -18,7 +18,7 @@ def test_slow_call_times_out_and_continues_in_background() -> None:
     with pytest.raises(
         ClusterUnreachableError, match=r"request for s3://a/b timed out after 0.001 s"
     ):
-        remote.answer("s3://a/b", call, timeout=0.001)
+        remote.call_with_timeout("s3://a/b", call, timeout=0.001)
     allowed.set()
     assert done.wait(DEADLINE_S)
 

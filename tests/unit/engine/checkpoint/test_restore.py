@@ -42,8 +42,8 @@ def test_each_subtask_restores_its_own_state() -> None:
     job = graph("source*2 -HASH-> sum*2")
     restore = Restore(checkpoint("sum"), "/chk-7", job)
     source, total = job.vertices
-    assert restore.of(source, 0) is None
-    begins = restore.of(total, 1)
+    assert restore.for_subtask(source, 0) is None
+    begins = restore.for_subtask(total, 1)
     assert begins is not None
     assert (begins.checkpoint_id, begins.directory, begins.watermark) == (7, "/chk-7", 101)
     assert [share.section.file for share in begins.operators[0].shares] == ["sum-1"]
@@ -51,7 +51,7 @@ def test_each_subtask_restores_its_own_state() -> None:
 
 def test_scale_down_assigns_state_of_several_subtasks() -> None:
     job = graph("source*1 -HASH-> sum*1")
-    begins = Restore(checkpoint("sum"), "/chk-7", job).of(job.vertices[1], 0)
+    begins = Restore(checkpoint("sum"), "/chk-7", job).for_subtask(job.vertices[1], 0)
     assert begins is not None and begins.watermark == 100, "expected the minimum watermark"
     assert [share.section.file for share in begins.operators[0].shares] == ["sum-0", "sum-1"]
 
@@ -62,7 +62,7 @@ def test_non_restored_state_is_named_in_error_unless_allowed() -> None:
         Restore(checkpoint("sum"), "/chk-7", job)
     assert error.value.detail == "operators in the program but not in the checkpoint: source, total"
     job.allow_non_restored_state = True
-    assert Restore(checkpoint("sum"), "/chk-7", job).of(job.vertices[1], 0) is None
+    assert Restore(checkpoint("sum"), "/chk-7", job).for_subtask(job.vertices[1], 0) is None
 
 
 def test_state_is_not_restored_to_different_operator_kind() -> None:
@@ -77,7 +77,7 @@ def test_state_is_not_restored_to_different_operator_kind() -> None:
 def test_state_without_kind_is_restored_to_any_operator_kind() -> None:
     job, content = graph("source*1 -HASH-> sum*1"), checkpoint("sum")
     content.operators[0].kind = ""
-    assert Restore(content, "/chk-7", job).of(job.vertices[1], 0) is not None
+    assert Restore(content, "/chk-7", job).for_subtask(job.vertices[1], 0) is not None
 
 
 def test_unset_max_parallelism_is_read_from_checkpoint() -> None:
@@ -99,10 +99,10 @@ def test_task_is_restored_as_ended_only_if_all_its_subtasks_ended() -> None:
     job = graph("sum*1")
     content = checkpoint("sum")
     content.operators[0].subtasks[0].ended = True
-    begins = Restore(content, "/chk-7", job).of(job.vertices[0], 0)
+    begins = Restore(content, "/chk-7", job).for_subtask(job.vertices[0], 0)
     assert begins is not None and not begins.ended
     content.operators[0].subtasks[1].ended = True
-    begins = Restore(content, "/chk-7", job).of(job.vertices[0], 0)
+    begins = Restore(content, "/chk-7", job).for_subtask(job.vertices[0], 0)
     assert begins is not None and begins.ended
 
 
@@ -112,8 +112,8 @@ def test_rescaled_task_is_not_restored_as_ended_before_its_producers() -> None:
         content.operators[1].subtasks[index].ended = True
     content.operators[0].subtasks[0].ended = True
     same = graph("source*2 -FORWARD-> map*2")
-    begins = Restore(content, "/chk-7", same).of(same.vertices[1], 0)
+    begins = Restore(content, "/chk-7", same).for_subtask(same.vertices[1], 0)
     assert begins is not None and begins.ended
     other = graph("source*3 -FORWARD-> map*3")
-    begins = Restore(content, "/chk-7", other).of(other.vertices[1], 0)
+    begins = Restore(content, "/chk-7", other).for_subtask(other.vertices[1], 0)
     assert begins is not None and not begins.ended

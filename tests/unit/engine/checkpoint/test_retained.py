@@ -9,7 +9,7 @@ from flowyarn.datastream.externalized_checkpoint_retention import (
 from flowyarn.errors import StateError
 from flowyarn_engine.checkpoint.retained import (
     StoredCheckpoint,
-    kept_at_end,
+    is_retained_on_termination,
     next_id,
     superseded,
     to_restore,
@@ -64,7 +64,7 @@ def test_checkpoint_retention_depends_on_final_job_status(
     retention: Retention, kept: set[JobStatus]
 ) -> None:
     ends = {JobStatus.FINISHED, JobStatus.CANCELED, JobStatus.FAILED}
-    assert {status for status in ends if kept_at_end(status, retention)} == kept
-    assert kept_at_end(JobStatus.SUSPENDED, retention), (
+    assert {status for status in ends if is_retained_on_termination(status, retention)} == kept
+    assert is_retained_on_termination(JobStatus.SUSPENDED, retention), (
         "a suspended job must retain its checkpoints"
     )

@@ -12,7 +12,7 @@ from flowyarn.io.base import Committer, Sink
 from flowyarn_engine.coordination import sink as sink_module
 from flowyarn_engine.coordination.runner import create
 from flowyarn_engine.operators.sinks.operator import OF_STATE, encode, events_of
-from flowyarn_engine.rpc.attempts import run_of
+from flowyarn_engine.rpc.attempts import run_prefix
 
 
 class World(Committer):
@@ -60,8 +60,8 @@ class Into(Sink):
     def create_committer(self):
         return self.world
 
-    def clean_up(self, sink_id, known, is_later):
-        self.world.done.append((sink_id, known))
+    def clean_up(self, sink_id, checkpointed, is_later):
+        self.world.done.append((sink_id, checkpointed))
 
 
 class Context:
@@ -71,7 +71,7 @@ class Context:
     operator_id = "0123456789"
     operator_name = "Writer"
     parallelism = 2
-    run = run_of("job", "1-a", 0)
+    run = run_prefix("job", "1-a", 0)
     keeps_checkpoints = False
 
     def __init__(self):

@@ -74,7 +74,7 @@ def test_unanswered_zookeeper_request_does_not_block(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(leader_election, "ANSWER_S", 0.01)
 
     async def test(leadership: ZooKeeperLeadership) -> None:
-        assert not await leadership.lasts()
+        assert not await leadership.is_still_leader()
         announcing = asyncio.ensure_future(leadership.announce(ADDRESS))
         await asyncio.sleep(0.02)
         announcing.cancel()

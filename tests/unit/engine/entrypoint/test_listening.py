@@ -54,14 +54,14 @@ def test_loopback_address_binds_both_ipv4_and_ipv6(name: str) -> None:
 
 
 def test_reserved_port_cannot_be_bound_or_connected_to() -> None:
-    with listening.held_port("127.0.0.1", 0) as held:
+    with listening.reserve_port("127.0.0.1", 0) as held:
         port = held.getsockname()[1]
         with pytest.raises(OSError, match="in use"):
             socket.create_server(("127.0.0.1", port)).close()  # with SO_REUSEADDR
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection(("127.0.0.1", port))
         with pytest.raises(ClusterError, match=f"cannot listen on 127.0.0.1:{port}"):
-            listening.held_port("127.0.0.1", port)
+            listening.reserve_port("127.0.0.1", port)
 
 
 def test_unix_socket_replaces_stale_file_and_is_removed_on_exit(tmp_path: Path) -> None:

@@ -193,7 +193,7 @@ async def attempt(directory: Path, store: Path, ends: bool) -> Outcome | None:
     """Run one attempt of a per-job application, and kill it unless `ends` is true."""
     kept = await take_over(str(store))
     timeout = {"slot.request.timeout": "10 ms" if ends else "1 h"}
-    job_manager = JobManager(Configuration(timeout), SystemClock(), epoch="x", kept=kept)
+    job_manager = JobManager(Configuration(timeout), SystemClock(), epoch="x", persistence=kept)
     job_manager.start()
     await job_manager.recover()
 

@@ -32,7 +32,7 @@ def alone(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[None]:
     for handler in set(root.handlers) - set(before[0]):
         handler.close()
     root.handlers[:], root.level = before
-    process.go_on()  # cancel the exit watchdog, which would kill pytest
+    process.cancel_exit_deadline()  # cancel the exit watchdog, which would kill pytest
 
 
 def test_main_receives_options_from_file_and_command_line(tmp_path: Path) -> None:

@@ -165,12 +165,12 @@ def sets_global(row: Any) -> Any:
     return row
 
 
-def calls_what_it_is_given(row: Any) -> Any:
+def calls_field(row: Any) -> Any:
     row["call"](row)
     return row
 
 
-def calls_what_it_took(row: Any) -> Any:
+def calls_bound_method(row: Any) -> Any:
     add = row.append
     add(1)
     return row
@@ -191,7 +191,7 @@ def imports(row: Any) -> Any:
     return row
 
 
-def goes_on_elsewhere(row: Any) -> Iterator[Any]:
+def delegates_with_yield_from(row: Any) -> Iterator[Any]:
     yield from row
 
 
@@ -226,12 +226,12 @@ def closure(kept: list[Any]) -> Any:
         sets_part,
         adds_in_place,
         sets_global,
-        calls_what_it_is_given,
-        calls_what_it_took,
+        calls_field,
+        calls_bound_method,
         calls_another,
         hands_on_another,
         imports,
-        goes_on_elsewhere,
+        delegates_with_yield_from,
         print,
         None,
     ],

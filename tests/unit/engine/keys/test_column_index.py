@@ -53,7 +53,7 @@ def test_number_table_handles_all_keys_colliding(monkeypatch: pytest.MonkeyPatch
     def same(self: NumberTable, low: np.ndarray, high: np.ndarray) -> np.ndarray:
         return np.full(len(low), 4094)
 
-    monkeypatch.setattr(NumberTable, "_first_places", same)
+    monkeypatch.setattr(NumberTable, "_initial_buckets", same)
     table = NumberTable()
     low = np.arange(50, dtype=np.uint64)
     high = np.ones(50, np.uint64)

@@ -193,7 +193,7 @@ def test_key_grouper_cache_is_bounded(monkeypatch):
     monkeypatch.setattr(key_groups, "MEMO_KEYS_MAX", 10)
     grouper = KeyGrouper(128, 4)
     first = grouper.subtasks(list(range(1_000)))
-    assert len(grouper.known) <= 10
+    assert len(grouper.subtask_cache) <= 10
     assert grouper.subtasks(range(1_000)) == first
     assert first == [subtask_for_key_group(key_group(k, 128), 128, 4) for k in range(1_000)]
 

@@ -99,14 +99,14 @@ def test_merge_adjusts_watermark_offsets() -> None:
 
 def test_buffered_watermark_precedes_next_batch() -> None:
     buffer = BatchBuffer()
-    buffer.mark(50)
+    buffer.set_watermark(50)
     assert buffer
     buffer.add(rows(1), ROWS_MAX)
     (batch,), mark = buffer.take()
     assert batch.watermarks == ((0, 50),) and mark is None
 
 
-@pytest.mark.parametrize(
+@pytest.set_watermark.parametrize(
     "row",
     [
         "x" * 1000,

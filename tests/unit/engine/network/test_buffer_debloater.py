@@ -2,13 +2,18 @@ from __future__ import annotations
 
 import pytest
 
-from flowyarn_engine.network.buffer_debloater import HELD_S, ROWS_MAX, SHARE_S_MIN, BufferDebloater
+from flowyarn_engine.network.buffer_debloater import (
+    DEBLOAT_TARGET_S,
+    ROWS_MAX,
+    SHARE_S_MIN,
+    BufferDebloater,
+)
 
 
 def pace_of(channels: int, *calls: tuple[int, float]) -> BufferDebloater:
     pace = BufferDebloater(channels)
     for rows, seconds in calls:
-        pace.took(rows, seconds)
+        pace.record_processed(rows, seconds)
     return pace
 
 
@@ -20,7 +25,7 @@ def test_throughput_is_estimated_from_first_record() -> None:
 @pytest.mark.parametrize("channels", [1, 3, 8, 40])
 def test_row_budget_follows_throughput_and_is_shared_by_channels(channels: int) -> None:
     pace = pace_of(channels, *[(5, 0.005)] * 100)
-    assert abs(pace.rows * channels - HELD_S / 0.001) <= channels / 2
+    assert abs(pace.rows * channels - DEBLOAT_TARGET_S / 0.001) <= channels / 2
 
 
 def test_channel_budget_covers_at_least_one_record_and_credit_round_trip() -> None:
@@ -31,15 +36,15 @@ def test_channel_budget_covers_at_least_one_record_and_credit_round_trip() -> No
 def test_row_budget_adapts_to_throughput_changes() -> None:
     pace = pace_of(1, *[(1000, 0.001)] * 1000)
     assert pace.rows >= 199_000
-    pace.took(20, HELD_S)
+    pace.record_processed(20, DEBLOAT_TARGET_S)
     slow = pace.rows
-    pace.took(20, HELD_S)
+    pace.record_processed(20, DEBLOAT_TARGET_S)
     assert slow < 110_000 and pace.rows < 60_000
     for _ in range(20):
-        pace.took(20, HELD_S)
+        pace.record_processed(20, DEBLOAT_TARGET_S)
     assert pace.rows == 20
     for _ in range(400):
-        pace.took(1000, 0.001)
+        pace.record_processed(1000, 0.001)
     assert pace.rows > 150_000
 
 

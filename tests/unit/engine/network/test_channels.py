@@ -14,7 +14,7 @@ from flowyarn_engine.network.channels import LOCAL_ROWS_MAX, LocalChannel, Outgo
 from flowyarn_engine.network.elements import Watermark
 
 QUICK = BufferDebloater(1)
-QUICK.took(1_000_000, 0.001)
+QUICK.record_processed(1_000_000, 0.001)
 
 
 def rows(*values: Any) -> RecordBatch:
@@ -49,7 +49,7 @@ def test_local_channel_capacity_follows_consumer_throughput(
     channel = LocalChannel(1 << 20, pace, ignore)
     assert not channel.send(Outgoing(batch(1), shared=False)), "the throughput is not yet known"
     channel.take()
-    pace.took(1, 0.01)
+    pace.record_processed(1, 0.01)
     sent = 1
     while channel.send(Outgoing(batch(1), shared=False)):
         sent += 1

@@ -122,7 +122,7 @@ def test_decoded_key_ids_identify_their_source_index() -> None:
         (received,) = link.send(batch)
         assert received.rows() == batch.rows()
         assert received.key_numbers.numbers.tolist() == [ord(one) for one in values]
-        given.append(received.key_numbers.given_by)
+        given.append(received.key_numbers.key_index)
     assert given[0] is given[1] and given[2] is not given[1]
     (received,) = link.send(columns(("a", 1)))
     assert received.key_numbers is None
@@ -206,7 +206,7 @@ def test_large_batch_is_split_with_its_keys_timestamps_and_watermarks() -> None:
 
 def test_wide_rows_are_split_into_smaller_frames() -> None:
     batch = RecordBatch.from_rows([bytes(400_000)] * 10)
-    assert 3 <= len(codec.pieces(batch)) <= 10
+    assert 3 <= len(codec.split_batch(batch)) <= 10
 
 
 def test_large_columnar_batch_is_split() -> None:

@@ -29,7 +29,7 @@ from flowyarn_engine.network.shared_memory import BLOCKS, LentBlocks
 
 CREDIT = 64 * 1024
 QUICK = BufferDebloater(1)
-QUICK.took(1_000_000, 0.001)
+QUICK.record_processed(1_000_000, 0.001)
 TYPE = Types.ROW_NAMED(["a"], [Types.LONG()])
 
 

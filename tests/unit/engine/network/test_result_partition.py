@@ -13,10 +13,10 @@ from flowyarn_engine.network.channels import Outgoing, ignore
 from flowyarn_engine.network.elements import Barrier, Element, EndOfInput, Watermark
 from flowyarn_engine.network.partitioner import create_partitioner
 from flowyarn_engine.network.result_partition import (
+    BACKPRESSURE_EXPIRY_MS,
     FIRST_ROWS,
     NO_TIMEOUT,
     ROWS_TOGETHER,
-    TOLD_MS,
     ChannelResultPartition,
 )
 
@@ -264,13 +264,13 @@ def test_slow_consumer_gets_small_batches_until_it_catches_up() -> None:
     slow.batch_rows = 3
     slow.on_unblocked()
     assert partition.batch_rows() == 2 * 3, "three rows per channel"
-    fixture.clock.advance(10 * TOLD_MS)
+    fixture.clock.advance(10 * BACKPRESSURE_EXPIRY_MS)
     assert partition.batch_rows() == 2 * 3, "the limit stays while nothing is emitted"
     partition.emit(rows(*range(4)))
     assert slow.records() == []
     partition.emit(rows(*range(2)))
     assert slow.records() == [[1, 3, 1]]
-    fixture.clock.advance(TOLD_MS)
+    fixture.clock.advance(BACKPRESSURE_EXPIRY_MS)
     assert partition.batch_rows() == ROWS_MAX
 
 

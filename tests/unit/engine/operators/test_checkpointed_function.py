@@ -85,7 +85,7 @@ def test_counter_source_resumes_from_checkpointed_offset():
         assert harness.records == list(range(50_000))
 
 
-class Told(MapFunction, CheckpointListener):
+class RecordingListener(MapFunction, CheckpointListener):
     def open(self, runtime_context):
         self.told = []
 
@@ -97,7 +97,7 @@ class Told(MapFunction, CheckpointListener):
 
 
 def test_checkpoint_listener_is_notified_of_completion():
-    with OperatorHarness(MapSpec(function=Told())) as harness:
+    with OperatorHarness(MapSpec(function=RecordingListener())) as harness:
         harness.snapshot()
         harness.notify_complete()
         harness.process_element("x")

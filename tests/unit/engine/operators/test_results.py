@@ -90,7 +90,7 @@ class Growing(FlatMapFunction):
             yield grown
 
 
-def kept_list():
+def accumulating_mapper():
     seen = []
 
     def add(value):
@@ -118,7 +118,7 @@ def test_emitted_records_are_unaffected_by_later_mutation() -> None:
     with OperatorHarness(FlatMapSpec(function=Growing()), keys=(None,)) as harness:
         harness.process_element("a")
         assert harness.records == [[0], [0, 1], [0, 1, 2]]
-    with OperatorHarness(MapSpec(function=kept_list()), keys=(None,)) as harness:
+    with OperatorHarness(MapSpec(function=accumulating_mapper()), keys=(None,)) as harness:
         harness.process_elements(1, 2)
         harness.process_elements(3)
         assert harness.records == [[1], [1, 2], [1, 2, 3]]
@@ -127,7 +127,7 @@ def test_emitted_records_are_unaffected_by_later_mutation() -> None:
 #: The idioms whose last operator consumes the input numbers directly.
 _STEPS = (
     *("mapped", "listed", "generated", "processed", "timers", "waited_for", "window_process"),
-    *("window_aggregate", "kept_in_state"),
+    *("window_aggregate", "stored_in_state"),
 )
 
 
@@ -205,7 +205,7 @@ def test_harness_detects_mutation_under_object_reuse() -> None:
         return 1
 
     for function, record, told in (
-        (kept_list(), 1, "after it was emitted"),
+        (accumulating_mapper(), 1, "after it was emitted"),
         (grow, [1], "after it was passed to a function"),
     ):
         harness = OperatorHarness(MapSpec(function=function), configuration=REUSE)

@@ -62,7 +62,7 @@ def in_batch_mode(*specs: Any, inputs: int = 1, **options: Any) -> OperatorHarne
     return OperatorHarness(*specs, keys=(first,) * inputs, batch=True, **options)
 
 
-class Told(KeyedProcessFunction):
+class CountPerKey(KeyedProcessFunction):
     """A function that emits each record with its timestamp and the running count for its key."""
 
     def open(self, runtime_context):
@@ -75,7 +75,7 @@ class Told(KeyedProcessFunction):
 
 
 def test_records_are_sorted_by_key_and_timestamp() -> None:
-    with OperatorHarness.keyed_process(Told(), first, batch=True) as harness:
+    with OperatorHarness.keyed_process(CountPerKey(), first, batch=True) as harness:
         harness.process_elements(("b", 1), ("a", 2), ("b", 3), timestamps=[30, 20, None])
         harness.process_elements(("a", 4), ("a", 5), timestamps=[10, 20])
         assert harness.records == [], "nothing is emitted before the end of input"
@@ -91,7 +91,7 @@ def test_records_are_sorted_by_key_and_timestamp() -> None:
 
 
 def test_batch_may_contain_only_watermarks() -> None:
-    with OperatorHarness.keyed_process(Told(), first, batch=True) as harness:
+    with OperatorHarness.keyed_process(CountPerKey(), first, batch=True) as harness:
         harness.process_batch(RecordBatch([], None, watermarks=((0, 5),)))
         harness.process_batch(RecordBatch([("a", 1)], None, watermarks=((1, 7),)))
         assert harness.watermarks == []
@@ -132,7 +132,7 @@ def test_timers_fire_and_state_is_cleared_before_next_key() -> None:
 
 
 def test_state_of_earlier_keys_is_discarded() -> None:
-    with OperatorHarness.keyed_process(Told(), first, batch=True) as harness:
+    with OperatorHarness.keyed_process(CountPerKey(), first, batch=True) as harness:
         harness.process_elements(*((key, 0) for key in range(5000)))
         harness.end_input()
         (table,) = harness.chain.operators["0" * 32].keyed_backend()._tables.values()
@@ -141,7 +141,7 @@ def test_state_of_earlier_keys_is_discarded() -> None:
 
 
 def test_operator_state_is_shared_by_all_keys() -> None:
-    class Kept(KeyedProcessFunction, CheckpointedFunction):
+    class KeyCollector(KeyedProcessFunction, CheckpointedFunction):
         def initialize_state(self, context):
             descriptor = ListStateDescriptor("keys", Types.STRING())
             self.keys = context.get_operator_state_store().get_list_state(descriptor)
@@ -152,7 +152,7 @@ def test_operator_state_is_shared_by_all_keys() -> None:
             self.keys.add(value)
             yield list(self.keys.get())
 
-    with OperatorHarness.keyed_process(Kept(), lambda r: r, batch=True) as harness:
+    with OperatorHarness.keyed_process(KeyCollector(), lambda r: r, batch=True) as harness:
         harness.process_elements("b", "a")
         harness.end_input()
     assert harness.records == [["a"], ["a", "b"]]
@@ -239,7 +239,9 @@ def test_many_spilled_runs_are_merged() -> None:
     records = [(rng.randrange(300), number) for number in range(20_000)]
     stamps = [rng.randrange(1000) for _ in records]
     options = {"execution.sorted-inputs.memory": "64kb"}
-    with OperatorHarness.keyed_process(Told(), first, batch=True, configuration=options) as harness:
+    with OperatorHarness.keyed_process(
+        CountPerKey(), first, batch=True, configuration=options
+    ) as harness:
         for at in range(0, len(records), 500):
             harness.process_elements(*records[at : at + 500], timestamps=stamps[at : at + 500])
         order = harness.chain.operators["0" * 32].sorted_input
@@ -259,14 +261,16 @@ def test_unwritable_spill_directory_error_names_directory() -> None:
         pytest.raises(
             OutputError, match="cannot spill the records of operator 'KeyedProcess' to /nowhere"
         ),
-        OperatorHarness.keyed_process(Told(), first, batch=True, configuration=options) as harness,
+        OperatorHarness.keyed_process(
+            CountPerKey(), first, batch=True, configuration=options
+        ) as harness,
     ):
         harness.process_elements(("a", 1))
 
 
 def test_nan_remains_single_key_after_spilling() -> None:
     with OperatorHarness.keyed_process(
-        Told(), first, batch=True, configuration=NO_MEMORY
+        CountPerKey(), first, batch=True, configuration=NO_MEMORY
     ) as harness:
         harness.process_elements((float("nan"), 1), (1.0, 2))
         harness.process_elements((float("nan"), 3), (1, 4))
@@ -453,7 +457,7 @@ def test_columnar_input_is_processed_in_sorted_chunks() -> None:
     type_info = Types.TUPLE([Types.LONG(), Types.LONG()])
     rows = [(number % 7, number) for number in range(3000)]
     batch = RecordBatch(None, columns_from_rows(rows, type_info), type_info=type_info)
-    with OperatorHarness.keyed_process(Told(), FieldKey((0,)), batch=True) as harness:
+    with OperatorHarness.keyed_process(CountPerKey(), FieldKey((0,)), batch=True) as harness:
         harness.process_batch(batch)
         harness.end_input()
     expected = sorted(rows, key=lambda row: (encode_key(row[0]), row[1]))
@@ -465,7 +469,9 @@ def test_records_keep_arrival_order_when_sorting_is_disabled() -> None:
         "execution.sorted-inputs.enabled": "false",
         "execution.batch-state-backend.enabled": "false",
     }
-    with OperatorHarness.keyed_process(Told(), first, batch=True, configuration=options) as harness:
+    with OperatorHarness.keyed_process(
+        CountPerKey(), first, batch=True, configuration=options
+    ) as harness:
         harness.process_elements(("b", 1), ("a", 2))
         assert [one[:2] for one in harness.records] == [("b", 1), ("a", 2)]
 

@@ -125,14 +125,14 @@ def test_input_with_records_in_every_interval_is_not_idle_despite_short_timeout(
 
 
 def test_generator_can_mark_input_idle_and_active() -> None:
-    class Told(WatermarkGenerator):
+    class ScriptedGenerator(WatermarkGenerator):
         def on_event(self, event, event_timestamp, output):
             getattr(output, event[0])()
 
         def on_periodic_emit(self, output):
             pass
 
-    with harness(WatermarkStrategy.for_generator(Told)) as h:
+    with harness(WatermarkStrategy.for_generator(ScriptedGenerator)) as h:
         h.process_elements(("mark_idle", 1))
         h.process_elements(("mark_active", 1))
         assert [e.value for e in h.emitted if e.kind == "status"] == [True, False]

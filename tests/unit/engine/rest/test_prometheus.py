@@ -16,7 +16,7 @@ from flowyarn.metrics.names import LATE_RECORDS
 from flowyarn.system.clock import SystemClock
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.monitoring.views import ClusterView, job_view, task_manager_views
-from flowyarn_engine.metrics.registry import OperatorMetricGroup, plain
+from flowyarn_engine.metrics.registry import OperatorMetricGroup, sanitize_metric_name
 from flowyarn_engine.rest.metrics import job_manager_metrics, task_manager_metrics
 from flowyarn_engine.rest.prometheus import MetricsPage, add_job
 from flowyarn_engine.rest.server import create_app
@@ -44,7 +44,7 @@ def page_of(group: OperatorMetricGroup, name: str = "job", operator: str = "Map:
     cluster.settle()
     attempt = next(master.executions.subtasks()).current.attempt.id
     io = pb.IoMetrics(records_in=7, input_watermark=1_700_000_000_000)
-    values = {"numRecordsInPerSecond": 0.5, **dict(group.values(plain(operator)))}
+    values = {"numRecordsInPerSecond": 0.5, **dict(group.values(sanitize_metric_name(operator)))}
     master.executions.record_metrics(pb.TaskMetrics(attempt_id=attempt, io=io, values=values))
     page = MetricsPage()
     add_job(page, job_view(cluster.plane, master, 1_700_000_009_000), "master")

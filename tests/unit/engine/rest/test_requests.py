@@ -18,9 +18,9 @@ def asked(query: str) -> Request:
 
 def test_list_parameter_accepts_commas_and_repetition() -> None:
     """Clients generated from Flink's OpenAPI specification repeat the parameter."""
-    assert requests.wanted_metrics(asked("get=a,b&get=c")) == ["a", "b", "c"]
-    assert requests.wanted_metrics(asked("agg=sum")) is None, "None requests the metric names"
-    assert requests.wanted_metrics(asked("get=")) == []
+    assert requests.requested_metrics(asked("get=a,b&get=c")) == ["a", "b", "c"]
+    assert requests.requested_metrics(asked("agg=sum")) is None, "None requests the metric names"
+    assert requests.requested_metrics(asked("get=")) == []
 
 
 def test_aggregation_names_are_case_insensitive() -> None:
@@ -42,7 +42,7 @@ def test_aggregation_names_are_case_insensitive() -> None:
     ],
 )
 def test_subtasks_parameter_accepts_indexes_and_ranges(query: str, wanted: list[int]) -> None:
-    chosen = requests.wanted_subtasks(asked(query))
+    chosen = requests.subtask_filter(asked(query))
     assert [index for index in range(6) if chosen(index)] == wanted
 
 
@@ -50,7 +50,7 @@ def test_subtasks_parameter_accepts_indexes_and_ranges(query: str, wanted: list[
 def test_oversized_numbers_are_rejected(digits: str) -> None:
     with pytest.raises(requests.RestError, match="maxExceptions"):
         requests.number(asked(f"maxExceptions={digits}"), "maxExceptions", 1)
-    assert not requests.wanted_subtasks(asked(f"subtasks={digits}"))(1)
+    assert not requests.subtask_filter(asked(f"subtasks={digits}"))(1)
 
 
 @pytest.mark.parametrize(

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from flowyarn_engine.rpc.attempts import RUN_DIGITS, is_later, run_of
+from flowyarn_engine.rpc.attempts import RUN_DIGITS, is_later, run_prefix
 
 JOB = "12ab34" + "0" * 26
 
 
 def test_runs_are_ordered_within_and_across_epochs() -> None:
     runs = [
-        run_of(JOB, *run)
+        run_prefix(JOB, *run)
         for run in [("1-a0", 0), ("1-a0", 1), ("1-a0", 300), ("2-b0", 17), ("10-c0", 2)]
     ]
     assert runs == sorted(runs) and {len(one) for one in runs} == {RUN_DIGITS}
@@ -19,12 +19,14 @@ def test_runs_are_ordered_within_and_across_epochs() -> None:
 
 
 def test_runs_of_different_jobs_are_unordered() -> None:
-    other = run_of("ffffff" + "0" * 26, "9-a0", 9)
-    assert not is_later(other, run_of(JOB, "1-a0", 0))
+    other = run_prefix("ffffff" + "0" * 26, "9-a0", 9)
+    assert not is_later(other, run_prefix(JOB, "1-a0", 0))
 
 
 def test_epoch_may_be_any_string() -> None:
     """This applies without high availability, where jobs end with their JobManager."""
     assert (
-        run_of(JOB, "1234567812345678", 1) == run_of(JOB, "e1", 1) == "12ab34" + "0000" + "000001"
+        run_prefix(JOB, "1234567812345678", 1)
+        == run_prefix(JOB, "e1", 1)
+        == "12ab34" + "0000" + "000001"
     )

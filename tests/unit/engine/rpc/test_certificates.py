@@ -23,8 +23,8 @@ from flowyarn_engine.entrypoint.encryption import (
 )
 from flowyarn_engine.rpc.certificates import (
     Certificates,
-    authority_of,
-    certificates_of,
+    authority_certificate,
+    issue_certificates,
     pinned_context,
 )
 
@@ -57,26 +57,29 @@ def shake_hands(
 
 
 def test_handshake_succeeds_with_same_secret() -> None:
-    one, two = certificates_of(SECRET), certificates_of(SECRET)
+    one, two = issue_certificates(SECRET), issue_certificates(SECRET)
     assert one.key != two.key
     shake_hands(one.server_context(), two.client_context())
     shake_hands(two.server_context(), one.client_context())
 
 
 def test_handshake_fails_with_different_secret() -> None:
-    own, stranger = certificates_of(SECRET), certificates_of(OTHER)
+    own, stranger = issue_certificates(SECRET), issue_certificates(OTHER)
     for server, client in ((own, stranger), (stranger, own)):
         with pytest.raises(OSError):
             shake_hands(server.server_context(), client.client_context())
     with pytest.raises(OSError):  # no client certificate
-        shake_hands(own.server_context(), pinned_context(authority_of(SECRET)))
+        shake_hands(own.server_context(), pinned_context(authority_certificate(SECRET)))
 
 
 def test_ca_certificate_omits_secret_and_has_stable_public_key() -> None:
     """The CA certificate lets clients verify a server, but not impersonate it."""
-    found = x509.load_pem_x509_certificate(authority_of(SECRET))
-    assert SECRET not in authority_of(SECRET)
-    assert found.public_key() == x509.load_pem_x509_certificate(authority_of(SECRET)).public_key()
+    found = x509.load_pem_x509_certificate(authority_certificate(SECRET))
+    assert SECRET not in authority_certificate(SECRET)
+    assert (
+        found.public_key()
+        == x509.load_pem_x509_certificate(authority_certificate(SECRET)).public_key()
+    )
 
 
 def own_identity(directory: Path, password: str | None = None) -> dict[str, Path]:
@@ -188,7 +191,7 @@ def test_custom_keystore_is_used_for_internal_and_rest_tls(tmp_path: Path, kind:
     assert found is not None and found.server_name == "company.example"
     shake_hands(found.server_context(), found.client_context(), found.server_name)
     with pytest.raises(OSError):
-        shake_hands(found.server_context(), certificates_of(SECRET).client_context())
+        shake_hands(found.server_context(), issue_certificates(SECRET).client_context())
     values = {
         "security.ssl.rest.keystore": str(files[kind]),
         "security.ssl.rest.keystore-password": "word",
@@ -197,7 +200,7 @@ def test_custom_keystore_is_used_for_internal_and_rest_tls(tmp_path: Path, kind:
     assert rest is not None
     shake_hands(rest.context, pinned_context(rest.authority))
     with pytest.raises(ssl.SSLCertVerificationError):
-        shake_hands(rest.context, pinned_context(authority_of(SECRET)))
+        shake_hands(rest.context, pinned_context(authority_certificate(SECRET)))
 
 
 def test_rest_server_can_require_client_certificates(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from deadline import DEADLINE_S
 from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachableError
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc import grpc_link, versions
-from flowyarn_engine.rpc.certificates import certificates_of
+from flowyarn_engine.rpc.certificates import issue_certificates
 from flowyarn_engine.rpc.grpc_link import ControlServer, connect, rest_address
 from flowyarn_engine.rpc.link import TaskManagerLink
 
@@ -193,7 +193,7 @@ def test_listen_reports_port_in_use() -> None:
 
 
 def test_server_accepts_connections_on_unix_socket_and_tls_port(tmp_path: Path) -> None:
-    own, stranger = certificates_of(SECRET), certificates_of(b"t" * 32)
+    own, stranger = issue_certificates(SECRET), issue_certificates(b"t" * 32)
 
     async def run() -> None:
         job_manager = JobManager()
@@ -206,7 +206,7 @@ def test_server_accepts_connections_on_unix_socket_and_tls_port(tmp_path: Path) 
         try:
             for link in (
                 await connect(f"unix:{tmp_path}/rpc.sock", SECRET),
-                await connect(address, SECRET, certificates_of(SECRET)),
+                await connect(address, SECRET, issue_certificates(SECRET)),
             ):
                 link.send(pb.ToJobManager(heartbeat=pb.TaskManagerHeartbeat(sequence=1)))
                 assert (await anext(aiter(link))).heartbeat.sequence == 1
@@ -232,13 +232,13 @@ def test_connect_reports_call_that_ends_before_a_write_as_unreachable(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A TaskManager retries only after this error, and exits after any other."""
-    shake_hands = grpc_link._shake_hands
+    shake_hands = grpc_link._client_handshake
 
     async def after_end_of_call(call, secret):
         await call.code()
         return await shake_hands(call, secret)
 
-    monkeypatch.setattr(grpc_link, "_shake_hands", after_end_of_call)
+    monkeypatch.setattr(grpc_link, "_client_handshake", after_end_of_call)
     with pytest.raises(ClusterUnreachableError, match="during the handshake"):
         asyncio.run(grpc_link.connect("unix:/nonexistent/rpc.sock", SECRET))
 

@@ -29,7 +29,7 @@ def new_queue(
     if request.param.startswith("hashmap"):
         yield TimerQueue
         return
-    monkeypatch.setattr(rocks_timers, "HELD_MAX", 3)
+    monkeypatch.setattr(rocks_timers, "IN_MEMORY_TIMERS_MAX", 3)
     monkeypatch.setattr(rocks_timers, "FETCHED_MAX", 2)
     store = RocksStore({}, str(tmp_path))
     numbers = itertools.count()

@@ -48,9 +48,9 @@ class SlotsDriver:
                 return slots.ReleaseAll("the link has ended")
             case "ready":
                 address = pb.DataAddress(host="0.0.0.0")
-                return self.said(name, pb.FromSlot(ready=pb.SlotReady(address=address)))
+                return self.process_message(name, pb.FromSlot(ready=pb.SlotReady(address=address)))
             case "sends":
-                return self.said(name, pb.FromSlot(operator_event=pb.OperatorEvent()))
+                return self.process_message(name, pb.FromSlot(operator_event=pb.OperatorEvent()))
             case "ended":
                 return slots.ProcessEnded(name, rest)
             case "timer":
@@ -61,10 +61,10 @@ class SlotsDriver:
         if word.isupper():
             attempt = pb.ExecutionAttempt(id=rest)
             state = pb.TaskState(attempt=attempt, state=pb.ExecutionState.Value(word))
-            return self.said(name, pb.FromSlot(task_state=state))
+            return self.process_message(name, pb.FromSlot(task_state=state))
         return self.received(word, name, rest, self.epoch)
 
-    def said(self, name: str, message: pb.FromSlot) -> slots.Event:
+    def process_message(self, name: str, message: pb.FromSlot) -> slots.Event:
         return slots.ProcessMessage(name, message, self.now_ms)
 
     def received(self, word: str, name: str, rest: str, epoch: str) -> slots.Event:
@@ -92,7 +92,7 @@ class SlotsDriver:
     def show(self, command: slots.Command) -> str:
         match command:
             case slots.Send():
-                return f"tell {self.show_told(command.message)}"
+                return f"tell {self.show_sent_message(command.message)}"
             case slots.StartProcess():
                 return f"start {command.allocation_id} as {command.slot_id}"
             case slots.ToProcess():
@@ -108,7 +108,7 @@ class SlotsDriver:
                 return f"stop timer {command.key[1]}"
         return "all released"
 
-    def show_told(self, message: pb.ToJobManager) -> str:
+    def show_sent_message(self, message: pb.ToJobManager) -> str:
         match message.WhichOneof("message"):
             case "slot_allocated":
                 offer = message.slot_allocated.offer

@@ -94,7 +94,7 @@ class Leader:
                 self.arrived.clear()
                 await self.arrived.wait()
 
-    def tell(self, message: pb.ToTaskManager) -> None:
+    def send(self, message: pb.ToTaskManager) -> None:
         assert self.link is not None
         self.link.send(message)
 
@@ -102,18 +102,18 @@ class Leader:
         """Allocate a slot and wait for its offer."""
         job = pb.JobInformation(job_id="job", name="name", blobs=["blob"])
         allocate = pb.AllocateSlot(allocation_id=allocation_id, job=job)
-        self.tell(pb.ToTaskManager(allocate_slot=allocate))
+        self.send(pb.ToTaskManager(allocate_slot=allocate))
         await self.expect("slot_allocated")
         return self.launcher.slots[-1]
 
     def deploy(self, *attempt_ids: str) -> None:
         tasks = [pb.TaskDeployment(attempt=pb.ExecutionAttempt(id=id)) for id in attempt_ids]
         deploy = pb.DeployTasks(allocation_id="a", tasks=tasks)
-        self.tell(pb.ToTaskManager(deploy_tasks=deploy))
+        self.send(pb.ToTaskManager(deploy_tasks=deploy))
 
     def cancel(self, *attempt_ids: str) -> None:
         cancel = pb.CancelTasks(allocation_id="a", attempt_ids=attempt_ids)
-        self.tell(pb.ToTaskManager(cancel_tasks=cancel))
+        self.send(pb.ToTaskManager(cancel_tasks=cancel))
 
 
 @asynccontextmanager
@@ -163,7 +163,7 @@ def test_slot_is_started_with_job_blobs_and_offered() -> None:
 def test_slot_is_freed_after_launch_failure() -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
         leader.launcher.error = ClusterError("no such interpreter")
-        leader.tell(pb.ToTaskManager(allocate_slot=pb.AllocateSlot(allocation_id="a")))
+        leader.send(pb.ToTaskManager(allocate_slot=pb.AllocateSlot(allocation_id="a")))
         lost = await leader.expect("slot_lost")
         assert "no such interpreter" in lost.slot_lost.reason.message
         leader.launcher.error = None
@@ -175,7 +175,7 @@ def test_slot_is_freed_after_launch_failure() -> None:
 def test_freed_slot_shuts_down_gracefully() -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
         slot = await leader.slot()
-        leader.tell(pb.ToTaskManager(free_slot=pb.FreeSlot(allocation_id="a")))
+        leader.send(pb.ToTaskManager(free_slot=pb.FreeSlot(allocation_id="a")))
         lost = await leader.expect("slot_lost")
         assert lost.slot_lost.expected
         assert not slot.killed
@@ -187,7 +187,7 @@ def test_slot_that_ignores_shutdown_is_killed() -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
         slot = await leader.slot()
         slot.obeys = False
-        leader.tell(pb.ToTaskManager(free_slot=pb.FreeSlot(allocation_id="a")))
+        leader.send(pb.ToTaskManager(free_slot=pb.FreeSlot(allocation_id="a")))
         await leader.expect("slot_lost")
         assert slot.killed
 
@@ -199,8 +199,8 @@ def test_slot_freed_during_launch_is_stopped(
     in_process: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
-        leader.tell(pb.ToTaskManager(allocate_slot=pb.AllocateSlot(allocation_id="a")))
-        leader.tell(pb.ToTaskManager(free_slot=pb.FreeSlot(allocation_id="a")))
+        leader.send(pb.ToTaskManager(allocate_slot=pb.AllocateSlot(allocation_id="a")))
+        leader.send(pb.ToTaskManager(free_slot=pb.FreeSlot(allocation_id="a")))
         lost = await leader.expect("slot_lost")
         assert lost.slot_lost.expected
         [slot] = leader.launcher.slots
@@ -242,7 +242,7 @@ def test_heartbeat_includes_task_metrics() -> None:
         metrics = pb.TaskMetrics(attempt_id="x", values={"Map.lines": 3})
         slot.on_message(pb.FromSlot(metrics=pb.SlotMetrics(tasks=[metrics])))
         leader.said.clear()
-        leader.tell(pb.ToTaskManager(heartbeat=pb.HeartbeatRequest(sequence=9)))
+        leader.send(pb.ToTaskManager(heartbeat=pb.HeartbeatRequest(sequence=9)))
         beat = (await leader.expect("heartbeat")).heartbeat
         assert beat.resident_bytes > 0
         assert [task.attempt_id for task in beat.tasks] == ["x"]

@@ -18,7 +18,7 @@ from flowyarn.version import __version__
 HELP_TIMES_CLICK = 2
 
 
-def said(capsys):
+def captured_output(capsys):
     found = capsys.readouterr()
     return found.out, found.err
 
@@ -52,13 +52,13 @@ def test_help_is_fast_and_imports_no_heavy_modules():
 def test_version_option_prints_version(capsys):
     for option in ("-v", "--version"):
         assert flow([option]) == 0
-        assert said(capsys)[0] == f"Version: {__version__}\n"
+        assert captured_output(capsys)[0] == f"Version: {__version__}\n"
 
 
 @pytest.mark.parametrize("name", sorted(cli.commands))
 def test_every_command_and_every_option_has_help(name, capsys):
     assert flow([name, "--help"]) == 0
-    assert said(capsys)[0].startswith(f"Usage: flow {name} ")
+    assert captured_output(capsys)[0].startswith(f"Usage: flow {name} ")
     command = cli.commands[name]
     assert command.help
     for option in command.params:
@@ -68,7 +68,7 @@ def test_every_command_and_every_option_has_help(name, capsys):
 
 def test_help_is_shown_without_command(capsys):
     assert flow([]) == 2
-    assert "Usage: flow" in "".join(said(capsys))
+    assert "Usage: flow" in "".join(captured_output(capsys))
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def test_help_is_shown_without_command(capsys):
 )
 def test_usage_error_prints_message_and_hint_and_exits_with_2(capsys, line, message, hint):
     assert flow(line.split()) == 2
-    out, err = said(capsys)
+    out, err = captured_output(capsys)
     first, *rest = err.splitlines()
     assert out == "" and first.startswith("error: ") and message in first
     assert rest[-1].startswith("Hint: ") and hint in rest[-1]
@@ -101,18 +101,18 @@ def test_kubernetes_session_requires_valid_cluster_id_and_kubeconfig(capsys, mon
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "none"))
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     assert flow(["list", "-t", "kubernetes-session"]) == 1
-    assert "no Kubernetes cluster ID is configured" in said(capsys)[1]
+    assert "no Kubernetes cluster ID is configured" in captured_output(capsys)[1]
     assert flow(["list", "-t", "kubernetes-session", "-Dkubernetes.cluster-id=x"]) == 1
-    assert "no Kubernetes cluster is configured" in said(capsys)[1]
+    assert "no Kubernetes cluster is configured" in captured_output(capsys)[1]
     assert kubernetes_session(["-Dkubernetes.cluster-id=Not_A_Name"]) == 1
-    assert "invalid cluster ID 'Not_A_Name'" in said(capsys)[1]
+    assert "invalid cluster ID 'Not_A_Name'" in captured_output(capsys)[1]
 
 
 def test_yarn_session(capsys):
     assert yarn_session(["--help"]) == 0
-    assert "YARN" in said(capsys)[0]
+    assert "YARN" in captured_output(capsys)[0]
     assert yarn_session(["-n", "2", "-jm", "1024"]) == 1
-    assert said(capsys)[1].startswith("error: no Hadoop cluster is configured:")
+    assert captured_output(capsys)[1].startswith("error: no Hadoop cluster is configured:")
 
 
 def test_closed_stdout_pipe_prints_no_error():

@@ -11,12 +11,12 @@ from flowyarn.errors import JobFailedError, SqlError
 from flowyarn.tools.sql.shell import Shell
 
 
-def nobody() -> RestClient:
+def no_cluster() -> RestClient:
     raise AssertionError("there is no cluster")
 
 
 def shell() -> Shell:
-    return Shell(is_embedded=True, as_json=True, verbose=False, cluster=nobody)
+    return Shell(is_embedded=True, as_json=True, verbose=False, cluster=no_cluster)
 
 
 def test_rows_as_json(capsys: pytest.CaptureFixture[str]) -> None:

@@ -17,7 +17,7 @@ from ports import free_port
 from flowyarn.client.connect import connect
 from flowyarn.errors import AuthenticationError, ClusterUnreachableError
 from flowyarn_engine.rpc.auth import rest_token
-from flowyarn_engine.rpc.certificates import certificates_of, load_identity
+from flowyarn_engine.rpc.certificates import issue_certificates, load_identity
 from flowyarn_engine.rpc.grpc_link import ControlServer
 
 
@@ -99,7 +99,7 @@ class Https:
 
 
 def test_token_is_sent_only_to_cluster_with_same_secret(secret):
-    cluster = certificates_of(b"a" * 32)
+    cluster = issue_certificates(b"a" * 32)
     with Https(cluster.certificate, cluster.key) as server:
         own = {"rest.address": server.address, "security.internal.secret-file": secret("a")}
         connect(own).get("/jobs")

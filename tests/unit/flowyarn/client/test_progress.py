@@ -104,7 +104,7 @@ def restarted(count, *last, status=JobStatus.RUNNING):
     return JobProgress(status, 0, restarts=count, last_restarts=restarts)
 
 
-def told_of(monkeypatch, *answers):
+def printed_lines(monkeypatch, *answers):
     """Return the lines that are printed for a job when the output is not a terminal."""
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     monkeypatch.setattr(progress, "INTERVAL_S", 0.001)
@@ -117,7 +117,7 @@ def told_of(monkeypatch, *answers):
 
 
 def test_each_restart_is_printed_with_its_cause(monkeypatch):
-    assert told_of(
+    assert printed_lines(
         monkeypatch,
         restarted(0),
         restarted(1, ("a", 0)),
@@ -144,9 +144,9 @@ def test_user_traceback_is_printed_once_per_cause():
 
 def test_restart_is_printed_once_its_checkpoint_is_known(monkeypatch):
     under_way = restarted(1, ("a", None), status=JobStatus.RESTARTING)
-    assert told_of(monkeypatch, under_way, under_way) == []
+    assert printed_lines(monkeypatch, under_way, under_way) == []
     assert progress_text(under_way) == "RESTARTING  a  00:00"
-    lines = told_of(monkeypatch, under_way, restarted(1, ("a", 7)))
+    lines = printed_lines(monkeypatch, under_way, restarted(1, ("a", 7)))
     assert lines == ["restarted from checkpoint 7 (1st time): a"]
 
 
@@ -154,13 +154,15 @@ def test_failure_is_printed_immediately_if_restart_waits_for_slots(monkeypatch):
     under_way = restarted(2, ("a", 6), ("b", None))
     waiting = replace(under_way, waiting="asked for 1 slot, 0 free")
     later = replace(waiting, waiting="asked for 1 slot, 0 free; start some")
-    assert told_of(monkeypatch, restarted(1, ("a", 6)), under_way, waiting, waiting, later) == [
+    assert printed_lines(
+        monkeypatch, restarted(1, ("a", 6)), under_way, waiting, waiting, later
+    ) == [
         "restarted from checkpoint 6 (1st time): a",
         "will restart when enough slots are available: b",
         "waiting: asked for 1 slot, 0 free",
         "waiting: asked for 1 slot, 0 free; start some",
     ]
-    assert told_of(monkeypatch, waiting, restarted(2, ("a", 6), ("b", 7)))[-1] == (
+    assert printed_lines(monkeypatch, waiting, restarted(2, ("a", 6), ("b", 7)))[-1] == (
         "restarted from checkpoint 7 (2nd time): b"
     )
 
@@ -173,7 +175,7 @@ def test_restart_just_before_job_ends_is_printed(monkeypatch):
     line = ProgressLine(Job(under_way, restarted(1, ("a", 7))), terminal)
     while "RESTARTING" not in terminal.getvalue():
         pass
-    line.last_look()
+    line.final_poll()
     line.close()
     assert "restarted from checkpoint 7 (1st time): a\n" in terminal.getvalue()
 

@@ -9,8 +9,8 @@ from flowyarn.common.fields import (
     getter,
     has_field,
     reader,
+    selected_timestamp_field,
     taken_field,
-    taken_time,
 )
 from flowyarn.common.typeinfo import Types
 from flowyarn.common.types import Row
@@ -152,7 +152,7 @@ class Assigner:
     ],
 )
 def test_plain_field_access_is_detected_in_timestamp_assigners(function, field):
-    assert taken_time(function) == field
+    assert selected_timestamp_field(function) == field
 
 
 @pytest.mark.parametrize(

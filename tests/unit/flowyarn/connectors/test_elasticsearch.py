@@ -423,7 +423,7 @@ def test_tls_certificate_is_verified_unless_insecure_is_allowed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(certificates, "SERVER_NAME", "localhost")
-    own = certificates.certificates_of(b"secret")
+    own = certificates.issue_certificates(b"secret")
     (tmp_path / "ca.pem").write_bytes(own.authority)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     certificates.load_identity(context, own.certificate, own.key)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flowyarn.connectors.postgres_errors import refusal_may_pass
+from flowyarn.connectors.postgres_errors import is_transient_connect_error
 
 FAILED = 'connection failed: connection to server at "127.0.0.1", port 5432 failed: '
 
@@ -22,4 +22,4 @@ FAILED = 'connection failed: connection to server at "127.0.0.1", port 5432 fail
 def test_connection_errors_are_transient_unless_user_must_fix_them(
     reason: str, may_pass: bool
 ) -> None:
-    assert refusal_may_pass(FAILED + reason) is may_pass
+    assert is_transient_connect_error(FAILED + reason) is may_pass

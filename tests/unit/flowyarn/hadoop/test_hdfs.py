@@ -164,7 +164,7 @@ def test_request_is_retried_once_after_connection_reset() -> None:
             raise answer
         return int(answer)
 
-    assert hdfs.twice(ask) == 1
+    assert hdfs.retry_once(ask) == 1
     with pytest.raises(FileNotFoundError):
-        hdfs.twice(ask)
+        hdfs.retry_once(ask)
     assert answers == [2]

@@ -168,7 +168,7 @@ def test_commit_preserves_file_created_concurrently(
         writer.flush(False)
     writer.flush(True)
     results = writer.prepare_commit()
-    fs.write_anew(path, lambda file: file.write(b"theirs"))
+    fs.write_durably(path, lambda file: file.write(b"theirs"))
     with pytest.raises(OutputError, match="created by another writer") as raised:
         sink.create_committer().commit(results)
     assert raised.value.suppresses_restarts

@@ -82,7 +82,7 @@ def test_compiled_copy_matches_python_fallback(in_python: Any) -> None:
     rng = random.Random(7)
     for _ in range(400):
         value = any_value(rng, 4, [])
-        copied, expected = values.own(value), python.own(value)
+        copied, expected = values.defensive_copy(value), python.defensive_copy(value)
         assert copied == expected == value
         assert values.is_immutable(value) == python.is_immutable(value)
         assert values.all_immutable([value, 1]) == python.all_immutable([value, 1])

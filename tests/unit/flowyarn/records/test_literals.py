@@ -152,8 +152,8 @@ def test_mask_preserves_equality() -> None:
     mask = Mask(["card", "limit", "owner"])
     record = {"card": "4929-1", "of": {"card": "4929-2", "limit": 200.0}, "owner": Point(1, 2)}
     state = {"4929-1": [Row(card="4929-2", n=1)], "card": 7}
-    masked = restored(mask.put_on({"record": plain(record), "state": plain([state])}), find_class)
+    masked = restored(mask.apply({"record": plain(record), "state": plain([state])}), find_class)
     assert masked["record"]["of"] == {"card": "card-2", "limit": 1.0}
     assert masked["state"] == [{"card-1": [Row(card="card-2", n=1)], "card": 4}]
-    assert mask.put_on_text("no 4929-1 below 200.0") == "no card-1 below 1.0"
-    assert mask.met == {"card", "limit", "owner"} and "Point" not in repr(masked)
+    assert mask.apply_to_text("no 4929-1 below 200.0") == "no card-1 below 1.0"
+    assert mask.matched_fields == {"card", "limit", "owner"} and "Point" not in repr(masked)

@@ -12,7 +12,13 @@ import pytest
 
 from flowyarn.common.types import Row
 from flowyarn.records import values
-from flowyarn.records.values import all_immutable, immutable, is_immutable, own, own_all
+from flowyarn.records.values import (
+    all_immutable,
+    defensive_copies,
+    defensive_copy,
+    immutable,
+    is_immutable,
+)
 
 
 class Colour(Enum):
@@ -49,8 +55,8 @@ def test_immutable_values_are_detected() -> None:
 
 @pytest.mark.parametrize("value", [1, "a", (1, ("a", None)), Colour.RED, len, np.float64(1)])
 def test_immutable_values_are_not_copied(value: Any) -> None:
-    assert own(value) is value
-    assert own_all(values := [value, value]) is values
+    assert defensive_copy(value) is value
+    assert defensive_copies(values := [value, value]) is values
 
 
 @pytest.mark.parametrize(
@@ -80,7 +86,7 @@ def test_mutable_values_are_deep_copied(value: Any) -> None:
         found = [] if isinstance(one, tuple) else [one]
         return found + [part for each in inside or () for part in parts(each)]
 
-    copied = own(value)
+    copied = defensive_copy(value)
     assert copied == value and type(copied) is type(value)
     assert not {id(one) for one in parts(value)} & {id(one) for one in parts(copied)}
 
@@ -107,31 +113,31 @@ class Counted(Reading):
 @pytest.mark.parametrize("kind", [Reading, Fixed])
 def test_objects_are_copied_with_their_attributes(kind: type) -> None:
     for value in 1, [1], {"a": kind("b", 2)}:
-        copied = own(reading := kind("a", value))
+        copied = defensive_copy(reading := kind("a", value))
         assert copied == reading and type(copied) is kind
         assert (copied is reading) == (kind is Fixed and value == 1)
         assert copied.value is not value or value == 1
-    assert own(Counted("a", 1)) == Counted("a", 2)
+    assert defensive_copy(Counted("a", 1)) == Counted("a", 2)
 
 
 def test_copy_preserves_shared_references_and_cycles() -> None:
     shared: list[int] = [1]
-    first, second = own([shared, shared])
+    first, second = defensive_copy([shared, shared])
     assert first is second is not shared
     circle: list[Any] = []
     circle.append(circle)
-    assert (copied := own(circle))[0] is copied is not circle
+    assert (copied := defensive_copy(circle))[0] is copied is not circle
 
 
 def test_own_all_copies_each_value_separately() -> None:
     one = [1]
-    first, second = own_all([one, one])
+    first, second = defensive_copies([one, one])
     assert first is not second
 
 
 def test_uncopyable_value_is_shared() -> None:
     lock = threading.Lock()
-    assert own(lock) is lock
+    assert defensive_copy(lock) is lock
 
 
 def test_a_class_can_be_declared_immutable() -> None:
@@ -139,4 +145,4 @@ def test_a_class_can_be_declared_immutable() -> None:
     class Settled:
         pass
 
-    assert own(settled := Settled()) is settled and is_immutable((settled,))
+    assert defensive_copy(settled := Settled()) is settled and is_immutable((settled,))

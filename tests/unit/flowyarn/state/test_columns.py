@@ -21,7 +21,7 @@ def column(*batches: list[Any]) -> pa.ChunkedArray:
     """Infer a type from all batches, then convert each batch to a chunk of a column."""
     looked = Column()
     for values in batches:
-        looked.look(values)
+        looked.observe(values)
     made = looked.make()
     return pa.chunked_array([to_array(values, *made) for values in batches], made[0])
 
@@ -83,7 +83,7 @@ def test_batches_share_one_inferred_type() -> None:
 
 def test_maps_option_prevents_struct_inference() -> None:
     looked = Column(maps=True)
-    looked.look([{"a": 1}])
+    looked.observe([{"a": 1}])
     assert str(looked.make()[0]) == "map<string, int64>"
 
 

@@ -12,7 +12,7 @@ def test_detector_asks_again_if_paused_while_awaiting_reply() -> None:
         nonlocal now_s
         asked.append(now_s)
         now_s += gaps[len(asked)]
-        process.go_on()
+        process.resume()
 
     process = PauseDetector(10, ask, lambda: now_s)
     for _ in range(3):

@@ -2,7 +2,7 @@ import signal
 
 import pytest
 
-from flowyarn.system.termination import Terminated, ending_in_order, is_wished
+from flowyarn.system.termination import Terminated, graceful_termination, is_user_interrupt
 
 
 def test_program_cleans_up_and_reraises_termination_signal(monkeypatch):
@@ -10,18 +10,20 @@ def test_program_cleans_up_and_reraises_termination_signal(monkeypatch):
     monkeypatch.setattr(signal, "SIGHUP", signal.SIGURG)  # leave the test runner's SIGHUP alone
     before = signal.signal(signal.SIGTERM, signal.SIG_DFL)
     try:
-        with pytest.raises(Terminated), ending_in_order():
+        with pytest.raises(Terminated), graceful_termination():
             raise_signal = signal.raise_signal
             monkeypatch.setattr(signal, "raise_signal", raised.append)
             raise_signal(signal.SIGTERM)
         assert raised == [signal.SIGTERM]
         assert signal.getsignal(signal.SIGTERM) is signal.SIG_DFL
         signal.signal(signal.SIGTERM, print)
-        with ending_in_order():
+        with graceful_termination():
             assert signal.getsignal(signal.SIGTERM) is print, "a custom handler must be preserved"
     finally:
         signal.signal(signal.SIGTERM, before)
 
 
 def test_only_keyboard_interrupt_counts_as_user_request():
-    assert is_wished(KeyboardInterrupt()) and not is_wished(Terminated(signal.SIGTERM))
+    assert is_user_interrupt(KeyboardInterrupt()) and not is_user_interrupt(
+        Terminated(signal.SIGTERM)
+    )

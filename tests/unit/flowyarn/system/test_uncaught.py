@@ -5,13 +5,13 @@ import pytest
 
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.errors import FlowyarnError
-from flowyarn.system.uncaught import reader_left, show_errors_of_ours
+from flowyarn.system.uncaught import install_excepthook, is_broken_stdout_pipe
 
 
 @pytest.fixture(autouse=True)
 def hook(monkeypatch):
     monkeypatch.setattr(sys, "excepthook", sys.__excepthook__)
-    show_errors_of_ours()
+    install_excepthook()
 
 
 def uncaught(source):
@@ -60,7 +60,7 @@ def test_other_errors_show_regular_traceback(capsys):
 def test_custom_excepthook_is_preserved(monkeypatch):
     own = print
     monkeypatch.setattr(sys, "excepthook", own)
-    show_errors_of_ours()
+    install_excepthook()
     assert sys.excepthook is own
 
 
@@ -69,8 +69,8 @@ def test_broken_pipe_on_closed_stdout_is_not_a_failure(monkeypatch):
     with os.fdopen(write, "w") as output:
         monkeypatch.setattr(sys, "__stdout__", output)
         failed = FlowyarnError("job 1 failed in Sink: BrokenPipeError: [Errno 32] Broken pipe")
-        assert not reader_left(failed)  # stdout is still open, so another pipe broke
+        assert not is_broken_stdout_pipe(failed)  # stdout is still open, so another pipe broke
         os.close(read)
-        assert not reader_left(FlowyarnError("it failed"))
-        assert reader_left(failed)
+        assert not is_broken_stdout_pipe(FlowyarnError("it failed"))
+        assert is_broken_stdout_pipe(failed)
         output.write("what comes now goes nowhere")

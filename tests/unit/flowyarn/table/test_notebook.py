@@ -15,7 +15,7 @@ from flowyarn.common.types import Row, RowKind
 from flowyarn.errors import JobCancelledError
 from flowyarn.records.data_types import DataTypes, RowField
 from flowyarn.table import EnvironmentSettings, TableEnvironment, TableResult
-from flowyarn.table.notebook import KEPT_MAX, ROWS_MAX, Contents, look
+from flowyarn.table.notebook import RETAINED_ROWS_MAX, ROWS_MAX, Contents, look
 
 FIELDS = [RowField("word", DataTypes.STRING()), RowField("count", DataTypes.BIGINT())]
 
@@ -75,12 +75,12 @@ def test_contents_preserve_row_order() -> None:
 
 def test_streaming_contents_show_newest_rows_and_evict_oldest() -> None:
     contents = Contents(FIELDS, newest=True)
-    for n in range(KEPT_MAX + 5):
+    for n in range(RETAINED_ROWS_MAX + 5):
         contents.add(Row("word", n))
     contents.add(change(RowKind.DELETE, "word", 0))  # already evicted
     html = contents.html()
-    assert f"<td>{KEPT_MAX + 4}</td>" in html and "<td>7</td>" not in html
-    assert f"the last 20 of {KEPT_MAX + 4} rows" in html
+    assert f"<td>{RETAINED_ROWS_MAX + 4}</td>" in html and "<td>7</td>" not in html
+    assert f"the last 20 of {RETAINED_ROWS_MAX + 4} rows" in html
 
 
 def test_interrupting_cell_cancels_query(monkeypatch: pytest.MonkeyPatch) -> None:

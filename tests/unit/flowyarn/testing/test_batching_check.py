@@ -49,7 +49,7 @@ def test_state_mutated_in_place_is_restored_to_snapshot_value() -> None:
 
 
 def test_check_operator_detects_snapshot_mutated_during_write(monkeypatch) -> None:
-    monkeypatch.setattr(table._Cut, "write_first", lambda self, keys: None)
+    monkeypatch.setattr(table._TableSnapshot, "write_first", lambda self, keys: None)
     with pytest.raises(AssertionError, match="seed"):
         for seed in range(20):
             play(seed)

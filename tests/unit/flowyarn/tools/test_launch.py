@@ -28,11 +28,11 @@ def told(monkeypatch, tmp_path):
         launch, "install_requirements", lambda file, packages, interpreter: f"/{file}/{packages}"
     )
 
-    def told(line):
+    def run_command(line):
         assert flow(line.split()) == 7
         return calls.pop()
 
-    return told
+    return run_command
 
 
 def test_job_runs_embedded_without_cluster(told):

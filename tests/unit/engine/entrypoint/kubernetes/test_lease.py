@@ -15,7 +15,7 @@ from deadline import DEADLINE_S
 from flowyarn.common.configuration import Configuration
 from flowyarn.errors import ClusterUnreachableError
 from flowyarn.kubernetes.api import KubernetesError
-from flowyarn_engine.entrypoint.kubernetes.lease import LeaseLeadership, standing_for_lease
+from flowyarn_engine.entrypoint.kubernetes.lease import LeaseLeadership, lease_election
 
 QUICK = {
     f"high-availability.kubernetes.leader-election.{key}": value
@@ -71,8 +71,8 @@ def test_single_leader_is_elected_and_replaced_immediately_on_release() -> None:
         assert len(done) == 1 and leases.lease
         [first] = done
         assert leases.lease["spec"]["holderIdentity"] == waiting[first]
-        assert await several[waiting[first]].lasts()
-        await several[waiting[first]].let_go()
+        assert await several[waiting[first]].is_still_leader()
+        await several[waiting[first]].release()
         del waiting[first]
         done, _ = await asyncio.wait(
             waiting, return_when=asyncio.FIRST_COMPLETED, timeout=DEADLINE_S
@@ -94,9 +94,9 @@ def test_leader_that_cannot_renew_is_replaced_after_lease_expires() -> None:
         await asyncio.wait_for(first.lost.wait(), DEADLINE_S)
         leases.is_away = False
         assert await asyncio.wait_for(second.win(), DEADLINE_S)
-        assert not await first.lasts()
-        await first.let_go()  # must not release the new leader's Lease
-        assert await second.lasts()
+        assert not await first.is_still_leader()
+        await first.release()  # must not release the new leader's Lease
+        assert await second.is_still_leader()
 
     asyncio.run(run())
 
@@ -104,7 +104,7 @@ def test_leader_that_cannot_renew_is_replaced_after_lease_expires() -> None:
 def test_lease_is_released_on_context_exit() -> None:
     async def run() -> None:
         leases = Leases()
-        async with standing_for_lease(
+        async with lease_election(
             leases, {"name": "mine"}, "a", Configuration(NO_EXPIRY)
         ) as leadership:  # type: ignore[arg-type]
             await leadership.win()

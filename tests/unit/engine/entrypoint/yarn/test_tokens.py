@@ -73,7 +73,7 @@ def test_task_managers_receive_tokens_on_connect_and_on_renewal() -> None:
             await asyncio.Event().wait()
 
         assert await keeper.renew() == 30
-        accepted = asyncio.ensure_future(keeper.passing_on(accept)(link))  # type: ignore[arg-type]
+        accepted = asyncio.ensure_future(keeper.wrap_acceptor(accept)(link))  # type: ignore[arg-type]
         await there.wait()
         await keeper.renew()
         accepted.cancel()

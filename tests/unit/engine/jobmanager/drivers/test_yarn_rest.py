@@ -67,7 +67,7 @@ def test_waiting_reason_names_the_exhausted_resource(
     scheduler = {"schedulerInfo": {"queueName": "root", "queuePath": "root", "queues": queues}}
     metrics = {"totalMB": 12288, "availableMB": free}
     nodes = {"node": [{"availMemoryMB": emptiest}, {"availMemoryMB": 0}]}
-    assert yarn_rest._why(name, scheduler, metrics, nodes, 512) == reason
+    assert yarn_rest._capacity_reason(name, scheduler, metrics, nodes, 512) == reason
 
 
 SITE = "<configuration>{}</configuration>"

@@ -18,7 +18,7 @@ from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import (
 )
 from tests.unit.engine.jobmanager.graphs import graph
 
-TEMPORARY = DefaultStorage("/tmp/checkpoints", shared=False, among_others=True)
+TEMPORARY = DefaultStorage("/tmp/checkpoints", shared=False, check_owner=True)
 
 
 def settings(job: Configuration, **cluster: str) -> JobCheckpointSettings | None:

@@ -69,7 +69,7 @@ def test_canceling_task_ends_as_canceled_for_any_terminal_report(state: Executio
 def test_lost_slot_fails_only_its_unfinished_subtasks() -> None:
     executions = deployed()
     executions.report(first(executions).current.attempt.id, FINISHED, None, 3)
-    failed = executions.slot_gone("slot0", pb.Failure(message="killed"), 4)
+    failed = executions.handle_slot_loss("slot0", pb.Failure(message="killed"), 4)
     assert [(s.vertex.name, s.subtask_index) for s in failed] == [("sink", 0)]
 
 

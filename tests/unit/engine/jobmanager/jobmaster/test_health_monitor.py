@@ -37,14 +37,14 @@ class Watched:
             self.driver.run(f"slot {number} tm0")
         if self.master.checkpoints is not None:
             self.driver.run("storage opened")
-        self.tell("RUNNING", *self.tasks())
+        self.report_state("RUNNING", *self.tasks())
 
     def tasks(self) -> list[str]:
         """Return the names of the current attempts, such as "count/1#0"."""
         current = [one.current.attempt.id for one in self.master.executions.subtasks()]
         return [self.driver.name(one) for one in current]
 
-    def tell(self, state: str, *tasks: str) -> None:
+    def report_state(self, state: str, *tasks: str) -> None:
         for task in tasks:
             self.driver.run(f"{task} {state}")
 
@@ -142,7 +142,7 @@ def test_finished_subtasks_cause_no_findings() -> None:
     job.report("clicks/1", WAITS, output_watermark=7)
     job.report("count/0", WORKS, awaits_event_time=True)
     job.report("count/1", {"busyTimeMsPerSecond": 300.0}, awaits_event_time=True)
-    job.tell("FINISHED", "clicks/0", "count/0")
+    job.report_state("FINISHED", "clicks/0", "count/0")
     assert job.looks(9) == [[]] * 9
 
 
@@ -165,9 +165,9 @@ def test_restart_resets_findings() -> None:
     job.report("count/0", WORKS)
     job.report("clicks/0", WAITS)
     assert job.looks(6)[-1]
-    job.tell("FAILED ValueError: bad", "count/1")
+    job.report_state("FAILED ValueError: bad", "count/1")
     assert job.look() == [], "not all tasks are running"
-    job.tell("CANCELED", "clicks/0", "count/0")
+    job.report_state("CANCELED", "clicks/0", "count/0")
     job.driver.run("due")
     job.begin()
     job.report("count/0", WORKS)
@@ -214,7 +214,7 @@ def test_finished_job_has_no_findings() -> None:
     job.report("count/0", WORKS)
     job.report("clicks/0", WAITS)
     assert job.looks(6)[-1]
-    job.tell("FINISHED", *job.tasks())
+    job.report_state("FINISHED", *job.tasks())
     assert job.look() == []
 
 

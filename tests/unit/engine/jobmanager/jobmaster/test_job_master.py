@@ -49,7 +49,7 @@ SETTINGS = JobCheckpointSettings(
     shared=True,
     inline_bytes_max=1,
     retained=1,
-    shown=10,
+    history_size=10,
     retention=ExternalizedCheckpointRetention.DELETE_ON_CANCELLATION,
     savepoint="",
 )
@@ -151,11 +151,11 @@ class JobDriver:
             case "cancel":
                 return jm.Cancel(self.now)
             case "suspend":
-                return jm.Suspend(self.why(rest), self.now)
+                return jm.Suspend(self.parse_failure(rest), self.now)
             case "due":
                 return jm.RestartDue(self.now)
             case "coordinators":
-                return jm.CoordinatorsEnded(self.why(rest) if rest else None, self.now)
+                return jm.CoordinatorsEnded(self.parse_failure(rest) if rest else None, self.now)
             case "slot":
                 allocation = self.slots[int(first) - 1]
                 address = pb.DataAddress(slot_id=f"slot{first}", host=more)
@@ -163,7 +163,7 @@ class JobDriver:
                 return jm.SlotArrived(more, f"host-{more}", offer, self.now)
             case "lost":
                 ids = tuple(self.slots[int(number) - 1] for number in first.split(","))
-                return jm.SlotsLost(ids, self.why(more), self.now)
+                return jm.SlotsLost(ids, self.parse_failure(more), self.now)
             case "event" | "answer":
                 event = self.operator_event(first)
                 if word == "answer":
@@ -173,7 +173,7 @@ class JobDriver:
                 return jm.StorageResult(self.stored(first, more), self.now)
             case "said":
                 return jm.CoordinatorNotification(
-                    self.coordinators_say(first, int(more or 0)), self.now
+                    self.coordinator_message(first, int(more or 0)), self.now
                 )
             case "next":
                 return jm.CheckpointDue(self.now)
@@ -191,7 +191,7 @@ class JobDriver:
                 )
                 return jm.SavepointWanted(savepoint, self.now, free_slots=1)
         if first in ("has", "cannot", "ended"):
-            return self.task_says(word, first, [int(one) for one in more.split(",") if one])
+            return self.task_message(word, first, [int(one) for one in more.split(",") if one])
         return self.report(line)
 
     def stored(self, word: str, more: str) -> StorageAnswer:
@@ -204,14 +204,14 @@ class JobDriver:
                     state = RestoredState(self.published[int(more)], f"/chk-{more}", False)
                 return StorageOpened(run, state, int(more or 0) + 1)
             case "refused":
-                return StorageRefused(run, self.why(more))
+                return StorageRefused(run, self.parse_failure(more))
             case "made":
                 return DirectoryCreated(int(more))
             case "published":
                 return Published(int(more), self.now)
         return NotPublished(int(more), "the disk is full", self.now)
 
-    def coordinators_say(self, word: str, checkpoint_id: int) -> pb.FromSlot:
+    def coordinator_message(self, word: str, checkpoint_id: int) -> pb.FromSlot:
         if word == "ready":
             return pb.FromSlot(coordinators_ready=pb.CoordinatorsReady())
         if word == "committed":
@@ -221,7 +221,7 @@ class JobDriver:
         )
         return pb.FromSlot(coordinator_snapshot=cut)
 
-    def task_says(self, task: str, word: str, checkpoints: list[int]) -> jm.SlotMessageReceived:
+    def task_message(self, task: str, word: str, checkpoints: list[int]) -> jm.SlotMessageReceived:
         attempt, resource_id = self.attempt(task)
         checkpoint_id = max(checkpoints, default=0)
         if word == "ended":
@@ -249,7 +249,7 @@ class JobDriver:
     def report(self, line: str) -> jm.TaskReported:
         task, state, *why = line.split(" ", 2)
         attempt, resource_id = self.attempt(task)
-        reason = self.why(why[0]) if why else None
+        reason = self.parse_failure(why[0]) if why else None
         told = pb.TaskState(attempt=attempt, state=pb.ExecutionState.Value(state), failure=reason)
         return jm.TaskReported(resource_id, told, self.now)
 
@@ -274,7 +274,7 @@ class JobDriver:
             attempt_number=int(number),
         )
 
-    def why(self, text: str) -> pb.Failure:
+    def parse_failure(self, text: str) -> pb.Failure:
         kind, _, message = text.partition(": ")
         for_good = kind.endswith("!")
         return pb.Failure(error_class=kind, message=message, suppresses_restarts=for_good)

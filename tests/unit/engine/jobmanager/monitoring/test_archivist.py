@@ -63,7 +63,7 @@ def test_malformed_archive_is_rejected(text: str) -> None:
 
 
 def test_archive_format_matches_flink() -> None:
-    text = archive.written(answers(SimpleNamespace(id=A)))
+    text = archive.serialize(answers(SimpleNamespace(id=A)))
     [overview, _] = json.loads(text)["archive"]
     assert overview == {"path": "/jobs/overview", "json": json.dumps({"jobs": [summary(A)]})}
 
@@ -78,7 +78,7 @@ def test_history_server_defaults_to_the_job_manager_archive_directory() -> None:
 
 def with_overview(**changes: Any) -> str:
     job = {key: value for key, value in (summary(B) | changes).items() if value is not None}
-    return archive.written({"/jobs/overview": {"jobs": [job]}})
+    return archive.serialize({"/jobs/overview": {"jobs": [job]}})
 
 
 @pytest.mark.parametrize(

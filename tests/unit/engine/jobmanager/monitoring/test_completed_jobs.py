@@ -21,7 +21,7 @@ def test_completed_job_is_stored_compactly_with_the_same_views() -> None:
     summary = views.job_summary(master, 7)
     view = views.job_view(cluster.plane, master, 7)
     ended.add(summary, view)
-    master.rest()
+    master.release_executions()
     again, line = ended.view(master.job_id, 7), ended.summary(master.job_id, 7)
     assert again is not None and line is not None
     for shape in (job_responses.job_details, job_responses.execution_result):

@@ -23,12 +23,12 @@ def running() -> cp.ControlPlane:
     plane = cp.ControlPlane(cp.Settings(), "e1", lambda graph: NoRestart())
     plane.handle(cp.SubmitJob(graph("source*1", JOB), 10))
 
-    def tell(at_ms: int, message: pb.ToJobManager) -> list[cp.Command]:
+    def deliver(at_ms: int, message: pb.ToJobManager) -> list[cp.Command]:
         message.epoch = "e1"
         return plane.handle(cp.Received(1, message, at_ms))
 
     info = pb.TaskManagerInfo(resource_id="tm0", host="host0", slots=1)
-    sent = tell(20, pb.ToJobManager(register=pb.Register(info=info)))
+    sent = deliver(20, pb.ToJobManager(register=pb.Register(info=info)))
     allocate = next(
         command.message.allocate_slot
         for command in sent
@@ -37,15 +37,15 @@ def running() -> cp.ControlPlane:
     offer = pb.SlotOffer(
         allocation_id=allocate.allocation_id, address=pb.DataAddress(host="127.0.0.1")
     )
-    [deploy] = tell(30, pb.ToJobManager(slot_allocated=pb.SlotAllocated(offer=offer)))
+    [deploy] = deliver(30, pb.ToJobManager(slot_allocated=pb.SlotAllocated(offer=offer)))
     assert isinstance(deploy, cp.Send)
     attempt = deploy.message.deploy_tasks.tasks[0].attempt
     state = pb.TaskState(attempt=attempt, state=pb.RUNNING)
-    tell(40, pb.ToJobManager(task_state=pb.TaskStateUpdate(job_id=JOB, state=state)))
+    deliver(40, pb.ToJobManager(task_state=pb.TaskStateUpdate(job_id=JOB, state=state)))
     io = pb.IoMetrics(records_out=7, input_watermark=-(2**63))
     metrics = pb.TaskMetrics(attempt_id=attempt.id, io=io, values={"source.lag": 1.5})
     beat = pb.TaskManagerHeartbeat(resident_bytes=99, tasks=[metrics])
-    tell(50, pb.ToJobManager(heartbeat=beat))
+    deliver(50, pb.ToJobManager(heartbeat=beat))
     return plane
 
 
@@ -142,16 +142,16 @@ def test_restart_view_has_the_restored_checkpoint() -> None:
     for line in ("job source*1 restarts 3", "start", "slot 1 tm0"):
         job.run(line)
 
-    def told() -> list[int | None]:
+    def restored_ids() -> list[int | None]:
         assert job.master is not None
         return [one.checkpoint_id for one in views.last_restarts(job.master, restores)]
 
     for attempt, restored in enumerate((None, 7, 8)):
         job.run(f"source/0#{attempt} FAILED ValueError: bad")
-        assert told()[-1] is None
+        assert restored_ids()[-1] is None
         job.run("due")
         if restored:
             restores.append(Restored(restored, job.now, "/chk", False))
-        assert told()[-1] is None
+        assert restored_ids()[-1] is None
         job.run("slot 1 tm0")
-    assert told() == [0, 7, 8]
+    assert restored_ids() == [0, 7, 8]

@@ -51,7 +51,7 @@ class WorkersDriver:
             case "why":
                 return self.workers.waiting_reason() or "(nothing to say)"
             case "to":
-                return f"slots: {self.workers.slots_to_come()}"
+                return f"slots: {self.workers.obtainable_slots()}"
             case "settle":
                 return self.show(self.workers.settle(int(rest[0]), self.at_ms))
         return self.show(self.workers.handle(self.event(word, *rest)))

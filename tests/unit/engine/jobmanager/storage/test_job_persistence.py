@@ -49,7 +49,7 @@ async def next_leader(
         configuration,
         SystemClock(),
         epoch=str(kept.epoch),
-        kept=kept,
+        persistence=kept,
         coordinators=coordinators,
         archivist=Archivist(partial(answers, configuration=configuration)),
     )
@@ -103,8 +103,8 @@ def test_recovered_job_retains_its_start_time_and_failures(tmp_path: Path) -> No
         master.failures.add(FailureRecord(reason, 7), master.status)
         master.failures.restarts_for(FailureRecord(reason, 7))
         master.restarts += 1
-        assert second._kept is not None
-        second._kept.restarted(master)
+        assert second._persistence is not None
+        second._persistence.restarted(master)
         await leave(second)
         third, _ = await next_leader(tmp_path)
         told = third.job_details(JOB)
@@ -140,15 +140,15 @@ def test_suspended_jobs_resume_on_cluster_restart_unless_it_starts_empty(tmp_pat
         job.configuration["execution.checkpointing.interval"] = "1 s"
         first, _ = await next_leader(tmp_path)
         await first.submit(job, {})
-        await first.close(returns=True)
+        await first.close(will_restart=True)
         assert first.job_status(JOB) is JobStatus.SUSPENDED and first.ends.outlives_us(JOB)
         second, _ = await next_leader(tmp_path)
         assert second.job_status(JOB) is JobStatus.RUNNING
-        await second.close(returns=True)
+        await second.close(will_restart=True)
         third, _ = await next_leader(tmp_path, begins_empty=True)
         while third.ends.outlives_us(JOB):
             await asyncio.sleep(0.001)
-        await third.close(returns=True)
+        await third.close(will_restart=True)
         fourth, _ = await next_leader(tmp_path)
         assert fourth.job_status(JOB) is JobStatus.SUSPENDED and not fourth.ends.outlives_us(JOB)
         await leave(fourth)

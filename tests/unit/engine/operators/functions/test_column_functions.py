@@ -186,7 +186,7 @@ def ignore_coverage_tracer(monkeypatch: pytest.MonkeyPatch) -> None:
     """The engine does not vectorize functions under a tracer, and `--coverage` installs one."""
     if (tracer := sys.gettrace()) is not None:
         for module in (column_functions, reduce_columns):
-            monkeypatch.setattr(module, "watched", lambda: sys.gettrace() is not tracer)
+            monkeypatch.setattr(module, "is_traced", lambda: sys.gettrace() is not tracer)
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from flowyarn.testing import OperatorHarness
 from flowyarn_engine.operators.functions.runtime_context import job_parameters
 
 
-class Tells(MapFunction):
+class ContextReporter(MapFunction):
     def open(self, runtime_context):
         self.told = (
             runtime_context.get_task_name(),
@@ -28,7 +28,7 @@ class Tells(MapFunction):
 
 def test_runtime_context_exposes_task_info_parameters_files_and_metrics() -> None:
     with OperatorHarness(
-        MapSpec(function=Tells()),
+        MapSpec(function=ContextReporter()),
         subtask_index=1,
         parallelism=4,
         cached_files={"words": "/tmp/words"},

@@ -140,7 +140,7 @@ def test_final_committables_wait_for_checkpoint_after_end_of_input():
 
 
 class CleansUp(TwoPhase):
-    def clean_up(self, sink_id, known, is_later):
+    def clean_up(self, sink_id, checkpointed, is_later):
         raise AssertionError("a writer's side cleans nothing up")
 
 

@@ -27,7 +27,7 @@ MEMORY = "/dev/shm" if os.path.isdir("/dev/shm") else None
 def one(monkeypatch: pytest.MonkeyPatch) -> Iterator[RocksDBStateBackend]:
     monkeypatch.setattr(rows, "_ENTRIES_MIN", 5)
     monkeypatch.setattr(rows, "_ENTRIES_MAX", 7)
-    monkeypatch.setattr(collections, "MAP_HELD_MAX", 6)
+    monkeypatch.setattr(collections, "CACHED_MAP_ENTRIES_MAX", 6)
     monkeypatch.setattr(collections, "PIECE_VALUES_MAX", 3)
     monkeypatch.setattr(collections, "_PIECES_MIN", 3)
     with tempfile.TemporaryDirectory(dir=MEMORY) as directory:

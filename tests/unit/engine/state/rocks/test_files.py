@@ -71,7 +71,7 @@ def restored(backend: KeyedStateBackend, *snapshots: list[Piece]) -> States:
 
 @pytest.fixture(autouse=True)
 def timers_go_to_disk(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(timers, "HELD_MAX", 64)
+    monkeypatch.setattr(timers, "IN_MEMORY_TIMERS_MAX", 64)
     monkeypatch.setattr(timers, "FETCHED_MAX", 16)
 
 

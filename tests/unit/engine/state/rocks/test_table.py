@@ -18,7 +18,7 @@ from flowyarn.datastream.state import (
 from flowyarn.datastream.windows import CountWindow, GlobalWindow, TimeWindow
 from flowyarn.errors import ConfigurationError, OutputError, TypeMismatchError
 from flowyarn.system.clock import ManualClock
-from flowyarn_engine.keys.validation import usable
+from flowyarn_engine.keys.validation import normalize_key
 from flowyarn_engine.state.backends import Cursor, KeyedStateBackend
 from flowyarn_engine.state.factory import create_keyed_backend
 from flowyarn_engine.state.memory import HashMapStateBackend
@@ -186,7 +186,7 @@ def test_nan_key_can_be_looked_up(tmp_path: Path) -> None:
     one = rocks(tmp_path)
     values = [one.get_state(ValueStateDescriptor(name, LONG)) for name in "vw"]
     for number, key in enumerate((math.nan, (1, math.nan))):
-        one.key = usable(key)
+        one.key = normalize_key(key)
         for value in values:
             value.update(number)
     first, second = (value.table for value in values)

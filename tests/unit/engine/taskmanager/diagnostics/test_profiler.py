@@ -51,7 +51,7 @@ def wait_here(there: threading.Event, leave: threading.Event) -> None:
 
 def stacks_of(profile: Profile) -> list[tuple[pb.Stack, list[pb.CodeLine]]]:
     """Return the stacks reported for `TASK`, each with its code lines."""
-    answer = profile.told("7")
+    answer = profile.to_message("7")
     assert answer.request_id == "7"
     return [
         (one, [answer.lines[index] for index in one.lines])
@@ -65,7 +65,7 @@ def test_waiting_function_is_reported_with_line_and_subtask() -> None:
         profile = Profile()
         for _ in range(3):
             profile.prepare()
-            profile.look()
+            profile.sample()
     [(stack, lines)] = stacks_of(profile)
     assert stack.subtask_index == 1
     assert stack.wall_ms > stack.cpu_ms
@@ -107,10 +107,10 @@ def test_idle_threads_without_task_are_omitted() -> None:
     thread.start()
     profile = Profile()
     profile.prepare()
-    profile.look()
+    profile.sample()
     leave.set()
     thread.join()
-    assert "idle" not in {one.thread for one in profile.told("").stacks}
+    assert "idle" not in {one.thread for one in profile.to_message("").stacks}
 
 
 def test_stack_depth_and_count_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -122,13 +122,13 @@ def test_stack_depth_and_count_are_limited(monkeypatch: pytest.MonkeyPatch) -> N
 
     with working(deeper):
         profile = Profile()
-        profile.look()
+        profile.sample()
     [(_, lines)] = stacks_of(profile)
     assert len(lines) == 1
     monkeypatch.setattr(profiler, "STACKS_MAX", 10)
     with working(deeper):
         profile = Profile()
-        profile.look()
+        profile.sample()
     [(_, lines)] = stacks_of(profile)
     assert [one.function for one in lines[1:]] == ["deeper"] * 4
 

@@ -142,7 +142,7 @@ def test_slot_log_records_reach_program_handlers(seen: Seen) -> None:
         logger.exception("failed", extra={"order": threading.Lock()})  # cannot be pickled
     assert len(sent) == 2  # not once for each handler
     for message in sent:
-        task_logging.take_sent(message.log_record)
+        task_logging.handle_sent_record(message.log_record)
     assert seen.lines[0] == "WARNING|flow_shop.cart|dropped 7|12"
     assert seen.lines[1].startswith("ERROR|flow_shop.cart|failed|<unlocked _thread.lock")
     assert seen.lines[1].endswith("\nValueError: of the function")
@@ -156,7 +156,7 @@ def test_failing_filter_is_reported_without_raising(
     logger.addHandler(SendingHandler(sent.append))
     logger.warning("x")
     seen.addFilter(lambda record: record.missing)  # type: ignore[attr-defined]
-    task_logging.take_sent(sent[0].log_record)
+    task_logging.handle_sent_record(sent[0].log_record)
     assert "no attribute 'missing'" in capsys.readouterr().err
 
 

@@ -51,7 +51,7 @@ class Harness:
         self.plane = DataPlane(start, self._fail)
         self.blobs: dict[str, Any] = {}
         factory = TaskFactory(JOB, self._load, self.plane, {}, SystemClock())
-        self.slot = Slot(factory, self._said, self.plane.io, lambda: None, SystemClock())
+        self.slot = Slot(factory, self._on_message, self.plane.io, lambda: None, SystemClock())
         self.deploy = pb.DeployTasks()
         self.states: dict[str, list[str]] = {}
         self.until: dict[str, str] = {}
@@ -80,7 +80,7 @@ class Harness:
     def _load(self, name: str) -> bytes:
         return cloudpickle_io.dumps(OperatorBlob(spec=MapSpec(function=Stored(name))), "a spec")
 
-    def _said(self, message: pb.FromSlot) -> None:
+    def _on_message(self, message: pb.FromSlot) -> None:
         if message.HasField("failed"):
             self.failure = message.failed.reason.message
         if message.HasField("task_state"):

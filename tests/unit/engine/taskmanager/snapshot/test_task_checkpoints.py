@@ -319,23 +319,25 @@ def test_incremental_checkpoints_store_rocksdb_files_once(tmp_path: Path, place:
     gate.elements.extend((0, element) for element in elements)
     unbroken.run()
 
-    def go_on(played: Played, gate: Gate, cut: slice, barrier: Barrier) -> set[str]:
+    def run_to_checkpoint(played: Played, gate: Gate, cut: slice, barrier: Barrier) -> set[str]:
         gate.elements.extend((0, element) for element in [*elements[cut], barrier])
         played.run()
         return shared_by(played.acknowledged())
 
     first = Played(spec, gate := Gate(0), **options)
-    one = go_on(first, gate, slice(0, 5), Barrier(1, 0))
-    two = go_on(first, gate, slice(5, 8), Barrier(2, 0, base_id=1))
+    one = run_to_checkpoint(first, gate, slice(0, 5), Barrier(1, 0))
+    two = run_to_checkpoint(first, gate, slice(5, 8), Barrier(2, 0, base_id=1))
     assert one < two and {file[:2] for file in two - one} == {"2."}
     last = first.acknowledged()
     statistics = last.statistics
     assert 0 < statistics.reused_bytes == size(one)
     assert statistics.state_bytes > size(two)
     second = Played(spec, gate := Gate(0), restore=restore_of(last, f"{job}/chk-2"), **options)
-    three = go_on(second, gate, slice(8, 10), Barrier(3, 0, base_id=2))
+    three = run_to_checkpoint(second, gate, slice(8, 10), Barrier(3, 0, base_id=2))
     assert two < three
-    assert not go_on(second, gate, slice(0, 0), Barrier(4, 0, whole=True)), "a savepoint's own"
+    assert not run_to_checkpoint(second, gate, slice(0, 0), Barrier(4, 0, whole=True)), (
+        "a savepoint's own"
+    )
     assert set(files.names(shared)) == three
     gate.elements.extend((0, element) for element in elements[10:])
     second.run()

@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 
 from flowyarn_engine.taskmanager.task.single_record_budget import (
-    ALONE_S,
     CREDIT_S_MAX,
     FIRST_S,
+    SINGLE_RECORD_COST_S,
     SingleRecordBudget,
 )
 
@@ -19,7 +19,9 @@ def operator(calls: bool = True, only_reads: bool = False) -> Any:
     return SimpleNamespace(calls_functions=calls, context=context)
 
 
-def singly(caution: SingleRecordBudget, seconds: float = 1e-6, most: int = 10_000) -> int:
+def count_single_records(
+    caution: SingleRecordBudget, seconds: float = 1e-6, most: int = 10_000
+) -> int:
     """Return how many records are processed one at a time before the budget runs out."""
     count = 0
     while caution.has_budget and count < most:
@@ -30,7 +32,7 @@ def singly(caution: SingleRecordBudget, seconds: float = 1e-6, most: int = 10_00
 
 def test_potentially_blocking_function_starts_with_single_records() -> None:
     caution = SingleRecordBudget.for_task([operator(only_reads=True), operator()], batch=False)
-    assert abs(singly(caution) - FIRST_S / ALONE_S) <= 1
+    assert abs(count_single_records(caution) - FIRST_S / SINGLE_RECORD_COST_S) <= 1
     caution.on_call(1000, 0.002)
     assert not caution.has_budget, "fast calls must not refill the budget"
 
@@ -38,26 +40,26 @@ def test_potentially_blocking_function_starts_with_single_records() -> None:
 def test_slow_call_in_large_batch_refills_budget() -> None:
     caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
     caution.on_call(1000, 0.5)
-    assert singly(caution) > 100
+    assert count_single_records(caution) > 100
 
 
 def test_consistently_slow_function_never_exhausts_budget() -> None:
     caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
     caution.on_call(1, 0.01)
-    assert singly(caution, seconds=0.0015) == 10_000
+    assert count_single_records(caution, seconds=0.0015) == 10_000
 
 
 def test_idle_time_refills_budget() -> None:
     caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
     caution.on_idle(1.0)
-    assert 100 < singly(caution) < 300
+    assert 100 < count_single_records(caution) < 300
 
 
 def test_budget_is_capped() -> None:
     caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
     caution.on_call(1, 3600.0)
     caution.on_idle(3600.0)
-    assert singly(caution) <= CREDIT_S_MAX / ALONE_S + 1
+    assert count_single_records(caution) <= CREDIT_S_MAX / SINGLE_RECORD_COST_S + 1
 
 
 @pytest.mark.parametrize(

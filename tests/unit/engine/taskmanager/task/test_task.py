@@ -246,14 +246,14 @@ def test_single_record_mode_emits_result_before_next_call() -> None:
 def test_unconsumed_side_output_counts_as_progress() -> None:
     """In single-record mode, a task pauses after each result and must not treat that as idle."""
 
-    class Tell(ProcessFunction):
+    class EmitsSideOutput(ProcessFunction):
         def process_element(self, value: int, ctx: Any) -> Iterator[Any]:
             yield from [(OutputTag("unread", Types.INT()), value)] * 3
             yield value
 
     gate = Gate(0)
     gate.elements.append((0, rows(1, 2)))
-    spec = ProcessSpec(function=Tell())
+    spec = ProcessSpec(function=EmitsSideOutput())
     task, partition = make_task(spec, gate, caution=SingleRecordBudget(FOR_EVER, FOR_EVER))
     assert [given for given in slices(task, partition) if given] == [[1], [2]]
 

@@ -55,12 +55,14 @@ class Harness:
         clock = SystemClock()
         self.plane = DataPlane(start, self.fail, clock)
         factory = TaskFactory(JOB, self._blobs.__getitem__, self.plane, {}, clock)
-        self.loop = TaskLoop(factory, self.said, SlotMailbox(self.plane.io), lambda: None, clock)
+        self.loop = TaskLoop(
+            factory, self.on_message, SlotMailbox(self.plane.io), lambda: None, clock
+        )
 
     def fail(self, error: Exception) -> None:
         raise error
 
-    def said(self, message: pb.FromSlot) -> None:
+    def on_message(self, message: pb.FromSlot) -> None:
         self.said_all.append(message)
         state = message.task_state.state
         if not message.HasField("task_state") or state == pb.RUNNING:
@@ -73,7 +75,7 @@ class Harness:
                 self.failure = message.task_state.failure
             self.on_state.get(state, lambda: None)()
 
-    def said_of(self, kind: str) -> list[pb.FromSlot]:
+    def messages_of_kind(self, kind: str) -> list[pb.FromSlot]:
         return [message for message in self.said_all if message.WhichOneof("message") == kind]
 
     def deploy(self) -> None:
@@ -264,7 +266,7 @@ def test_event_sent_after_coordinator_snapshot_is_delivered_after_task_snapshot(
         }
     )
     assert harness.states == ["INITIALIZING", "RUNNING", "FINISHED"]
-    (acknowledged,) = harness.said_of("checkpoint_acknowledged")
+    (acknowledged,) = harness.messages_of_kind("checkpoint_acknowledged")
     snapshot = TaskSnapshot.FromString(acknowledged.checkpoint_acknowledged.snapshot)
     assert acknowledged.checkpoint_acknowledged.checkpoint_id == 3
     assert [one.entries for one in snapshot.operators["op"].sections] == [0], "no split yet"

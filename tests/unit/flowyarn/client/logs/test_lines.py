@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from flowyarn.client.logs.lines import LINE_BYTES_MAX, cut, parse_since, text_of, time_of
+from flowyarn.client.logs.lines import LINE_BYTES_MAX, parse_since, split_lines, text_of, time_of
 from flowyarn.errors import UsageError
 
 
@@ -24,12 +24,14 @@ from flowyarn.errors import UsageError
 def test_incomplete_line_is_returned_only_at_end(
     data: bytes, final: bool, expected: list[tuple[int, bytes]]
 ) -> None:
-    assert list(cut(io.BytesIO(data), 10, final=final)) == expected
+    assert list(split_lines(io.BytesIO(data), 10, final=final)) == expected
 
 
 def test_overlong_line_is_split() -> None:
     data = b"x" * (LINE_BYTES_MAX + 5)
-    assert [len(raw) for _, raw in cut(io.BytesIO(data), 0, final=False)] == [LINE_BYTES_MAX]
+    assert [len(raw) for _, raw in split_lines(io.BytesIO(data), 0, final=False)] == [
+        LINE_BYTES_MAX
+    ]
 
 
 def test_invalid_utf8_is_replaced() -> None:

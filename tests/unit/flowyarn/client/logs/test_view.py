@@ -71,12 +71,12 @@ class Follower:
         else:
             self.machine.ended = True
 
-    def texts(self, *steps: object) -> list[str]:
+    def follow_lines(self, *steps: object) -> list[str]:
         self.steps = list(steps)
         return [line.text for line in self.view.follow()]
 
 
-def texts(machine: Machine, **choice: object) -> list[str]:
+def read_lines(machine: Machine, **choice: object) -> list[str]:
     view = LogView(machine, LogFilter(**choice), pytest.fail, pytest.fail)  # type: ignore[arg-type]
     return [line.text for line in view.lines()]
 
@@ -86,7 +86,7 @@ def test_files_are_merged_by_time_preserving_order_within_file() -> None:
     machine.write("a", "a.log", f"{stamp(1, 'one')}\n{stamp(3, 'three')}\n  trace\n{stamp(5, 'x')}")
     machine.write("b", "b.log", f"{stamp(2, 'two')}\n{stamp(4, 'four')}\n")
     machine.write("b", "b.out", "printed\n")  # no timestamp: uses the file's modification time
-    assert [text.rpartition(" ")[2] for text in texts(machine)] == [
+    assert [text.rpartition(" ")[2] for text in read_lines(machine)] == [
         *("one", "two", "three", "trace", "four", "x", "printed")
     ]
 
@@ -104,8 +104,8 @@ def test_yarn_files_are_shown_only_if_selected_by_name() -> None:
     machine = Machine()
     machine.write("a", "launch_container.sh", "export SECRET=1\n")
     machine.write("a", "a.log", "log\n")
-    assert texts(machine) == ["log"]
-    assert texts(machine, files="launch*") == ["export SECRET=1"]
+    assert read_lines(machine) == ["log"]
+    assert read_lines(machine, files="launch*") == ["export SECRET=1"]
 
 
 def test_files_are_selected_by_displayed_label() -> None:
@@ -113,8 +113,8 @@ def test_files_are_selected_by_displayed_label() -> None:
     machine.write("a", "taskmanager.out", "printed\n")
     machine.write("a", "taskmanager.log", "log\n")
     machine.write("a", "prelaunch.out", "YARN's\n")
-    assert texts(machine, files=".out") == ["printed"]
-    assert texts(machine, files="taskmanager.out") == ["printed"]
+    assert read_lines(machine, files=".out") == ["printed"]
+    assert read_lines(machine, files="taskmanager.out") == ["printed"]
     told: list[str] = []
     assert not list(LogView(machine, LogFilter(files="out"), told.append, pytest.fail).lines())
     assert told == [
@@ -126,14 +126,14 @@ def test_last_counts_lines_across_all_files() -> None:
     machine = Machine()
     for second in range(50):
         machine.write("ab"[second % 2], "x.log", stamp(second, str(second)) + "\n")
-    assert [text.split()[-1] for text in texts(machine, last=3)] == ["47", "48", "49"]
-    assert texts(machine, last=0) == []
+    assert [text.split()[-1] for text in read_lines(machine, last=3)] == ["47", "48", "49"]
+    assert read_lines(machine, last=0) == []
 
 
 def test_last_reads_only_tail_of_file() -> None:
     machine = Machine()
     machine.write("a", "x.log", "".join(f"{stamp(n, str(n))} {'-' * 60}\n" for n in range(9000)))
-    assert [text.split()[3] for text in texts(machine, last=2)] == ["8998", "8999"]
+    assert [text.split()[3] for text in read_lines(machine, last=2)] == ["8998", "8999"]
     ((_, offset),) = machine.reads
     assert offset > 9000 * 80
 
@@ -141,7 +141,13 @@ def test_last_reads_only_tail_of_file() -> None:
 def test_last_reads_further_back_for_long_lines() -> None:
     machine = Machine()
     machine.write("a", "x.log", "".join(f"{n} {'-' * 50_000}\n" for n in range(40)))
-    assert [text.split()[0] for text in texts(machine, last=5)] == ["35", "36", "37", "38", "39"]
+    assert [text.split()[0] for text in read_lines(machine, last=5)] == [
+        "35",
+        "36",
+        "37",
+        "38",
+        "39",
+    ]
 
 
 def test_since_omits_older_lines() -> None:
@@ -149,7 +155,7 @@ def test_since_omits_older_lines() -> None:
     for second in range(3000):
         machine.write("a", "x.log", f"{stamp(second, str(second))} {'-' * 60}\nmore\n")
     since = module.time_of(stamp(2995, ""), 0)
-    got = texts(machine, since=since)
+    got = read_lines(machine, since=since)
     assert [text.split()[3] for text in got[::2]] == ["2995", "2996", "2997", "2998", "2999"]
     assert got[1::2] == ["more"] * 5
     assert len(machine.reads) == 1 and machine.reads[0][1] > 0
@@ -161,7 +167,7 @@ def test_grep_shows_whole_multiline_messages(pattern: str) -> None:
     machine.write("a", "a.log", f"{stamp(1, 'other')}\n  and more\n")
     machine.write("a", "a.log", "\n".join([stamp(2, "[4f2a] failed"), *trace, stamp(3, "x"), ""]))
     machine.write("a", "a.out", "printed\nline 7\n")  # each line is a separate message
-    shown = texts(machine, grep=(re.compile(pattern),))
+    shown = read_lines(machine, grep=(re.compile(pattern),))
     printed = ["line 7"] if pattern == "line 7" else []
     assert shown == [stamp(2, "[4f2a] failed"), *trace, *printed]
 
@@ -173,7 +179,7 @@ def test_grep_continues_multiline_message_in_next_poll() -> None:
     )
     follower.machine.write("a", "a.log", f"{stamp(1, '4f2a')}\nTraceback\n")
     rest = f"  line 7\n{stamp(2, 'other')}\n  line 8\n"
-    assert follower.texts(lambda: follower.machine.write("a", "a.log", rest)) == [
+    assert follower.follow_lines(lambda: follower.machine.write("a", "a.log", rest)) == [
         *(stamp(1, "4f2a"), "Traceback", "  line 7")
     ]
 
@@ -181,15 +187,15 @@ def test_grep_continues_multiline_message_in_next_poll() -> None:
 def test_grep_finds_matching_lines_in_large_file() -> None:
     machine = Machine()
     machine.write("a", "x.log", "".join(f"line {n}\n" for n in range(30_000)))
-    assert texts(machine, grep=(re.compile("line 1?5$"),)) == ["line 5", "line 15"]
-    assert texts(machine, grep=(re.compile("line .5$"),), last=1) == ["line 95"]
+    assert read_lines(machine, grep=(re.compile("line 1?5$"),)) == ["line 5", "line 15"]
+    assert read_lines(machine, grep=(re.compile("line .5$"),), last=1) == ["line 95"]
 
 
 def test_follow_ends_after_yielding_all_lines() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\nha")
     follower = Follower(machine)
-    got = follower.texts(
+    got = follower.follow_lines(
         lambda: machine.write("a", "x.log", "lf\ntwo"),
         lambda: None,
         lambda: machine.write("b", "y.log", "other\n"),
@@ -201,7 +207,7 @@ def test_unchanged_file_is_not_read_again() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\nhalf")
     follower = Follower(machine)
-    follower.texts(*[lambda: None] * 5)
+    follower.follow_lines(*[lambda: None] * 5)
     assert len(machine.reads) == 2  # the initial read, and a final read of the partial line
 
 
@@ -220,7 +226,7 @@ def test_interrupted_read_resumes_at_last_offset() -> None:
     machine = Machine(breaks_after=7)
     machine.write("a", "x.log", "one\ntwo\nthree\n")
     follower = Follower(machine)
-    got = follower.texts(lambda: None, lambda: setattr(machine, "breaks_after", None))
+    got = follower.follow_lines(lambda: None, lambda: setattr(machine, "breaks_after", None))
     assert got == ["one", "two", "three"]
     assert follower.reports == ["the node does not answer"]
 
@@ -234,14 +240,14 @@ def test_follow_catches_up_after_machine_was_unavailable() -> None:
         machine.silent.add("a")
         machine.write("a", "x.log", "two\n")
 
-    assert follower.texts(silence, lambda: machine.silent.clear()) == ["one", "two"]
+    assert follower.follow_lines(silence, lambda: machine.silent.clear()) == ["one", "two"]
 
 
 def test_truncated_file_is_read_from_start() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\ntwo\n")
     follower = Follower(machine)
-    got = follower.texts(lambda: machine.files.update({("a", "x.log"): b"new\n"}))
+    got = follower.follow_lines(lambda: machine.files.update({("a", "x.log"): b"new\n"}))
     assert got == ["one", "two", "new"]
 
 
@@ -249,7 +255,7 @@ def test_file_replaced_by_longer_file_is_detected() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\n")
     follower = Follower(machine)
-    got = follower.texts(lambda: machine.files.update({("a", "x.log"): b"another\nfile\n"}))
+    got = follower.follow_lines(lambda: machine.files.update({("a", "x.log"): b"another\nfile\n"}))
     assert got == ["one", "another", "file"]
 
 
@@ -273,7 +279,7 @@ def test_rotation_does_not_lose_or_duplicate_lines() -> None:
         rotate("7\n", "8\n")
         machine.write("a", "x.log", "9\n")
 
-    got = Follower(machine).texts(first, second)
+    got = Follower(machine).follow_lines(first, second)
     assert sorted(got) == [str(n) for n in range(1, 10)]
 
 
@@ -290,7 +296,9 @@ def test_failed_poll_is_retried() -> None:
         return look()
 
     machine.look = flaky  # type: ignore[method-assign]
-    got = follower.texts(lambda: None, lambda: None, lambda: machine.write("a", "x.log", "two\n"))
+    got = follower.follow_lines(
+        lambda: None, lambda: None, lambda: machine.write("a", "x.log", "two\n")
+    )
     assert got == ["one", "two"]
     assert follower.reports == ["the ResourceManager cannot be reached: refused"]
 
@@ -303,7 +311,7 @@ def test_failure_of_first_poll_raises() -> None:
 
     machine.look = fail  # type: ignore[method-assign]
     with pytest.raises(ClusterError, match="no such application"):
-        Follower(machine).texts()
+        Follower(machine).follow_lines()
 
 
 def test_view_waits_for_log_aggregation() -> None:
@@ -352,6 +360,6 @@ def test_every_line_is_yielded_exactly_once_under_random_failures(seed: int) -> 
             machine.write(name, "x.log", data)
 
     got: dict[str, list[str]] = {}
-    for text in Follower(machine).texts(*[step] * 30, last):
+    for text in Follower(machine).follow_lines(*[step] * 30, last):
         got.setdefault(text.split()[0], []).append(text)
     assert got == {name: lines for name, lines in expected.items() if lines}

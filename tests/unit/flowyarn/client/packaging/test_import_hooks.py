@@ -8,7 +8,7 @@ import sys
 import cloudpickle
 import pytest
 
-from flowyarn.client.packaging.import_hooks import program_travels_by_value_if_hooked
+from flowyarn.client.packaging.import_hooks import pickle_program_by_value_if_hooked
 
 
 class Hook(importlib.abc.MetaPathFinder):
@@ -34,7 +34,7 @@ def double(tmp_path, monkeypatch):
 
 
 def test_module_imported_by_hook_is_pickled_by_value(double):
-    with program_travels_by_value_if_hooked():
+    with pickle_program_by_value_if_hooked():
         shipped = cloudpickle.dumps(double)
     by_name = cloudpickle.dumps(double)
     del sys.modules["hooked_module"]
@@ -46,12 +46,12 @@ def test_module_imported_by_hook_is_pickled_by_value(double):
 
 def test_flowyarn_module_aliases_enable_pickling_by_value(monkeypatch):
     monkeypatch.setitem(sys.modules, "pyflink.common", importlib.import_module("flowyarn.common"))
-    with program_travels_by_value_if_hooked():
+    with pickle_program_by_value_if_hooked():
         assert __name__ in cloudpickle.list_registry_pickle_by_value()
 
 
 def test_modules_are_pickled_by_reference_without_hook(monkeypatch):
     finders = [one for one in sys.meta_path if not isinstance(one, Hook)]
     monkeypatch.setattr(sys, "meta_path", finders)
-    with program_travels_by_value_if_hooked():
+    with pickle_program_by_value_if_hooked():
         assert not cloudpickle.list_registry_pickle_by_value()

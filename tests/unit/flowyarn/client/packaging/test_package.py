@@ -82,7 +82,7 @@ class Store:
     def __init__(self):
         self.files = {}
 
-    def keep(self, sha256, suffix, path, what):
+    def keep(self, sha256, suffix, path, description):
         self.files[f"{sha256}{suffix}"] = path.read_bytes()
         return self.url(sha256, suffix)
 

@@ -10,8 +10,8 @@ import pytest
 from flowyarn.client.packaging.program_modules import program_modules
 from flowyarn.client.packaging.requirements import (
     install_requirements,
-    keep_requirements,
     read_requirements,
+    upload_requirements,
 )
 from flowyarn.errors import ProgramError
 from flowyarn.system.pip import pip_install
@@ -132,7 +132,7 @@ class Store:
     def __init__(self):
         self.files = {}
 
-    def keep(self, sha256, suffix, path, what):
+    def keep(self, sha256, suffix, path, description):
         self.files[f"{sha256}{suffix}"] = path.read_bytes()
         return self.url(sha256, suffix)
 
@@ -152,7 +152,7 @@ def test_installed_requirements_are_archived_once_with_bytecode(tmp_path):
     (directory / "bin").mkdir()
     (directory / "bin" / "tool").touch(0o755)
     store = Store()
-    sha256 = keep_requirements(directory, store)
+    sha256 = upload_requirements(directory, store)
     ((name, data),) = store.files.items()
     assert name == f"{sha256}.tar.gz"
     assert hashlib.sha256(data).hexdigest() == sha256
@@ -168,6 +168,6 @@ def test_installed_requirements_are_archived_once_with_bytecode(tmp_path):
         f"package/__pycache__/__init__.{tag}.pyc",
     ]
     (directory / "module.py").write_text("never looked at again")
-    assert keep_requirements(directory, store) == sha256
+    assert upload_requirements(directory, store) == sha256
     store.files.clear()  # Simulate deletion of the archive from the store.
-    assert keep_requirements(directory, store) != sha256
+    assert upload_requirements(directory, store) != sha256

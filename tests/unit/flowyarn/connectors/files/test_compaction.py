@@ -11,7 +11,7 @@ import pytest
 
 from flowyarn.common import Encoder
 from flowyarn.common.typeinfo import Types
-from flowyarn.connectors.files.compaction import SmallFile, growing
+from flowyarn.connectors.files.compaction import SmallFile, awaits_more_files
 from flowyarn.connectors.files.compactors import FileCompactor, FileCompactStrategy
 from flowyarn.connectors.files.sink import FileSink
 from flowyarn.connectors.files.sink_config import BucketAssigner, RollingPolicy
@@ -118,7 +118,7 @@ def test_files_are_held_until_checkpoint_or_size_threshold(wanted, at, waits):
         "b1": small("b", 1, 2 if at < 3 else 3, 5),
     }
     there = {name: one for name, one in there.items() if one.checkpoint_id <= at}
-    found = growing(list(there.values()), wanted, at)
+    found = awaits_more_files(list(there.values()), wanted, at)
     assert [name for name, held in zip(there, found, strict=True) if held] == waits
 
 

@@ -109,9 +109,9 @@ def test_writer_requests_commit_when_file_is_complete(tmp_path, writer_context):
     context = writer_context(bounded=False)
     writer = sink_of(tmp_path, with_rolling_policy=policy).create_writer(context)
     writer.write_batch(batch("a"), 0)
-    assert not context.commit_wanted
+    assert not context.commit_requested
     writer.write_batch(batch("b"), 0)
-    assert context.commit_wanted
+    assert context.commit_requested
     writer.close()
 
 

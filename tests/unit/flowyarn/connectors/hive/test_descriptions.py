@@ -77,11 +77,11 @@ def test_flink_table_round_trips_through_metastore_parameters() -> None:
     )
     table = tables._catalogs.entry(tables._catalogs.path(["t"]))
     assert isinstance(table, TableDescriptor)
-    parameters = flink_tables.written(table)
-    assert flink_tables.is_flinks(parameters)
+    parameters = flink_tables.to_parameters(table)
+    assert flink_tables.is_flink_table(parameters)
     assert parameters["flink.schema.1.data-type"] == "DECIMAL(10, 2)"
     again = flink_tables.read("t", parameters)
-    assert flink_tables.written(again) == parameters
+    assert flink_tables.to_parameters(again) == parameters
     tables.create_table("again", again)
     shown = [
         next(iter(tables.execute_sql(f"SHOW CREATE TABLE {one}").collect()))[0]

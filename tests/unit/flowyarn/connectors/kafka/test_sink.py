@@ -222,7 +222,9 @@ def test_each_transaction_has_own_producer_and_ids_are_reused(kafka: Kafka) -> N
     assert first == Transaction("mine-0a-12ef12ef12ef12ef-1-0", 1, 0, 0, ("orders",), 2)
     [second] = write(writer, "c")
     assert second.id == "mine-0a-12ef12ef12ef12ef-1-1"
-    wait(writer._maker._coming)  # The next ID is chosen while the first transaction is open.
+    wait(
+        writer._producer_factory._pending_producers
+    )  # The next ID is chosen while the first transaction is open.
     kafka.change(first.id, "CompleteCommit")
     [third], [fourth] = write(writer, "d"), write(writer, "e")
     assert third.id == "mine-0a-12ef12ef12ef12ef-1-2"
@@ -246,13 +248,13 @@ def test_factory_creates_more_producers_ahead_when_creation_is_slow(kafka: Kafka
         taken = maker.take(5)
         assert taken is not None
         names.append(taken.id)
-        ahead.append(len(maker._coming))
+        ahead.append(len(maker._pending_producers))
     assert ahead == [1, 2, 3, 4, 4, 4]
     assert len({*names}) == 6, "each producer should have a unique transactional ID"
     admitted.release(100)
-    wait(maker._coming)
+    wait(maker._pending_producers)
     maker.take(0)
-    assert len(maker._coming) == 4
+    assert len(maker._pending_producers) == 4
 
 
 def test_write_does_not_block_on_producer_creation(kafka: Kafka) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from flowyarn.client.program import find_program
-from flowyarn.deployment.program.application import neighbours, package_program
+from flowyarn.deployment.program.application import imported_siblings, package_program
 from flowyarn.errors import ProgramError
 
 
@@ -78,7 +78,7 @@ def test_local_imports_include_namespace_package(work: Path) -> None:
     (work / "space").mkdir()
     (work / "space" / "inner.py").touch()
     (work / "uses.py").write_text("import space.inner, near")
-    assert neighbours(work / "uses.py")[-1] == work / "space"
+    assert imported_siblings(work / "uses.py")[-1] == work / "space"
 
 
 def test_package_includes_archive_unextracted(work: Path) -> None:
@@ -94,5 +94,5 @@ def test_packaging_rejects_missing_file_and_invalid_python(work: Path) -> None:
         packed(work, "job.py", imports=("/none",))
     (work / "bad.py").write_text("import (")
     with pytest.raises(ProgramError, match=r"cannot parse .*bad\.py as Python"):
-        neighbours(work / "bad.py")
+        imported_siblings(work / "bad.py")
     assert os.listdir(work)

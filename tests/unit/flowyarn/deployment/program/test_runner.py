@@ -174,7 +174,7 @@ def test_ctrl_c_cancels_all_jobs_with_shutdown_on_attached_exit(capsys):
 def test_termination_cancels_no_jobs_and_suspension_prints_resume_command(capsys):
     one = run("file", "x", configuration={"execution.shutdown-on-attached-exit": "true"})
     one.clients = [Client(embedded=True), Client(embedded=False)]
-    one.interrupted(wished=False)
+    one.interrupted(by_user=False)
     assert [client.cancelled for client in one.clients] == [False, False]
     one.command, one.arguments = ("-p", "2", "-s", "/old", "job.py", "-s", "5"), ("-s", "5")
     one.suspended("J", "/new")

@@ -121,4 +121,4 @@ def test_client_detects_whether_yarn_accepts_user_name(
     yarn: Any, hadoop: HadoopConfiguration, answer: Any, believed: bool
 ) -> None:
     yarn.answers["/userinfo"] = answer
-    assert ResourceManager(hadoop).believes() is believed
+    assert ResourceManager(hadoop).authenticates_user() is believed

@@ -34,7 +34,7 @@ def test_attached_session_tolerates_report_errors_and_prints_each_once(
 
     monkeypatch.setattr(session, "WATCH_S", 0)
     with pytest.raises(ClusterError, match=r"application_1_0001 has ended \(KILLED\)"):
-        session.attend(Cluster(), lambda: None)  # type: ignore[arg-type]
+        session.run_attached(Cluster(), lambda: None)  # type: ignore[arg-type]
     told = capsys.readouterr().err
     assert told.count("cannot be reached") == 1 and told.count("ticket has expired") == 1
 
@@ -53,10 +53,10 @@ def test_signal_stops_session(monkeypatch: pytest.MonkeyPatch, how: signal.Signa
         def report(self) -> None:
             """Return None, as for an application that no longer exists."""
 
-    monkeypatch.setattr(session, "let_go_of_terminal", done.append)
+    monkeypatch.setattr(session, "detach_from_terminal", done.append)
     before = signal.signal(how, signal.SIG_DFL)  # The test runner may be ignoring this signal.
     try:
-        assert session.attend(Cluster(), lambda: signal.raise_signal(how)) == 0  # type: ignore[arg-type]
+        assert session.run_attached(Cluster(), lambda: signal.raise_signal(how)) == 0  # type: ignore[arg-type]
         assert signal.getsignal(how) is signal.SIG_DFL
     finally:
         signal.signal(how, before)

@@ -12,10 +12,10 @@ from flowyarn.deployment.yarn.skein_client import (
     ApplicationRequest,
     SkeinDriver,
     _file,
-    _leading_jar,
+    _stub_jar,
     classes,
-    refusal,
     specification,
+    submission_error,
 )
 from flowyarn.errors import ClusterError, ConfigurationError
 
@@ -88,7 +88,7 @@ def test_request_is_converted_to_skein_specification() -> None:
     ],
 )
 def test_submission_errors_are_summarized_in_one_line(said: str, words: str, detail: str) -> None:
-    error = refusal(said, REQUEST)
+    error = submission_error(said, REQUEST)
     assert words in error.message and error.detail == detail
 
 
@@ -131,7 +131,7 @@ def test_close_is_idempotent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_uploaded_jar_references_skein_jar_in_manifest(tmp_path: Path) -> None:
-    path = _leading_jar(tmp_path)
+    path = _stub_jar(tmp_path)
     assert path.stat().st_size < 1_000
     with zipfile.ZipFile(path) as jar:
         lines = jar.read("META-INF/MANIFEST.MF").decode().splitlines()

@@ -9,9 +9,9 @@ from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.deployment.yarn.query import resources_text
 from flowyarn.deployment.yarn.resource_manager import ApplicationReport, Node, Queue
 from flowyarn.deployment.yarn.startup_diagnosis import (
-    asked_and_free,
-    beyond_queue,
+    describe_requested_memory,
     first_line,
+    queue_limit_reason,
     reason,
     task_managers_reason,
 )
@@ -84,11 +84,11 @@ def test_wait_reason_describes_each_startup_phase(
 
 
 def test_diagnosis_reports_requested_and_free_resources() -> None:
-    assert asked_and_free(WANTED, QUEUE, "default") == (
+    assert describe_requested_memory(WANTED, QUEUE, "default") == (
         "requested 1024 MiB for the JobManager and 3 x 2048 MiB for TaskManagers; "
         "queue default has 512 MiB free, 7680 MiB used"
     )
-    assert asked_and_free(WANTED, None, "q").endswith("there is no queue q")
+    assert describe_requested_memory(WANTED, None, "q").endswith("there is no queue q")
     assert task_managers_reason(1, REPORT, QUEUE, WANTED) == (
         "1 of 3 TaskManagers have registered; queue default is full: requested 2048 MiB, 512 MiB "
         "free"
@@ -102,15 +102,15 @@ def test_diagnosis_reports_requested_and_free_resources() -> None:
 def test_request_exceeding_queue_limit_is_detected() -> None:
     started = replace(REPORT, state="RUNNING", containers=3)
     small = replace(QUEUE, limit_mib=6144)
-    assert beyond_queue(2, started, small, WANTED) == (
+    assert queue_limit_reason(2, started, small, WANTED) == (
         "the cluster needs 7168 MiB, but queue default has 6144 MiB at most"
     )
-    assert not beyond_queue(1, started, small, WANTED)  # A TaskManager is still starting.
-    assert not beyond_queue(2, started, replace(small, free_mib=2048), WANTED)
+    assert not queue_limit_reason(1, started, small, WANTED)  # A TaskManager is still starting.
+    assert not queue_limit_reason(2, started, replace(small, free_mib=2048), WANTED)
     # Other apps may end.
-    assert not beyond_queue(2, started, replace(small, limit_mib=7168), WANTED)
-    assert not beyond_queue(2, started, QUEUE, WANTED)
-    assert not beyond_queue(2, started, None, WANTED)
+    assert not queue_limit_reason(2, started, replace(small, limit_mib=7168), WANTED)
+    assert not queue_limit_reason(2, started, QUEUE, WANTED)
+    assert not queue_limit_reason(2, started, None, WANTED)
 
 
 def test_first_line_skips_blank_lines_and_strips_timestamp() -> None:

@@ -14,7 +14,7 @@ import pytest
 from flowyarn.common.time import Instant
 from flowyarn.errors import InputError, SqlError
 from flowyarn.formats.avro.rows import AvroRowDecoder, AvroRowEncoder, schema_of
-from flowyarn.formats.schema_registry import head_of
+from flowyarn.formats.schema_registry import encode_schema_header
 from flowyarn.records.data_types import DataType, DataTypes, RowField
 
 
@@ -31,7 +31,7 @@ class Registry:
     def message(self, value: Any) -> bytes:
         stream = io.BytesIO()
         fastavro.schemaless_writer(stream, self.schema, {"x": value})
-        return head_of(7) + stream.getvalue()
+        return encode_schema_header(7) + stream.getvalue()
 
 
 def read(kind: Any, value: Any, column: DataType, name: str = "x") -> Any:

@@ -10,7 +10,7 @@ import pytest
 
 from flowyarn.common.types import Row
 from flowyarn.errors import TypeMismatchError
-from flowyarn.table.functions.udf_conversion import declared
+from flowyarn.table.functions.udf_conversion import result_converter
 from flowyarn.table.sql.statements import parse_type
 
 NOON = datetime.datetime(2020, 1, 2, 12, 0, 0, 123_456)
@@ -46,10 +46,10 @@ TOKYO = datetime.timezone(datetime.timedelta(hours=9))
     ],
 )
 def test_udf_result_is_converted_to_declared_type(kind, value, result):
-    found = declared(parse_type(kind), "f")(value)
+    found = result_converter(parse_type(kind), "f")(value)
     assert found == result
     assert type(found) is type(result)
-    assert declared(parse_type(kind), "f")(None) is None
+    assert result_converter(parse_type(kind), "f")(None) is None
 
 
 @pytest.mark.parametrize(
@@ -70,4 +70,4 @@ def test_udf_result_is_converted_to_declared_type(kind, value, result):
 )
 def test_inconvertible_udf_result_raises_type_mismatch(kind, value):
     with pytest.raises(TypeMismatchError, match="f returned .* which is not a valid "):
-        declared(parse_type(kind), "f")(value)
+        result_converter(parse_type(kind), "f")(value)

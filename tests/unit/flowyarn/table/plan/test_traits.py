@@ -11,7 +11,7 @@ from flowyarn.table import ExplainDetail, StreamTableEnvironment
 from flowyarn.table.plan import joins, ordering, relations, row_windows
 from flowyarn.table.plan.relations import Relation
 from flowyarn.table.plan.traits import RequiredTraits
-from flowyarn.table.session.sink_planning import found_by
+from flowyarn.table.session.sink_planning import upsert_input
 from flowyarn.table.table_config import TableConfig
 
 COUNTS = "(SELECT k, COUNT(*) AS n FROM t GROUP BY k)"
@@ -99,7 +99,7 @@ def test_buffering_on_one_time_attribute_invalidates_others(
 def test_sink_materializes_upserts_only_if_primary_key_is_not_unique(
     tables: StreamTableEnvironment, query: str, key: list[int], materializes: bool, by: set[int]
 ) -> None:
-    written = found_by(TableConfig().settings, tables.sql_query(query)._relation, key)
+    written = upsert_input(TableConfig().settings, tables.sql_query(query)._relation, key)
     assert isinstance(written.rows, ordering.Upserts) is materializes
     assert written.needs == RequiredTraits(by and frozenset(by)) and written.keys == key
 

@@ -143,7 +143,7 @@ def test_group_aggregate_matches_reference_result(
     on_backend = partial(make, configuration={"state.backend.type": backend})
     rescaled = check.RESCALED_SHARE if together_min > 1 else 0  # compares individual changes
     with (
-        patch.object(aggregation, "_TOGETHER_MIN", together_min),
+        patch.object(aggregation, "_MERGE_CHANGES_MIN_RECORDS", together_min),
         patch.object(check, "RESCALED_SHARE", rescaled),
     ):
         emitted = check_operator(on_backend, changes(records), seed, compare=table_of)
@@ -190,7 +190,7 @@ def test_idle_groups_expire_after_state_ttl(backend: str) -> None:
     finally:
         TABLES.get_config().set("table.exec.state.ttl", "0 s")
     with (
-        patch.object(aggregation, "_TOGETHER_MIN", 1),
+        patch.object(aggregation, "_MERGE_CHANGES_MIN_RECORDS", 1),
         make(configuration={"state.backend.type": backend}) as harness,
     ):
         harness.process_elements(("a", 1, 0), ("b", 2, 0))
@@ -242,7 +242,7 @@ def with_nan(script: Script) -> Script:
     return made
 
 
-def as_texts(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
+def stringified_table(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
     """Return the final table with values as strings, so that NaN compares equal to itself."""
     rows = [(*map(str, one.value[:-1]), one.value[-1]) for one in emitted if one.kind == "record"]
     return table_of([Emitted("record", one) for one in rows])
@@ -260,9 +260,9 @@ def test_nan_sorts_as_greatest_value(
 
     def check(query: str, name: str, expected: list[tuple[Any, ...]]) -> None:
         make = partial(operator(query, name), configuration={"state.backend.type": backend})
-        emitted = check_operator(make, script, seed, watermarks=False, compare=as_texts)
+        emitted = check_operator(make, script, seed, watermarks=False, compare=stringified_table)
         shown = {4: "nan", None: "None", **{n: f"{n}.0" for n in range(4)}}
-        assert as_texts(emitted) == Counter(
+        assert stringified_table(emitted) == Counter(
             [(key, *[shown[one] for one in values], *counts) for key, values, *counts in expected]
         )
 

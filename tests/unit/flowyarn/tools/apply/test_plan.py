@@ -79,17 +79,17 @@ def test_action_depends_on_observed_status_and_version(
     there: list[ObservedJob], action: Action, why: str, begins_from: str | None
 ) -> None:
     (change,) = decide([wanted()], there)
-    assert (change.action, change.why, change.begins_from) == (action, why, begins_from)
+    assert (change.action, change.reason, change.restore_path) == (action, why, begins_from)
 
 
 def test_new_job_starts_from_initial_savepoint() -> None:
     (change,) = decide([wanted(initial_savepoint_path="first")], [])
-    assert change.begins_from == "first"
+    assert change.restore_path == "first"
 
 
 def test_stateless_job_restarts_without_state() -> None:
     (change,) = decide([wanted(upgrade_mode="stateless")], [found(JobStatus.FAILED, kept="chk-7")])
-    assert (change.why, change.begins_from) == ("was failed; starting without state", None)
+    assert (change.reason, change.restore_path) == ("was failed; starting without state", None)
 
 
 def test_suspended_job_is_stopped_and_not_restarted() -> None:

@@ -13,7 +13,7 @@ import pytest
 from flowyarn.client.job_client import RestJobClient
 from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import ClusterError
-from flowyarn.tools.apply.discovery import found_jobs, mark
+from flowyarn.tools.apply.discovery import discover_jobs, mark
 from flowyarn.tools.apply.manifest import JobSpec
 from flowyarn.tools.apply.upgrades import Upgrades
 from flowyarn.tools.apply.versions import Version
@@ -74,7 +74,7 @@ def submission() -> Submission:
 
 
 def upgrades_of(cluster: Any, sleep: Any = lambda seconds: None) -> Upgrades:
-    return Upgrades(cluster, timeout_s=20, say=lambda line: None, sleep=sleep)
+    return Upgrades(cluster, timeout_s=20, report=lambda line: None, sleep=sleep)
 
 
 def runs(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -130,5 +130,5 @@ def test_job_that_never_started_retains_its_initial_savepoint() -> None:
     cluster = Cluster()
     upgrades_of(cluster)._submit(submission(), "/savepoint-1")
     cluster.states[cluster.submitted[0].job_id] = "CANCELED"
-    [found] = found_jobs(cluster, "shop")  # type: ignore[arg-type]
-    assert found.kept == "/savepoint-1"
+    [found] = discover_jobs(cluster, "shop")  # type: ignore[arg-type]
+    assert found.state_path == "/savepoint-1"

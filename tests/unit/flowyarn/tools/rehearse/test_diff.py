@@ -17,17 +17,19 @@ def lines(*rows: Any) -> list[str]:
     return [repr(plain(row)) for row in rows]
 
 
-def told(old: list[str], again: list[str], new: list[str], *by: str) -> str:
+def describe_diff(old: list[str], again: list[str], new: list[str], *by: str) -> str:
     return "\n".join(Differences([old, again, new], by).describe("sink"))
 
 
 def test_rows_with_same_key_are_shown_together() -> None:
     old = lines({"shop": "a", "sales": 1}, {"shop": "b", "sales": 2}, {"shop": "c", "sales": 3})
     new = lines({"shop": "a", "sales": 1}, {"shop": "b", "sales": 5}, {"shop": "d", "sales": 3})
-    text = told(old, old, new, "shop")
+    text = describe_diff(old, old, new, "shop")
     assert text.startswith("sink: 1 rows unchanged, 1 changed, 1 removed, 1 new")
     assert "  shop 'b'\n    - {'sales': 2, 'shop': 'b'}\n    + {'sales': 5, 'shop': 'b'}" in text
-    assert told(old, old, new).startswith("sink: 1 rows unchanged, 0 changed, 2 removed, 2 new")
+    assert describe_diff(old, old, new).startswith(
+        "sink: 1 rows unchanged, 0 changed, 2 removed, 2 new"
+    )
 
 
 @pytest.mark.parametrize(
@@ -36,23 +38,23 @@ def test_rows_with_same_key_are_shown_together() -> None:
     ids=["dict", "Row", "text", "bytes"],
 )
 def test_key_fields_are_read_from_dict_row_and_json(row: Any) -> None:
-    assert "  at 7" in told(lines(row), lines(row), [], "at")
+    assert "  at 7" in describe_diff(lines(row), lines(row), [], "at")
 
 
 def test_unnamed_fields_are_addressed_by_position() -> None:
     for row in ((7, 1), [7, 1], Row(7, 1)):
-        assert "  0 7" in told(lines(row), lines(row), [], "0")
+        assert "  0 7" in describe_diff(lines(row), lines(row), [], "0")
 
 
 def test_rows_differing_between_old_version_runs_are_ignored() -> None:
     old, again, new = (lines(("a", 1), ("now", time)) for time in (1, 2, 3))
     assert not Differences([old, again, new], ["0"])
-    text = told(old, again, new)
+    text = describe_diff(old, again, new)
     assert "2 rows differ between two runs of the old version: use --key FIELDS" in text
 
 
 def test_diff_tracks_key_fields_present_in_rows() -> None:
-    assert Differences([lines({"a": 1}), lines({"a": 1}), []], ["a", "b"]).met == {"a"}
+    assert Differences([lines({"a": 1}), lines({"a": 1}), []], ["a", "b"]).seen_fields == {"a"}
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -60,6 +62,6 @@ def test_no_row_is_counted_twice(seed: int) -> None:
     rng = random.Random(seed)
     old, new = ([(rng.randrange(5), rng.randrange(3)) for _ in range(20)] for _ in range(2))
     found = Differences([lines(*old), lines(*old), lines(*new)], ["0"])
-    gone, came = (sum(map(len, rows.values())) for rows in (found.gone, found.came))
+    gone, came = (sum(map(len, rows.values())) for rows in (found.removed, found.added))
     assert found.same == (Counter(old) & Counter(new)).total()
     assert found.same + gone == found.same + came == 20

@@ -5,8 +5,8 @@ from pathlib import Path
 
 from flowyarn.deployment.yarn.environment.distributions import (
     editable_sources,
-    look_at,
-    look_at_again,
+    scan_distributions,
+    scan_distributions_cached,
 )
 
 
@@ -37,7 +37,7 @@ def test_development_tools_and_their_exclusive_dependencies_are_excluded(tmp_pat
     install(tmp_path, "packaging")
     install(tmp_path, "colors")
     install(tmp_path, "mine", "packaging (>=2)", requested=True)
-    found = look_at([tmp_path])
+    found = scan_distributions([tmp_path])
     assert found.left_out == ["pluggy", "pytest"]
     assert str(tmp_path / "pluggy.py") in found.left_out_files
     assert str(tmp_path / "packaging.py") not in found.left_out_files
@@ -49,7 +49,7 @@ def test_requested_or_required_distributions_are_included(tmp_path: Path) -> Non
     install(tmp_path, "mypy", "librt")
     install(tmp_path, "librt")
     install(tmp_path, "compiles_at_run_time", "mypy")
-    assert look_at([tmp_path]).left_out == ["hypothesis"]
+    assert scan_distributions([tmp_path]).left_out == ["hypothesis"]
 
 
 def test_dev_and_kubernetes_extras_are_excluded_unless_requested_or_required(
@@ -63,7 +63,7 @@ def test_dev_and_kubernetes_extras_are_excluded_unless_requested_or_required(
     install(tmp_path, "mine", "shared")
     for name in ("driver", "avro", "shared", "core", "pods"):
         install(tmp_path, name)
-    assert look_at([tmp_path]).left_out == ["browser", "driver", "pods"]
+    assert scan_distributions([tmp_path]).left_out == ["browser", "driver", "pods"]
 
 
 def test_requirement_markers_are_evaluated_and_invalid_specifiers_tolerated(tmp_path: Path) -> None:
@@ -71,26 +71,26 @@ def test_requirement_markers_are_evaluated_and_invalid_specifiers_tolerated(tmp_
     install(tmp_path, "mine", "old.style (>=1.0.*foo)", "colors; sys_platform == 'win32'")
     install(tmp_path, "old_style")
     install(tmp_path, "colors")
-    assert look_at([tmp_path]).left_out == ["colors", "pytest"]
+    assert scan_distributions([tmp_path]).left_out == ["colors", "pytest"]
 
 
 def test_distribution_cache_is_refreshed_after_install(tmp_path: Path) -> None:
     site, cache = tmp_path / "site", tmp_path / "cache"
     cache.mkdir()
     install(site, "pytest")
-    first = look_at_again([site], cache)
-    assert first == look_at_again([site], cache) == look_at([site])
+    first = scan_distributions_cached([site], cache)
+    assert first == scan_distributions_cached([site], cache) == scan_distributions([site])
     (cache / "distributions.json").write_text("nonsense")
-    assert look_at_again([site], cache) == first
+    assert scan_distributions_cached([site], cache) == first
     install(site, "mypy")
-    assert look_at_again([site], cache).left_out == ["mypy", "pytest"]
+    assert scan_distributions_cached([site], cache).left_out == ["mypy", "pytest"]
 
 
 def test_editable_distributions_are_identified(tmp_path: Path) -> None:
     mine = install(tmp_path, "mine", editable=True)
     own = install(tmp_path, "flowyarn")
     install(tmp_path, "other")
-    assert sorted(look_at([tmp_path]).editable_info) == sorted([str(mine), str(own)])
+    assert sorted(scan_distributions([tmp_path]).editable_info) == sorted([str(mine), str(own)])
 
 
 def test_editable_sources_resolves_pth_file_paths(tmp_path: Path) -> None:

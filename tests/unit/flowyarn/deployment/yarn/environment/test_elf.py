@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from flowyarn.deployment.yarn.environment.elf import inheriting, read_dynamic, with_rpath
+from flowyarn.deployment.yarn.environment.elf import read_dynamic, runpath_to_rpath, with_rpath
 
 PYTHON = Path("/proc/self/exe").resolve()
 PROGRAMS = [PYTHON, Path(shutil.which("ls") or "/bin/ls").resolve()]
@@ -59,7 +59,7 @@ def test_inheriting_converts_runpath_to_rpath(tmp_path: Path) -> None:
     before = read_dynamic(library)
     assert before is not None
     changed = tmp_path / "lib.so"
-    changed.write_bytes(inheriting(library.read_bytes()))
+    changed.write_bytes(runpath_to_rpath(library.read_bytes()))
     after = read_dynamic(changed)
     assert after is not None
     assert after.rpath == before.rpath + before.runpath

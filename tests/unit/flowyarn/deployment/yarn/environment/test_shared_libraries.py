@@ -6,7 +6,7 @@ import pytest
 
 from flowyarn.deployment.yarn.environment import shared_libraries
 from flowyarn.deployment.yarn.environment.elf import Dynamic
-from flowyarn.deployment.yarn.environment.shared_libraries import LibrarySearch, is_of_the_node
+from flowyarn.deployment.yarn.environment.shared_libraries import LibrarySearch, is_provided_by_node
 
 
 @pytest.mark.parametrize(
@@ -14,14 +14,14 @@ from flowyarn.deployment.yarn.environment.shared_libraries import LibrarySearch,
     ["libc.so.6", "ld-linux-x86-64.so.2", "libm.so.6", "libnsl.so.1", "libcuda.so.1", "libGL.so.1"],
 )
 def test_glibc_and_driver_libraries_are_provided_by_node(name: str) -> None:
-    assert is_of_the_node(name)
+    assert is_provided_by_node(name)
 
 
 @pytest.mark.parametrize(
     "name", ["libcrypto.so.3", "libcrypt.so.1", "libnsl.so.2", "libstdc++.so.6", "libmd.so.0"]
 )
 def test_other_system_libraries_are_shipped(name: str) -> None:
-    assert not is_of_the_node(name)
+    assert not is_provided_by_node(name)
 
 
 def test_transitive_libraries_are_resolved_in_loader_order(

@@ -28,7 +28,7 @@ def test_short_names_stay_unique_after_resource_manager_failover() -> None:
         for epoch, attempt in (("e31_", 1), ("e30_", 1), ("e32_", 2), ("", 3), ("e1_", 3))
         for number in (1, 2)
     ]
-    names.see(ids)
+    names.register(ids)
     found = {one: names.process(one, "node") for one in ids}
     assert [one.short for one in found.values()] == [
         *("tm-1.e31", "tm-2.e31", "jm", "tm-2"),

@@ -27,7 +27,7 @@ def test_statement_canceled_while_queued_is_not_executed() -> None:
     operation = Operation(execute, is_query=False, after=before)
     operation.end(CANCELED)
     before.set()
-    assert operation.carried_out.wait(DEADLINE_S), "the next statement must be able to start"
+    assert operation.executed.wait(DEADLINE_S), "the next statement must be able to start"
     assert not ran.is_set()
     assert operation.status == CANCELED
 

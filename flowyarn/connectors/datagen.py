@@ -31,7 +31,7 @@ from flowyarn.errors import ConfigurationError
 from flowyarn.records.data_types import EXACT, DataType
 from flowyarn.system.clock import SystemClock
 from flowyarn.table.connectors.base import COMMON_OPTIONS, Connector
-from flowyarn.table.functions.type_rules import BYTES, TEXTS, TIMESTAMPS
+from flowyarn.table.functions.type_rules import BYTES, STRING_TYPES, TIMESTAMPS
 from flowyarn.table.table_descriptor import TableDescriptor
 
 ROWS_PER_SECOND: Final = 10_000
@@ -229,7 +229,7 @@ def _value(data_type: DataType, where: str, options: dict[str, str]) -> Callable
             step = Decimal(1).scaleb(-parameters[1])
             return lambda: Decimal(random.uniform(lower, upper)).quantize(step, None, EXACT)
         return lambda: random.uniform(lower, upper)
-    if name in (*TEXTS, *BYTES):
+    if name in (*STRING_TYPES, *BYTES):
         length = int(options.pop(f"{where}.length", min(parameters[0], TEXT_LENGTH)))
         varies = options.pop(f"{where}.var-len", "false").lower() == "true"
 

@@ -246,8 +246,8 @@ def chosen(value: Value, selection: Array) -> Value:
     if isinstance(value, np.ndarray):
         return value[selection]
     if isinstance(value, pa.Array):
-        chosen = pa.array(selection)
-        return value.filter(chosen) if selection.dtype == bool else value.take(chosen)
+        rows = pa.array(selection)
+        return value.filter(rows) if selection.dtype == bool else value.take(rows)
     if isinstance(value, tuple):
         return tuple([chosen(item, selection) for item in value])
     return value.chosen(selection) if isinstance(value, Record | Lists) else value

@@ -11,7 +11,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, auto
 from functools import cached_property, partial
 from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar, overload
 
@@ -52,27 +52,90 @@ __all__ = [
 N = TypeVar("N", bound=Node)
 P = ParamSpec("P")
 
-TimePointUnit = Enum(
-    "TimePointUnit",
-    "YEAR MONTH DAY HOUR MINUTE SECOND QUARTER WEEK MILLISECOND MICROSECOND",
-    module=__name__,
-)
-TimeIntervalUnit = Enum(
-    "TimeIntervalUnit",
-    "YEAR YEAR_TO_MONTH QUARTER MONTH WEEK DAY DAY_TO_HOUR DAY_TO_MINUTE DAY_TO_SECOND HOUR SECOND "
-    "HOUR_TO_MINUTE HOUR_TO_SECOND MINUTE MINUTE_TO_SECOND",
-    module=__name__,
-)
-JsonType = Enum("JsonType", "VALUE SCALAR ARRAY OBJECT", module=__name__)
-JsonOnNull = Enum("JsonOnNull", "NULL ABSENT", module=__name__)
-JsonExistsOnError = Enum("JsonExistsOnError", "TRUE FALSE UNKNOWN ERROR", module=__name__)
-JsonValueOnEmptyOrError = Enum("JsonValueOnEmptyOrError", "NULL ERROR DEFAULT", module=__name__)
-JsonQueryWrapper = Enum(
-    "JsonQueryWrapper", "WITHOUT_ARRAY CONDITIONAL_ARRAY UNCONDITIONAL_ARRAY", module=__name__
-)
-JsonQueryOnEmptyOrError = Enum(
-    "JsonQueryOnEmptyOrError", "NULL EMPTY_ARRAY EMPTY_OBJECT ERROR", module=__name__
-)
+
+class TimePointUnit(Enum):
+    """A unit for the difference between two points in time, as in `timestamp_diff`."""
+
+    YEAR = auto()
+    MONTH = auto()
+    DAY = auto()
+    HOUR = auto()
+    MINUTE = auto()
+    SECOND = auto()
+    QUARTER = auto()
+    WEEK = auto()
+    MILLISECOND = auto()
+    MICROSECOND = auto()
+
+
+class TimeIntervalUnit(Enum):
+    """A unit of time, as in `extract`, `floor` and `ceil`."""
+
+    YEAR = auto()
+    YEAR_TO_MONTH = auto()
+    QUARTER = auto()
+    MONTH = auto()
+    WEEK = auto()
+    DAY = auto()
+    DAY_TO_HOUR = auto()
+    DAY_TO_MINUTE = auto()
+    DAY_TO_SECOND = auto()
+    HOUR = auto()
+    SECOND = auto()
+    HOUR_TO_MINUTE = auto()
+    HOUR_TO_SECOND = auto()
+    MINUTE = auto()
+    MINUTE_TO_SECOND = auto()
+
+
+class JsonType(Enum):
+    """The kind of JSON value that `is_json` checks for."""
+
+    VALUE = auto()
+    SCALAR = auto()
+    ARRAY = auto()
+    OBJECT = auto()
+
+
+class JsonOnNull(Enum):
+    """The handling of NULL values when a JSON object or array is built."""
+
+    NULL = auto()
+    ABSENT = auto()
+
+
+class JsonExistsOnError(Enum):
+    """The result of `json_exists` after an error."""
+
+    TRUE = auto()
+    FALSE = auto()
+    UNKNOWN = auto()
+    ERROR = auto()
+
+
+class JsonValueOnEmptyOrError(Enum):
+    """The result of `json_value` after an error or if the path matches nothing."""
+
+    NULL = auto()
+    ERROR = auto()
+    DEFAULT = auto()
+
+
+class JsonQueryWrapper(Enum):
+    """Whether `json_query` wraps its result in an array."""
+
+    WITHOUT_ARRAY = auto()
+    CONDITIONAL_ARRAY = auto()
+    UNCONDITIONAL_ARRAY = auto()
+
+
+class JsonQueryOnEmptyOrError(Enum):
+    """The result of `json_query` after an error or if the path matches nothing."""
+
+    NULL = auto()
+    EMPTY_ARRAY = auto()
+    EMPTY_OBJECT = auto()
+    ERROR = auto()
 
 
 class _Omitted:

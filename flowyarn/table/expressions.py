@@ -84,7 +84,7 @@ def with_all_columns() -> Expression:
 
 
 #: Functions that expand to multiple columns in `select` and `group_by`.
-VECTORIZATION: Final = ("$WITH_COLUMNS", "$WITHOUT_COLUMNS")
+COLUMN_FUNCTIONS: Final = ("$WITH_COLUMNS", "$WITHOUT_COLUMNS")
 
 
 def range_(start: str | int, end: str | int) -> Expression:

@@ -11,7 +11,7 @@ from flowyarn.errors import ProgramError
 from flowyarn.records.data_types import RowType
 from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.expression import Expression, Queried, named_functions
-from flowyarn.table.expressions import VECTORIZATION, chosen_columns, col
+from flowyarn.table.expressions import COLUMN_FUNCTIONS, chosen_columns, col
 from flowyarn.table.functions.aggregates import AGGREGATES
 from flowyarn.table.grouped_tables import (
     AggregatedTable,
@@ -112,7 +112,7 @@ class Table(Queried):
         expanded = []
         for expression in as_expressions(fields):
             node = expression.node
-            if isinstance(node, Call) and node.name in VECTORIZATION:
+            if isinstance(node, Call) and node.name in COLUMN_FUNCTIONS:
                 names = chosen_columns(self._relation.names, node)
                 expanded += [col(name) for name in names]
             elif isinstance(node, Star):
@@ -739,20 +739,17 @@ class Table(Queried):
         return self._query(Select((SelectItem(Star()),), self._source), limit=fetch)
 
     def offset(self, offset: int) -> Table:
-        """Specify a number of leading rows to skip, like SQL's OFFSET clause.
-
-        The offset is currently not applied, even if `fetch` follows. Use `limit` with its `offset`
-        argument instead, as in the example.
+        """Skip a number of leading rows, like SQL's OFFSET clause.
 
         Args:
             offset: The number of rows to skip.
 
         Returns:
-            A new table, which currently contains all rows of this table.
+            A table without the first `offset` rows.
 
         Example:
             >>> numbers = t_env.from_elements([(2,), (3,), (1,)], ["n"])
-            >>> sorted(numbers.order_by(numbers.n).limit(5, offset=1).to_pandas()["n"])
+            >>> sorted(numbers.order_by(numbers.n).offset(1).fetch(5).to_pandas()["n"])
             [2, 3]
         """
         return self._query(Select((SelectItem(Star()),), self._source), offset=offset)

@@ -418,7 +418,7 @@ class CountedFile(io.RawIOBase):
         if not self.inner.closed:
             self.inner.flush()
 
-    def tell(self) -> int:
+    def tell(self) -> int:  # prose: ok
         """Return the number of bytes written."""
         return self.length
 

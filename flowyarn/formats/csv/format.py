@@ -170,14 +170,14 @@ class CsvRowDeserializationSchema(DeserializationSchema):
         settings = self._settings
         if not self._parsers:
             self.open()
-        text = message.decode()
-        if settings.allow_comments and text.startswith("#"):
+        if settings.allow_comments and message.startswith(b"#"):
             return None
         try:
-            return self._parse(text)
+            return self._parse(message.decode())
         except (ValueError, ArithmeticError, csv.Error) as error:
             if settings.ignore_parse_errors:
                 return None
+            text = message.decode(errors="replace")
             raise InputError(
                 f"cannot parse CSV line as {settings.type_info}",
                 detail=f"line: {text.rstrip()[:200]}\nreason: {error}",

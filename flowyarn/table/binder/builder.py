@@ -165,7 +165,7 @@ def _limited(relation: Rank, condition: Expression) -> tuple[Rank, Expression | 
         if sign in ("=", ">", ">="):
             first = max(first, value + (sign == ">"))
         if sign in ("=", "<", "<="):
-            last = min(last or value, value - (sign == "<"))
+            last = min(value if last is None else last, value - (sign == "<"))
     return replace(relation, first=first, last=last), conjunction(rest)
 
 

@@ -15,7 +15,7 @@ from flowyarn.table.functions.registry import FAMILIES, BuiltIn, built_ins
 from flowyarn.table.functions.temporal import WATERMARK
 from flowyarn.table.functions.type_rules import (
     INTEGERS,
-    TEXTS,
+    STRING_TYPES,
     TIMES,
     can_cast,
     common_type,
@@ -281,7 +281,7 @@ class ExpressionBinder:
         string.
         """
         arguments = [self.bind(argument) for argument in node.arguments]
-        if not any([argument.data_type.name in TEXTS for argument in arguments]):
+        if not any([argument.data_type.name in STRING_TYPES for argument in arguments]):
             return self.built_in(built_ins()["+"], arguments, node)
         strings = [adapted(argument, DataTypes.STRING()) for argument in arguments]
         return self.built_in(built_ins()["||"], strings, node)
@@ -362,7 +362,9 @@ class ExpressionBinder:
             result = function.by_value(types, values)
         if result is None:
             type_names = " and ".join(map(str, types)) or "nothing"
-            is_text = function.name == "+" and any(data_type.name in TEXTS for data_type in types)
+            is_text = function.name == "+" and any(
+                data_type.name in STRING_TYPES for data_type in types
+            )
             hint = (
                 "use || to concatenate strings, or CAST to convert a string to a number"
                 if is_text
@@ -394,7 +396,7 @@ class ExpressionBinder:
             )
         if kind == "timestamp" and argument_type.name == "DATE":
             return adapted(argument, DataTypes.TIMESTAMP(0))
-        if kind in ("timestamp", "time") and argument_type.name in TEXTS:
+        if kind in ("timestamp", "time") and argument_type.name in STRING_TYPES:
             return adapted(argument, DataTypes.TIMESTAMP(3))
         if kind == "text" and argument_type.name in (
             *INTEGERS,
@@ -453,6 +455,6 @@ class ExpressionBinder:
         ):
             # Python compares numbers of different types exactly, so they need no cast.
             return arguments
-        if compared.name in TEXTS:
+        if compared.name in STRING_TYPES:
             return arguments
         return [adapted(argument, compared) for argument in arguments]

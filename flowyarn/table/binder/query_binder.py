@@ -80,7 +80,8 @@ class QueryBinder(LateralBinder):
             return inner.query(replace(query, common=()))
         if not query.order_by:
             relation = self.body(query.body)
-            return relation if query.limit is None else _limited(relation, (), query)
+            is_limited = query.limit is not None or query.offset
+            return _limited(relation, (), query) if is_limited else relation
         relation, order, width = self._ordered(query)
         if query.limit is None and not query.offset:
             relation = Sort(relation, order)

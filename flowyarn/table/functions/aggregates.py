@@ -28,7 +28,7 @@ from flowyarn.table.functions.not_a_number import (
     lesser,
 )
 from flowyarn.table.functions.operators import divide, numeric_coercion
-from flowyarn.table.functions.type_rules import FLOATS, NUMBERS, TEXTS, with_nullability
+from flowyarn.table.functions.type_rules import FLOATS, NUMBERS, STRING_TYPES, with_nullability
 
 #: Integer type -> `struct` format code, used to detect overflow.
 _CODES: Final = {"TINYINT": "b", "SMALLINT": "h", "INT": "i", "BIGINT": "q"}
@@ -493,11 +493,13 @@ def _same(types: Sequence[DataType]) -> DataType:
 
 
 def _listagg_type(types: Sequence[DataType]) -> DataType | None:
-    return DataTypes.STRING() if all(data_type.name in TEXTS for data_type in types) else None
+    return (
+        DataTypes.STRING() if all(data_type.name in STRING_TYPES for data_type in types) else None
+    )
 
 
 def _json_object(types: Sequence[DataType]) -> DataType | None:
-    return DataTypes.STRING(False) if types[0].name in TEXTS else None
+    return DataTypes.STRING(False) if types[0].name in STRING_TYPES else None
 
 
 def _array(types: Sequence[DataType]) -> DataType:

@@ -12,7 +12,7 @@ from flowyarn.common.java_format import java_float
 from flowyarn.records.data_types import LENGTH_MAX, DataType, DataTypes, RowType
 from flowyarn.table.functions.operators import BITS, numeric_coercion
 from flowyarn.table.functions.temporal import EPOCH, from_local, to_local
-from flowyarn.table.functions.type_rules import BYTES, INTEGERS, TEXTS, TIMESTAMPS, same_kind
+from flowyarn.table.functions.type_rules import BYTES, INTEGERS, STRING_TYPES, TIMESTAMPS, same_kind
 
 #: Casts a value that is not NULL. Raises ValueError if the value cannot be represented in the new
 #: type.
@@ -42,7 +42,7 @@ def converter(
     is_time = source_type.name == target_type.name and source_type.name in (*TIMESTAMPS, "TIME")
     if is_time and source_type.parameters <= target_type.parameters:
         return None
-    if target_type.name in TEXTS:
+    if target_type.name in STRING_TYPES:
         return _sized(text_of(source_type, zone), target_type, pads=" ")
     if isinstance(target_type, RowType) and isinstance(source_type, RowType):
         return _row_converter(source_type, target_type, zone)
@@ -58,7 +58,7 @@ def converter(
             for parameter, other in zip(source_type.parameters, target_type.parameters, strict=True)
         )
         return lambda pairs: {key(k): _unless_null(value, v) for k, v in pairs.items()}
-    if source_type.name in TEXTS:
+    if source_type.name in STRING_TYPES:
         return _from_text(target_type, zone)
     if target_type.name in BYTES:
         return _sized(_same, target_type, pads=b"\0")
@@ -104,7 +104,7 @@ def _sized(convert: Converter, target_type: DataType, pads: str | bytes) -> Conv
 def text_of(source_type: DataType, zone: datetime.tzinfo) -> Converter:
     """Return a function that formats values of a type as strings, as Flink does."""
     name = source_type.name
-    if name in TEXTS:
+    if name in STRING_TYPES:
         return _same
     if name == "BOOLEAN":
         return lambda value: "TRUE" if value else "FALSE"

@@ -9,13 +9,20 @@ from functools import cache
 from typing import Any, Final, Literal, TypeVar
 
 from flowyarn.records.data_types import DataType
-from flowyarn.table.functions.type_rules import BYTES, FLOATS, INTEGERS, NUMBERS, TEXTS, TIMESTAMPS
+from flowyarn.table.functions.type_rules import (
+    BYTES,
+    FLOATS,
+    INTEGERS,
+    NUMBERS,
+    STRING_TYPES,
+    TIMESTAMPS,
+)
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 #: Type family name, as used in `@builtin` -> the data types in the family.
 FAMILIES: Final[Mapping[str, tuple[str, ...]]] = {
-    "text": TEXTS,
+    "text": STRING_TYPES,
     "integer": tuple(INTEGERS),
     "number": NUMBERS,
     "float": FLOATS,

@@ -81,10 +81,16 @@ def left_trim(text: str, characters: str = " ") -> str:
     return text.lstrip(characters)
 
 
-@builtin("RTRIM, BTRIM", "text, text?", _TEXT)
+@builtin("RTRIM", "text, text?", _TEXT)
 def right_trim(text: str, characters: str = " ") -> str:
     """Remove `characters` from the end of a string."""
     return text.rstrip(characters)
+
+
+@builtin("BTRIM", "text, text?", _TEXT)
+def both_trim(text: str, characters: str = " ") -> str:
+    """Remove `characters` from both ends of a string."""
+    return text.strip(characters)
 
 
 @builtin("SUBSTRING, SUBSTR", "text, integer, integer?", _TEXT, may_be_null=True)

@@ -21,7 +21,7 @@ _MIN_ADJUSTED_SCALE: Final = 6
 INTEGERS: Final = {"TINYINT": 3, "SMALLINT": 5, "INT": 10, "BIGINT": 19}
 FLOATS: Final = ("FLOAT", "DOUBLE")
 NUMBERS: Final = (*INTEGERS, "DECIMAL", *FLOATS)
-TEXTS: Final = ("CHAR", "VARCHAR")
+STRING_TYPES: Final = ("CHAR", "VARCHAR")
 BYTES: Final = ("BINARY", "VARBINARY")
 TIMESTAMPS: Final = ("TIMESTAMP", "TIMESTAMP_LTZ")
 TIMES: Final = ("DATE", "TIME", *TIMESTAMPS)
@@ -139,7 +139,7 @@ def _common(left: DataType, right: DataType) -> DataType | None:
     names = {left.name, right.name}
     if names.issubset(NUMBERS):
         return _common_number(left, right)
-    for short, long in (TEXTS, BYTES):
+    for short, long in (STRING_TYPES, BYTES):
         if names.issubset((short, long)):
             length = max(left.parameters[0], right.parameters[0])
             return DataType(long, (length,))
@@ -185,14 +185,14 @@ def comparable_type(left: DataType, right: DataType) -> DataType | None:
     if common is not None:
         return common
     for text, other in ((left, right), (right, left)):
-        if text.name in TEXTS and other.name in (*NUMBERS, *TIMES, "BOOLEAN"):
+        if text.name in STRING_TYPES and other.name in (*NUMBERS, *TIMES, "BOOLEAN"):
             return with_nullability(other, left.nullable or right.nullable)
     return None
 
 
 # ------------------------------------------------------------------------------------- casts
 
-_FROM_TEXT: Final = ("BOOLEAN", *NUMBERS, *TIMES, *TEXTS, *BYTES)
+_FROM_TEXT: Final = ("BOOLEAN", *NUMBERS, *TIMES, *STRING_TYPES, *BYTES)
 #: Type -> the types it can be cast to, in addition to itself and the string types.
 _CASTS: Final[dict[str, tuple[str, ...]]] = {
     "NULL": ("ARRAY", "MAP", "ROW", *INTERVALS, *_FROM_TEXT),
@@ -219,7 +219,7 @@ def can_cast(source: DataType, target: DataType) -> bool:
         return len(source) == len(target) and all(can_cast(*pair) for pair in pairs)
     if source.name == target.name and source.name in ("ARRAY", "MAP", "MULTISET"):
         return all(map(can_cast, source.parameters, target.parameters))
-    if target.name in TEXTS or source.name == target.name:
+    if target.name in STRING_TYPES or source.name == target.name:
         return True
     return target.name in _CASTS.get(source.name, ())
 
@@ -232,7 +232,7 @@ def fits_implicitly(source: DataType, target: DataType) -> bool:
     """
     if source.name == "NULL" or source.name == target.name:
         return can_cast(source, target)
-    for family in (NUMBERS, TEXTS, BYTES, ("DATE", *TIMESTAMPS)):
+    for family in (NUMBERS, STRING_TYPES, BYTES, ("DATE", *TIMESTAMPS)):
         if source.name in family:
             return target.name in family
     return False

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from flowyarn.records.data_types import DataType, DataTypes
-from flowyarn.table.functions.type_rules import INTEGERS, TEXTS
+from flowyarn.table.functions.type_rules import INTEGERS, STRING_TYPES
 from flowyarn.table.sql.balanced_trees import chained
 
 
@@ -211,7 +211,7 @@ def uncast(expression: Expression) -> Expression:
         source_type, target_type = expression.value.data_type, expression.data_type
         widens = INTEGERS.get(source_type.name, 99) <= INTEGERS.get(target_type.name, 0)
         if widens or (
-            source_type.name in TEXTS
+            source_type.name in STRING_TYPES
             and target_type.name == "VARCHAR"
             and source_type.parameters <= target_type.parameters
         ):

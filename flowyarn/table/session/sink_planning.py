@@ -16,7 +16,7 @@ from flowyarn.table.connectors.base import SINK_PARALLELISM, SinkChangelogMode
 from flowyarn.table.functions.external_conversion import as_text, changes, map_leaf_types
 from flowyarn.table.functions.type_rules import (
     BYTES,
-    TEXTS,
+    STRING_TYPES,
     fits_implicitly,
     with_nullability,
 )
@@ -86,8 +86,8 @@ def sink_rows(
                 hint=f"write CAST(... AS {with_nullability(sink_type, True)})",
             )
         # As in Flink, strings may exceed the declared length of their column.
-        sized = sink_type.name in (*TEXTS, *BYTES) and source_column.data_type.name in (
-            *TEXTS,
+        sized = sink_type.name in (*STRING_TYPES, *BYTES) and source_column.data_type.name in (
+            *STRING_TYPES,
             *BYTES,
         )
         fitted = source_column if sized else adapted(source_column, sink_type)

@@ -69,7 +69,8 @@ class OverAggregation(QueryFunction, KeyedProcessFunction):
         if not self._in_event_time:
             return self._with_aggregates([value], ctx.timer_service().current_processing_time())
         time_ms = to_ms(value[self._time])
-        if time_ms <= (self._last_processed_ms.value() or NO_TIMESTAMP):
+        last_ms = self._last_processed_ms.value()
+        if time_ms <= (NO_TIMESTAMP if last_ms is None else last_ms):
             self._late.inc()
             return None
         self._waiting.put(time_ms, [*(self._waiting.get(time_ms) or []), value])

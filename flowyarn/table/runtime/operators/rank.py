@@ -265,7 +265,8 @@ class TimeSort(QueryFunction, KeyedProcessFunction):
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> None:
         """Buffer the row until the watermark reaches its time, or drop it if it is late."""
         time_ms = to_ms(value[self._order[0].column])
-        if time_ms <= (self._last_emitted_ms.value() or NO_TIMESTAMP):
+        last_ms = self._last_emitted_ms.value()
+        if time_ms <= (NO_TIMESTAMP if last_ms is None else last_ms):
             self._late.inc()
             return
         self._rows.put(time_ms, [*(self._rows.get(time_ms) or []), value])

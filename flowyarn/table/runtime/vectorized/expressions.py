@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from flowyarn.records.data_types import DataType, DataTypes
-from flowyarn.table.functions.type_rules import FLOATS, INTEGERS, TEXTS, comparable_type
+from flowyarn.table.functions.type_rules import FLOATS, INTEGERS, STRING_TYPES, comparable_type
 from flowyarn.table.plan.expressions import (
     Apply,
     CastTo,
@@ -31,7 +31,15 @@ from flowyarn.table.runtime.evaluation.types import arrow_type
 Column = Callable[[pa.RecordBatch], Any]
 
 #: Data types whose values Arrow holds unchanged.
-_PLAIN: Final = (*INTEGERS, "DOUBLE", "BOOLEAN", *TEXTS, "DATE", "TIMESTAMP", "TIMESTAMP_LTZ")
+_PLAIN: Final = (
+    *INTEGERS,
+    "DOUBLE",
+    "BOOLEAN",
+    *STRING_TYPES,
+    "DATE",
+    "TIMESTAMP",
+    "TIMESTAMP_LTZ",
+)
 
 #: A decimal type that is wide enough for every number which Arrow's casts accept.
 _EXACT: Final = pa.decimal256(76, 38)
@@ -109,7 +117,7 @@ def _(expression: CastTo) -> Column:
         target_type.name == "DOUBLE"
         or INTEGERS.get(target_type.name, 0) >= INTEGERS[source_type.name]
     )
-    if not widens and not (source_type.name in TEXTS and target_type.name == "VARCHAR"):
+    if not widens and not (source_type.name in STRING_TYPES and target_type.name == "VARCHAR"):
         raise NotVectorizable
     return _operand(expression.value, target_type)
 
@@ -219,7 +227,7 @@ def _operand(expression: Expression, target_type: DataType) -> Column:
     if isinstance(expression, Constant) and expression.data_type.name in (*INTEGERS, "NULL"):
         scalar = pa.scalar(expression.value, kind)
         return lambda batch: scalar
-    if expression.data_type.name in TEXTS and target_type.name not in TEXTS:
+    if expression.data_type.name in STRING_TYPES and target_type.name not in STRING_TYPES:
         raise NotVectorizable
     operand = column(expression)
 

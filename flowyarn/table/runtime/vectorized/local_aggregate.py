@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.records.data_types import DataType
-from flowyarn.table.functions.type_rules import INTEGERS, TEXTS
+from flowyarn.table.functions.type_rules import INTEGERS, STRING_TYPES
 from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.plan.windows import Windows
 from flowyarn.table.runtime.operators.aggregation import Partial
@@ -19,9 +19,9 @@ from flowyarn.table.runtime.operators.aggregation import Partial
 if TYPE_CHECKING:
     import pyarrow as pa
 
-_KEYS: Final = (*INTEGERS, *TEXTS, "BOOLEAN", "DATE", "TIMESTAMP")
+_KEYS: Final = (*INTEGERS, *STRING_TYPES, "BOOLEAN", "DATE", "TIMESTAMP")
 _SUMMED: Final = (*INTEGERS, "DOUBLE")
-_COMPARED: Final = (*INTEGERS, *TEXTS, "DATE", "TIMESTAMP")
+_COMPARED: Final = (*INTEGERS, *STRING_TYPES, "DATE", "TIMESTAMP")
 
 #: The limit of signed 64-bit integers.
 _LONG: Final = 2**63

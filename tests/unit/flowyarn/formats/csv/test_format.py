@@ -349,6 +349,7 @@ def test_deserializer_rejects_or_ignores_corrupt_rows():
     info = Types.ROW([Types.INT()])
     lenient = CsvRowDeserializationSchema.Builder(info).set_ignore_parse_errors(True).build()
     assert lenient.deserialize(b"x") is None
+    assert lenient.deserialize(b"\xff") is None
 
 
 def test_deserializer_preserves_quotes_if_quoting_is_disabled():

@@ -104,7 +104,7 @@ nav:
       - DataStream: reference/api/flowyarn.datastream.md
       - Windows: reference/api/flowyarn.datastream.window.md
       - State: reference/api/flowyarn.datastream.state.md
-      - Patterns of events: reference/api/flowyarn.cep.md
+      - Complex event processing: reference/api/flowyarn.cep.md
       - Types and settings: reference/api/flowyarn.common.md
       - Tables: reference/api/flowyarn.table.md
       - Expressions: reference/api/flowyarn.table.expressions.md
@@ -112,10 +112,16 @@ nav:
       - Savepoints as tables: reference/api/flowyarn.state.md
       - Sources and sinks: reference/api/flowyarn.io.base.md
       - Source readers: reference/api/flowyarn.io.source_reader.md
-  - Inside:
+  - Internals:
       - internals/first-day.md
       - source/ARCHITECTURE.md
+      - internals/runtime.md
+      - internals/checkpoints.md
+      - internals/sql.md
+      - internals/deployment.md
+      - internals/tools.md
       - internals/states.md
+      - decisions/libraries.md
       - source/CONTRIBUTING.md
       - source/benchmarks/RESULTS.md
       - source/CHANGELOG.md

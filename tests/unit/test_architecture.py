@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import configparser
 import re
 import subprocess
 import sys
@@ -17,6 +18,7 @@ from flowyarn.version import __version__
 from tests.support.code_metrics import import_circles
 
 HOME = Path(__file__).parents[2]
+PACKAGES = (HOME / "flowyarn", HOME / "engine" / "flowyarn_engine")
 
 
 def loaded_by(code: str) -> set[str]:
@@ -31,7 +33,7 @@ def loaded_by(code: str) -> set[str]:
     return set(done.stdout.splitlines()[-1].split())
 
 
-def test_imports_respect_layer_contracts() -> None:
+def test_packages_import_only_lower_layers() -> None:
     done = subprocess.run(
         [str(Path(sys.executable).parent / "lint-imports"), "--no-cache"],
         capture_output=True,
@@ -87,21 +89,67 @@ def test_import_cycles_have_at_most_three_modules() -> None:
     assert max(map(len, import_circles())) <= 3
 
 
-def test_grpc_skein_and_click_are_imported_only_in_allowed_packages() -> None:
-    allowed = {
-        "grpc": ["engine/flowyarn_engine/rpc/"],
-        "skein": ["flowyarn/deployment/yarn", "engine/flowyarn_engine/jobmanager/drivers/yarn"],
-        "click": ["flowyarn/cli/", "flowyarn/tools/"],
+def imports_of(path: Path) -> set[str]:
+    """Return the top-level packages that a module imports anywhere in its code."""
+    statement = r"^\s*(?:import|from(?= [\w.]+ import)) (\w+)"
+    return set(re.findall(statement, path.read_text(), re.M))
+
+
+def test_libraries_are_imported_only_by_their_adapters() -> None:
+    adapters = {
+        "click": ("flowyarn/cli/", "flowyarn/tools/"),
+        "grpc": ("engine/flowyarn_engine/rpc/",),
+        "skein": ("flowyarn/deployment/yarn", "engine/flowyarn_engine/jobmanager/drivers/yarn"),
+        "tenacity": ("flowyarn/io/retry.py",),
+        "thrift": ("flowyarn/hadoop/metastore/thrift.py",),
+        "urllib3": ("flowyarn/system/http.py", "flowyarn/kubernetes/api.py"),
     }
-    strays = []
-    for root in ("flowyarn", "engine"):
-        for path in (HOME / root).rglob("*.py"):
-            name = str(path.relative_to(HOME))
-            for module, places in allowed.items():
-                imports = re.search(rf"^\s*(import|from) {module}\b", path.read_text(), re.M)
-                if imports and not any(name.startswith(place) for place in places):
-                    strays.append(f"{name} imports {module}")
-    assert strays == []
+    importers = [
+        (library, str(path.relative_to(HOME)))
+        for package in PACKAGES
+        for path in package.rglob("*.py")
+        for library in imports_of(path) & adapters.keys()
+    ]
+    assert {library for library, _ in importers} == adapters.keys()
+    assert [pair for pair in importers if not pair[1].startswith(adapters[pair[0]])] == []
+
+
+@pytest.mark.parametrize(
+    "pattern",
+    [
+        "checkpoint/aligner.py",
+        "checkpoint/coordinator.py",
+        "jobmanager/control/control_plane.py",
+        "jobmanager/control/dispatcher.py",
+        "jobmanager/jobmaster/job_*.py",
+        "jobmanager/jobmaster/s*.py",
+        "jobmanager/resourcemanager/*.py",
+        "taskmanager/slots.py",
+    ],
+)
+def test_state_machines_import_no_io(pattern: str) -> None:
+    forbidden = {"asyncio", "io", "os", "pathlib", "socket", "subprocess", "threading", "time"}
+    paths = list(PACKAGES[1].glob(pattern))
+    assert paths
+    assert [path.name for path in paths if imports_of(path) & forbidden] == []
+
+
+def test_every_package_has_a_layer() -> None:
+    settings = configparser.ConfigParser()
+    settings.read(HOME / "setup.cfg")
+    layers = set(re.findall(r"[\w.]+", settings["importlinter:contract:layers"]["layers"]))
+    packages = {
+        f"{package.name}.{path.parent.name}"
+        for package in PACKAGES
+        for path in package.glob("*/__init__.py")
+    }
+    assert layers == packages | {"flowyarn.errors"}
+
+
+def test_tests_named_in_architecture_exist() -> None:
+    names = set(re.findall(r"`(test_\w+)`", (HOME / "ARCHITECTURE.md").read_text()))
+    assert names
+    assert names <= globals().keys()
 
 
 def test_wall_clock_is_read_only_in_clock_module() -> None:
@@ -114,11 +162,21 @@ def test_wall_clock_is_read_only_in_clock_module() -> None:
     assert readers == ["flowyarn/system/clock.py"]
 
 
-@pytest.mark.parametrize("document", ["README.md", "CONTRIBUTING.md", "ARCHITECTURE.md"])
+@pytest.mark.parametrize(
+    "document",
+    ["README.md", "CONTRIBUTING.md", "ARCHITECTURE.md"]
+    + sorted(
+        str(path.relative_to(HOME))
+        for section in ("decisions", "internals")
+        for path in (HOME / "docs" / section).glob("*.md")
+    ),
+)
 def test_documents_reference_existing_files(document: str) -> None:
-    text = (HOME / document).read_text()
-    named = set(re.findall(r"\]\(([\w./-]+)\)", text))
-    named |= set(re.findall(r"\b((?:scripts|examples|docs|benchmarks|conf)/[\w./-]*\w)", text))
+    path = HOME / document
+    text = path.read_text()
+    named = {str(path.parent / link) for link in re.findall(r"\]\(([\w./-]+)\)", text)}
+    tops = "benchmarks|conf|docs|engine|examples|flowyarn|scripts|tests"
+    named |= set(re.findall(rf"(?<![\w./-])((?:{tops})/[a-z0-9_./-]*[a-z0-9])(?![\w/*-])", text))
     missing = [name for name in sorted(named) if not (HOME / name).exists()]
     assert missing == []
 

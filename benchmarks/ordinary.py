@@ -7,9 +7,9 @@ Both read the lines of a file and parse them with the same function, except for 
 generate their records from numbers. The metric is the CPU time of the process, minus that of a job
 with almost no input. Each reported ratio is the median of the per-round ratios.
 
-`--check` compares the results. `--guard` fails if a job has become more than 50% slower. `--beside
-DIRECTORY` alternates between the jobs of this checkout and those of another checkout, each in a
-separate process. Use more rounds for this comparison, such as `--rounds 15`.
+`--check` compares the results. `--guard` fails if a job has become more than 50% slower.
+`--against DIRECTORY` alternates between the jobs of this checkout and those of another checkout,
+each in a separate process. Use more rounds for this comparison, such as `--rounds 15`.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ from flowyarn.datastream.window import (
     TumblingProcessingTimeWindows,
 )
 
-try:  # `--beside` also runs this file against older checkouts, which define the sink here.
+try:  # `--against` also runs this file against older checkouts, which define the sink here.
     from flowyarn.datastream.connectors.discard import DiscardingSink
 except ImportError:
     from flowyarn.io.discard import DiscardingSink
@@ -881,7 +881,7 @@ def main() -> None:
     parser.add_argument("--only", nargs="+", choices=JOBS)
     parser.add_argument("--check", action="store_true", help="compare results instead of timing")
     parser.add_argument("--guard", action="store_true", help="fail if a job has become much slower")
-    parser.add_argument("--beside", type=Path, help="another checkout to compare against")
+    parser.add_argument("--against", type=Path, help="another checkout to compare against")
     parser.add_argument(
         "--job", choices=JOBS, help="run one job per line of stdin and print its CPU seconds"
     )
@@ -891,8 +891,8 @@ def main() -> None:
     if arguments.job:
         _work(arguments.job, count)
         return
-    if arguments.beside:
-        _compare_checkouts(arguments.beside.resolve(), arguments.only, count, arguments.rounds)
+    if arguments.against:
+        _compare_checkouts(arguments.against.resolve(), arguments.only, count, arguments.rounds)
         return
     if arguments.check:
         wrong = [name for name in arguments.only if len(set(map(tuple, answers(name, count)))) > 1]

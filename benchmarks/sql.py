@@ -4,7 +4,7 @@
 
 The two systems run alternately and read the same CSV file at parallelism 1. The metric is CPU time
 per record, after subtracting a job on ten rows. Flink is measured on its third, warm run in one
-JVM. `--beside DIRECTORY` runs another flowyarn checkout instead of Flink.
+JVM. `--against DIRECTORY` runs another flowyarn checkout instead of Flink.
 """
 
 from __future__ import annotations
@@ -122,7 +122,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--records", type=int, default=1_000_000)
     parser.add_argument("--only", nargs="*", default=[], help="filter queries by name substring")
-    parser.add_argument("--beside", type=Path, help="another checkout of flowyarn")
+    parser.add_argument("--against", type=Path, help="another checkout of flowyarn")
     parser.add_argument("--job", nargs=2, metavar=("STATEMENTS", "FILE"), help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if arguments.job:
@@ -136,8 +136,8 @@ def main() -> None:
         script = str(statements(name))
         command = (sys.executable, __file__, "--job", script)
         contenders = [_flowyarn(run.HERE.parent, "flowyarn", count, command)]
-        if arguments.beside:
-            there = _flowyarn(arguments.beside.resolve(), "other checkout", count, command)
+        if arguments.against:
+            there = _flowyarn(arguments.against.resolve(), "other checkout", count, command)
             contenders.append(there)
         else:
             flink = run.flink(script, path, tiny, 1, count, "Sql")

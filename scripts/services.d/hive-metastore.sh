@@ -23,7 +23,7 @@ if [ -d "$home/data" ] && { [ -z "$fresh" ] || pid >/dev/null; }; then
     version="$(cat "$home/data/version" 2>/dev/null || echo 3.1.3)"
 fi
 lib="$programs/hive-metastore-$version"
-user=nobody  # Java's login module requires an account with a name
+user=nobody  # Java's login module requires a named account (prose: ok)
 krb5=()
 if [ -n "$realm" ]; then
     krb5=("-Djava.security.krb5.conf=$home/krb5.conf"

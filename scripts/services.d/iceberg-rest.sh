@@ -5,7 +5,7 @@
 # local users can read and write.
 ICEBERG_VERSION=1.8.1
 lib="$programs/iceberg-rest-$ICEBERG_VERSION"
-user=nobody  # Hadoop's login requires an account with a name
+user=nobody  # Hadoop's login requires a named account (prose: ok)
 port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo 18181)}"
 
 address() { echo "'catalog-type' = 'rest', 'uri' = 'http://127.0.0.1:$port'"; }

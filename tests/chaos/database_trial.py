@@ -39,11 +39,11 @@ class DatabaseTrial:
     def run(self) -> list[str]:
         """Run the job and return the problems found, or an empty list on success."""
         kind = _SERVERS[self.seed % len(_SERVERS)]
-        texts = self._chance.random() < 0.5
+        string_keys = self._chance.random() < 0.5
         parallelism = self._chance.randint(1, 3)
         print(
-            f"seed {self.seed}, {kind}, key type: {'texts' if texts else 'numbers'}, parallelism "
-            f"{parallelism}, {self.faults} kills",
+            f"seed {self.seed}, {kind}, key type: {'strings' if string_keys else 'numbers'}, "
+            f"parallelism {parallelism}, {self.faults} kills",
             flush=True,
         )
         directory = Path(tempfile.mkdtemp(prefix=f"fy-chaos-{self.seed}-"))
@@ -53,7 +53,7 @@ class DatabaseTrial:
             cluster = StandaloneCluster(1, 3)
             patch.setenv("FLOW_CONF_DIR", str(cluster.directory / "conf"))
             try:
-                table = ChangingTable(server, _ROWS, self.seed, texts)
+                table = ChangingTable(server, _ROWS, self.seed, string_keys)
                 copy_while_slots_die(
                     cluster, table, directory, parallelism, self.faults, self._chance
                 )
@@ -63,7 +63,7 @@ class DatabaseTrial:
             finally:
                 cluster.stop()
                 server.stop()
-        print("    right", flush=True)
+        print("    passed", flush=True)
         if not self._keep:
             shutil.rmtree(directory)
         return []

@@ -184,7 +184,7 @@ class Faults:
             rest = connect({**self._cluster.client_options, "client.timeout": "2 s"})
             for job in rest.get("/jobs")["jobs"]:
                 rest.patch(f"/jobs/{job['id']}/rescaling?parallelism={parallelism}")
-                self._record_fault(f"parallelism {parallelism}")
+                self._record_fault(f"rescale to parallelism {parallelism}")
 
     def _next_parallelism(self, which: float) -> int:
         return 1 + int(which * self._cluster.slot_count)

@@ -46,9 +46,11 @@ class KafkaFaults(Faults):
         broker, killed = self._chance.choice(self._brokers), self._chance.random() < 0.7
         with suppress(ProcessLookupError):  # the broker is already down
             broker.signal(signal.SIGKILL if killed else signal.SIGSTOP)
-            mend = Thread(target=_start, args=[broker]).start if killed else partial(_wake, broker)
-            away_s = self._later(_AWAY_S, mend)
-            what = "is killed and stays down" if killed else "sleeps"
+            recover = (
+                Thread(target=_start, args=[broker]).start if killed else partial(_wake, broker)
+            )
+            away_s = self._later(_AWAY_S, recover)
+            what = "killed and down" if killed else "suspended"
             self._record_fault(f"broker on port {broker.port} {what} for {away_s:.1f} s")
 
 

@@ -121,7 +121,7 @@ class MasterFaults(Faults):
         self._servers[what].signal(signal.SIGKILL if killed else signal.SIGSTOP)
         away_s = self._later(_AWAY_S, partial(self._restore_server, what, killed))
         self._record_fault(
-            f"{what} {'is killed, and away' if killed else 'sleeps'} for {away_s:.1f} s"
+            f"{what} {'killed and down' if killed else 'suspended'} for {away_s:.1f} s"
         )
 
     def _restore_server(self, what: str, killed: bool) -> None:

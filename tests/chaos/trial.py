@@ -104,7 +104,7 @@ class Trial:
             self._say(f"FAILED, seed {self.seed}; logs and output are in {self.directory}")
             print(*(f"    {one}" for one in wrong), sep="\n", flush=True)
         else:
-            self._say("right")
+            self._say("passed")
             if not self._keep:
                 shutil.rmtree(self.directory)
         return wrong

@@ -116,11 +116,11 @@ def test_unreachable_hdfs_is_reported(
     user: User, command: tuple[object, ...], elsewhere: Path
 ) -> None:
     there = user.hadoop.default_fs
-    nobody = f"hdfs://127.0.0.1:{free_port()}"
+    unreachable = f"hdfs://127.0.0.1:{free_port()}"
     site = elsewhere / "core-site.xml"
-    site.write_text(site.read_text().replace(there, nobody))
+    site.write_text(site.read_text().replace(there, unreachable))
     said = refused(user, command, HADOOP_CONF_DIR=str(elsewhere))
-    assert f"HDFS cannot be reached for {nobody}" in said.splitlines()[0]
+    assert f"HDFS cannot be reached for {unreachable}" in said.splitlines()[0]
     assert "Connection refused" in said
 
 
@@ -128,11 +128,11 @@ def test_unreachable_resource_manager_is_reported(
     user: User, command: tuple[object, ...], elsewhere: Path
 ) -> None:
     there = user.hadoop.resource_manager.removeprefix("http://")
-    nobody = f"127.0.0.1:{free_port()}"
+    unreachable = f"127.0.0.1:{free_port()}"
     site = elsewhere / "yarn-site.xml"
-    site.write_text(site.read_text().replace(there, nobody))
+    site.write_text(site.read_text().replace(there, unreachable))
     said = refused(user, command, HADOOP_CONF_DIR=str(elsewhere))
-    assert nobody in said
+    assert unreachable in said
     assert "ResourceManager" in said.splitlines()[0]
 
 

@@ -19,7 +19,7 @@ from flowyarn.datastream import StreamExecutionEnvironment
 
 def check(price):
     if price < 0:
-        raise ValueError(f"{price} is no price")
+        raise ValueError(f"{price} is not a price")
     print("looked at", price)
     return price
 
@@ -65,7 +65,7 @@ def test_archived_job_is_visible_in_cli_and_history_server(
     (user.work / "prices.py").write_text(PRICES)
     archiving = f"-Djobmanager.archive.fs.dir={directory}"
     ran = user.flow("run", archiving, "-m", "yarn-cluster", "-yjm", 768, "-ytm", 512, "prices.py")
-    assert ran.returncode == 1 and "ValueError: -1 is no price" in ran.stderr, ran.stderr
+    assert ran.returncode == 1 and "ValueError: -1 is not a price" in ran.stderr, ran.stderr
     app = user.applications()[0]
     user.hadoop.wait_for_state(app["id"])
 
@@ -83,7 +83,7 @@ def test_archived_job_is_visible_in_cli_and_history_server(
         browser.click("td a", "prices")
         browser.find("h1 .badge", "FAILED")
         browser.click(".tabs a", "Exceptions")
-        assert "ValueError: -1 is no price" in browser.find("pre.trace").text
+        assert "ValueError: -1 is not a price" in browser.find("pre.trace").text
         logs = browser.find("a", "in YARN")
         printed = user.flow(*(logs.get_attribute("title") or "").split()[1:])
         assert "looked at 7" in printed.stdout, printed.stderr

@@ -35,7 +35,7 @@ print(pickle.dumps(writer.snapshot_state(1)).hex(), flush=True)
 for _ in sys.stdin:
     writer.write_batch(RecordBatch.from_rows(["lost" * 100_000]), 0)
     writer.flush(False)
-    print("went on", flush=True)
+    print("flushed", flush=True)
 """
 
 
@@ -81,7 +81,7 @@ def try_write_more(writer: subprocess.Popen[str]) -> bool:
     assert writer.stdin is not None
     writer.stdin.write("go on\n")
     writer.stdin.flush()
-    return read_line(writer) == "went on"
+    return read_line(writer) == "flushed"
 
 
 @pytest.mark.parametrize("killed", [True, False])

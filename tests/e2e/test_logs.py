@@ -249,7 +249,7 @@ def test_filter_options_select_log_lines(session: Session) -> None:
     ("arguments", "said"),
     [
         (("--container", "99"), "no logs found for 99"),
-        (("--taskmanager", "nobody"), "no logs found for nobody"),
+        (("--taskmanager", "unknown"), "no logs found for unknown"),
         (("--jobmanager", "--container", "1"), "are mutually exclusive"),
         (("--grep", "("), "invalid regular expression"),
         (("--since", "soon"), "neither a duration nor a time"),

@@ -71,11 +71,11 @@ env.execute("endless")
 IN_THE_MASTER = """
 import os, sys
 from flowyarn.datastream import StreamExecutionEnvironment
-import beside
+import casing
 
 env = StreamExecutionEnvironment.get_execution_environment()
 here = os.environ["CONTAINER_ID"]
-env.from_collection([here, *sys.argv[2:]]).map(lambda x: beside.shout(x)).write_as_text(sys.argv[1])
+env.from_collection([here, *sys.argv[2:]]).map(lambda x: casing.shout(x)).write_as_text(sys.argv[1])
 env.execute("in the master")
 """
 
@@ -99,7 +99,7 @@ def user(hadoop: Hadoop, path_without_java: Path) -> User:
         "boom.py": BOOM,
         "endless.py": ENDLESS,
         "master.py": IN_THE_MASTER,
-        "beside.py": "def shout(x):\n    return x.upper()\n",
+        "casing.py": "def shout(x):\n    return x.upper()\n",
     }
     for name, text in texts.items():
         Path(user.work, name).write_text(text)

@@ -24,7 +24,7 @@ import stranger
 from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 from ledger import JOB_MANAGER
-from stranger import as_stranger
+from stranger import as_other_user
 
 MARK = "only-for-its-owner"
 JOB = f"""
@@ -133,7 +133,7 @@ def try_all(session: Session, attempt: Callable[..., Any], *arguments: Any) -> l
     """Run `attempt` as the attacker against every port and return the results."""
     ports = session.ports()
     assert len(ports) >= 5, "expected one RPC port, two REST ports and two slot ports"
-    return [as_stranger(attempt, port, *arguments) for port in ports]
+    return [as_other_user(attempt, port, *arguments) for port in ports]
 
 
 def _garbage(address: Address) -> bytes:
@@ -190,17 +190,17 @@ def test_rest_api_requires_token(session: Session) -> None:
             ("POST", f"/jobs/{session.job_id}/coordinators/x", b'{"position": 0}'),
         )
     ]
-    answers = as_stranger(_ask, session.rest, requests)
+    answers = as_other_user(_ask, session.rest, requests)
     assert {_status(one) for one in answers} <= {401, 404, 405}
     assert not any(MARK.encode() in one for one in answers)
-    assert all(map(_is_nothing, as_stranger(_ask_plainly, session.rest, requests[:9])))
+    assert all(map(_is_nothing, as_other_user(_ask_plainly, session.rest, requests[:9])))
 
 
 def test_web_ui_static_files_leak_no_job_data(session: Session) -> None:
     host = {"Host": f"{session.rest[0]}:{session.rest[1]}"}
     others = ("/web/..%2f__init__.py", "/web/../jobs", "/web/%2e%2e/jobs")
     requests = [stranger.http("GET", path, host) for path in ("/", *others)]
-    page, *missing = as_stranger(_ask, session.rest, requests)
+    page, *missing = as_other_user(_ask, session.rest, requests)
     assert _status(page) == 200
     assert {_status(one) for one in missing} <= {401, 404}
     assert not any(MARK.encode() in one for one in (page, *missing))
@@ -213,7 +213,7 @@ def test_rest_api_rejects_foreign_host_and_origin(session: Session) -> None:
         stranger.http("GET", "/jobs", {"Origin": "http://evil.example"}),
         stranger.http("GET", "/jobs", {"Origin": "null"}),
     ]
-    assert [_status(one) for one in as_stranger(_ask, session.rest, requests)] == [403] * 4
+    assert [_status(one) for one in as_other_user(_ask, session.rest, requests)] == [403] * 4
 
 
 def test_proxy_port_returns_404_without_secret_path(session: Session) -> None:
@@ -230,7 +230,7 @@ def test_proxy_port_returns_404_without_secret_path(session: Session) -> None:
         )
         for method in ("GET", "PUT")
     ]
-    answers = as_stranger(_ask_plainly, proxied, requests)
+    answers = as_other_user(_ask_plainly, proxied, requests)
     assert {_status(one) for one in answers} == {404}
 
 
@@ -248,9 +248,9 @@ def _flood_rest(address: Address) -> list[bytes]:
 def test_unauthenticated_request_bodies_are_not_buffered(session: Session) -> None:
     (manager,) = [one for one in session.processes() if JOB_MANAGER in one.cmdline()[:4]]
     before = manager.memory_info().rss
-    as_stranger(_flood_rest, session.rest)
+    as_other_user(_flood_rest, session.rest)
     (proxied,) = session.proxied()
-    as_stranger(_flood_rest, proxied)
+    as_other_user(_flood_rest, proxied)
     assert manager.memory_info().rss < before + (8 << 20)
 
 
@@ -288,7 +288,7 @@ def test_rpc_ignores_unauthenticated_calls(session: Session) -> None:
             return len(json.load(a)["taskmanagers"])
 
     before = managers()
-    for answer in as_stranger(_rpc, session.rpc):
+    for answer in as_other_user(_rpc, session.rpc):
         assert _is_nothing(answer), "RPC must not answer without a cluster certificate"
     assert managers() == before
 
@@ -299,8 +299,8 @@ def test_slots_reject_clients_without_secret(session: Session) -> None:
     slots = [one for one in session.ports() if one[1] not in known]
     assert len(slots) == 2
     for slot in slots:
-        assert b"FLWY" not in as_stranger(stranger.wrong_proof, slot)
-        assert _is_nothing(as_stranger(stranger.say, slot, b"FLWY" + bytes(100), 1.0))
+        assert b"FLWY" not in as_other_user(stranger.wrong_proof, slot)
+        assert _is_nothing(as_other_user(stranger.say, slot, b"FLWY" + bytes(100), 1.0))
 
 
 def _connects(path: Path) -> bool:
@@ -324,7 +324,7 @@ def test_unix_sockets_are_accessible_only_to_owner(session: Session) -> None:
     assert len(paths) == 2, "expected one socket per slot"
     for path in paths:
         assert _connects(path), "the owner should be able to connect"
-        assert not as_stranger(_connects, path)
+        assert not as_other_user(_connects, path)
 
 
 def _readable(paths: list[str]) -> list[str]:
@@ -348,7 +348,7 @@ def test_secret_files_on_nodes_are_unreadable_by_other_users(session: Session) -
             if path.exists():
                 secrets[path.resolve()] = name
     assert "secret" in secrets.values()
-    assert as_stranger(_readable, [str(path) for path in secrets]) == []
+    assert as_other_user(_readable, [str(path) for path in secrets]) == []
     for path in secrets:
         mode = stat.S_IMODE(path.stat().st_mode)
         assert not mode & stat.S_IROTH or not _reachable(path), f"{path} {mode:o}"

@@ -131,10 +131,10 @@ def results(minor: int) -> list[str]:
     for text in TestSink.sink.strings():
         rows[text[2:]] += 1 if text.startswith("+") else -1
     TestSink.sink.clear()
-    texts = list((+rows).elements())
+    strings = list((+rows).elements())
     if minor >= 16:
-        texts = [TIMESTAMP.sub(as_local_time, one) for one in texts]
-    return [one[1:-1].replace(", ", ",") if minor < 13 else f"+I{one}" for one in texts]
+        strings = [TIMESTAMP.sub(as_local_time, one) for one in strings]
+    return [one[1:-1].replace(", ", ",") if minor < 13 else f"+I{one}" for one in strings]
 
 
 class Refusing(type):

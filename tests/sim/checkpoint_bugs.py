@@ -21,7 +21,7 @@ CHECKPOINT_BUGS: dict[str, tuple[Any, str, Callable[..., Any]]] = {}
 
 
 @plant(JobMaster, "_deploy_when_ready", CHECKPOINT_BUGS)
-def tasks_are_deployed_before_the_storage_has_answered(
+def tasks_are_deployed_before_storage_is_opened(
     original: Any, self: JobMaster, at_ms: int, ready: bool = False
 ) -> None:
     original(self, at_ms, True)
@@ -35,7 +35,7 @@ def tasks_are_deployed_before_coordinators_are_ready(
 
 
 @plant(JobCheckpoints, "is_current", CHECKPOINT_BUGS)
-def an_answer_for_an_earlier_run_counts(original: Any, self: JobCheckpoints, run: int) -> bool:
+def response_for_previous_run_is_accepted(original: Any, self: JobCheckpoints, run: int) -> bool:
     return True
 
 
@@ -47,7 +47,7 @@ def restart_ignores_restored_state(
 
 
 @plant(JobCheckpoints, "opened", CHECKPOINT_BUGS)
-def a_restart_begins_where_the_last_one_did(
+def restart_reuses_previously_restored_checkpoint(
     original: Any, self: JobCheckpoints, event: Any, at_ms: int
 ) -> None:
     if self._core is None or self.restored is None:
@@ -55,7 +55,7 @@ def a_restart_begins_where_the_last_one_did(
 
 
 @plant(JobCheckpoints, "opened", CHECKPOINT_BUGS)
-def ids_are_used_again_after_a_restart(
+def checkpoint_ids_are_reused_after_restart(
     original: Any, self: JobCheckpoints, event: Any, at_ms: int
 ) -> None:
     self._core = None
@@ -93,7 +93,7 @@ def results_are_committed_before_they_are_published(
 
 
 @plant(CheckpointCoordinator, "_published", CHECKPOINT_BUGS)
-def the_checkpoint_under_way_is_taken_for_the_last(
+def pending_checkpoint_is_treated_as_final(
     original: Any, self: CheckpointCoordinator, pending: Any, event: Any
 ) -> None:
     pending.last = self._input_ended
@@ -101,7 +101,7 @@ def the_checkpoint_under_way_is_taken_for_the_last(
 
 
 @plant(CheckpointCoordinator, "_timer_fired", CHECKPOINT_BUGS)
-def a_checkpoint_begins_while_another_is_under_way(
+def checkpoint_starts_while_another_is_pending(
     original: Any, self: CheckpointCoordinator, at_ms: int
 ) -> None:
     self.pending = None
@@ -109,7 +109,7 @@ def a_checkpoint_begins_while_another_is_under_way(
 
 
 @plant(JobCheckpoints, "_when_all_ended", CHECKPOINT_BUGS)
-def a_job_ends_without_a_last_checkpoint(original: Any, self: JobCheckpoints, at_ms: int) -> Any:
+def job_ends_without_final_checkpoint(original: Any, self: JobCheckpoints, at_ms: int) -> Any:
     committing, self._committing, self._collects = self._committing, set(), False
     outcomes = original(self, at_ms)
     self._committing = committing
@@ -117,7 +117,7 @@ def a_job_ends_without_a_last_checkpoint(original: Any, self: JobCheckpoints, at
 
 
 @plant(JobCheckpoints, "_when_all_ended", CHECKPOINT_BUGS)
-def a_job_ends_when_one_task_has_no_more_data(
+def job_ends_when_first_task_reaches_end_of_data(
     original: Any, self: JobCheckpoints, at_ms: int
 ) -> Any:
     if self._ended:
@@ -126,7 +126,7 @@ def a_job_ends_when_one_task_has_no_more_data(
 
 
 @plant(job_checkpoints, "_to_tasks", CHECKPOINT_BUGS)
-def dead_tasks_hear_of_checkpoints(original: Any, subtasks: Any, make: Any) -> Any:
+def dead_tasks_receive_checkpoint_messages(original: Any, subtasks: Any, make: Any) -> Any:
     subtasks = list(subtasks)
     dead = [one.current for one in subtasks if one.current.state is ExecutionState.FAILED]
     for execution in dead:
@@ -138,7 +138,7 @@ def dead_tasks_hear_of_checkpoints(original: Any, subtasks: Any, make: Any) -> A
 
 
 @plant(JobMaster, "_coordinators_ended", CHECKPOINT_BUGS)
-def results_are_not_committed_if_coordinators_die_at_the_end(
+def coordinator_failure_while_draining_loses_results(
     original: Any, self: JobMaster, event: CoordinatorsEnded
 ) -> None:
     if event.reason is not None and self._coordinators.draining:

@@ -95,10 +95,10 @@ class CheckpointProperties:
                 if command.status is JobStatus.FINISHED:
                     self.finished(command.job_id)
             case jm.JobEnded() if command.job_id in self.records:
-                require(self.records[command.job_id].closed, "a job ended, its storage is open")
+                require(self.records[command.job_id].closed, "a job ended with its storage open")
             case jm.Collected() if self.world.takes_checkpoints(command.job_id):
                 result, record = command.event.payload, self.records[command.job_id]
-                require(result not in record.committed, f"the client gets {result!r} again")
+                require(result not in record.committed, f"the client received {result!r} twice")
                 self.committed(command.job_id, result)
             case cp.Send() if command.message.HasField("deploy_tasks"):
                 self.deploying(command.connection, command.message.deploy_tasks)
@@ -108,18 +108,20 @@ class CheckpointProperties:
     def uses_storage(self, job_id: str, action: sm.StorageAction) -> None:
         """Check that the storage is not closed and that runs and checkpoint IDs are unique."""
         record = self.records[job_id]
-        require(not record.closed, f"{action} comes after the end of job {job_id}")
+        require(not record.closed, f"{action} was issued after job {job_id} closed its storage")
         match action:
             case sm.OpenStorage():
-                require(action.run > record.run, f"run {action.run} of job {job_id} begins again")
+                require(action.run > record.run, f"run {action.run} of job {job_id} was reused")
                 record.run, record.opened = action.run, False
             case MakeDirectory():
                 checkpoint_id = action.checkpoint_id
                 require(
                     record.pending is None,
-                    f"checkpoint {checkpoint_id} begins, {record.pending} is under way",
+                    f"checkpoint {checkpoint_id} started while {record.pending} is in progress",
                 )
-                require(checkpoint_id > record.newest_id, f"id {checkpoint_id} is used twice")
+                require(
+                    checkpoint_id > record.newest_id, f"checkpoint ID {checkpoint_id} was reused"
+                )
                 record.pending = record.newest_id = checkpoint_id
             case sm.CloseStorage():
                 record.closed, record.kept = True, action.keep
@@ -130,7 +132,7 @@ class CheckpointProperties:
         job.
         """
         savepoint = answer.savepoint
-        require(savepoint.request_id in self.asked, f"{savepoint} is answered twice")
+        require(savepoint.request_id in self.asked, f"{savepoint} was answered twice")
         self.asked.remove(savepoint.request_id)
         if answer.failure:
             return
@@ -155,10 +157,15 @@ class CheckpointProperties:
             ),
         }[settings.retention]
         kept = status is JobStatus.SUSPENDED or status in wanted
-        require(action.keep is kept, f"checkpoints of a job {status.name}: {action}")
+        require(
+            action.keep is kept, f"wrong checkpoint retention for a {status.name} job: {action}"
+        )
         record = self.records[job_id]
         lost = record.due - record.committed
-        require(not (action.committed and lost), f"job {job_id} is {status.name} without {lost}")
+        require(
+            not (action.committed and lost),
+            f"job {job_id} is {status.name}, but did not commit {lost}",
+        )
 
     def deploying(self, connection: int, message: pb.DeployTasks) -> None:
         """Check that tasks restore the latest checkpoint and that their coordinators are ready."""
@@ -171,14 +178,17 @@ class CheckpointProperties:
         is_new = settings is not None and settings.on_demand and not record.newest_id
         if is_new and not record.opened:
             return  # A new job has no state to restore, so it need not wait.
-        require(record.opened, f"job {job_id} does not know what it begins with")
+        require(record.opened, f"job {job_id} was deployed before its storage was opened")
         coordinators = self.world.coordinators.get(job_id)
         require(coordinators is None or coordinators.ready, "coordinators are not ready")
         begin = self.world.storages[job_id].newest
         newest = begin.checkpoint_id if begin is not None else 0
         for task in message.tasks:
             restored = TaskRestore.FromString(task.restore).checkpoint_id
-            require(restored == newest, f"{task.attempt.id} begins with {restored}, not {newest}")
+            require(
+                restored == newest,
+                f"{task.attempt.id} restored checkpoint {restored}, not {newest}",
+            )
 
     def for_slot(self, connection: int, message: pb.ForSlot) -> None:
         """Check that checkpoint messages address live tasks in the correct slot."""
@@ -186,11 +196,13 @@ class CheckpointProperties:
         if kind not in ("trigger_checkpoint", "notify_checkpoint", "end_sources", "close_tasks"):
             return
         told = getattr(message.message, kind)
-        require(bool(told.attempt_ids), f"{kind} is for nobody")
+        require(bool(told.attempt_ids), f"{kind} addresses no tasks")
         for attempt_id in told.attempt_ids:
             job_id, *where = self.deployed[attempt_id]
-            require(where == [connection, message.allocation_id], f"{kind} goes astray")
-            require(attempt_id not in self.world.properties.over, f"{kind} is for a dead task")
+            require(
+                where == [connection, message.allocation_id], f"{kind} was sent to the wrong slot"
+            )
+            require(attempt_id not in self.world.properties.over, f"{kind} addresses a dead task")
         if kind == "close_tasks":
             self.closing(job_id)
         elif kind == "notify_checkpoint":
@@ -202,7 +214,10 @@ class CheckpointProperties:
         if notice.checkpoint_id == record.pending:
             record.pending = None
         published = notice.checkpoint_id in self.world.storages[job_id].published
-        require(published or not notice.completed, f"{notice.checkpoint_id} is not published")
+        require(
+            published or not notice.completed,
+            f"checkpoint {notice.checkpoint_id} was reported complete before it was published",
+        )
 
     def closing(self, job_id: str) -> None:
         """Check that tasks close only after processing all data and checkpointing their results."""
@@ -211,15 +226,19 @@ class CheckpointProperties:
             for attempt in world.properties.current(job_id):
                 task = world.tasks[attempt.id]
                 held = task.checkpoints is not None and task.checkpoints.held_by is not None
-                require(held or task.through, f"{attempt.id} goes on behind the job's end")
+                require(
+                    held or task.through, f"{attempt.id} kept processing after the stop savepoint"
+                )
             return
         for attempt in world.properties.current(job_id):
-            require(world.tasks[attempt.id].through, f"{attempt.id} has data to process")
+            require(
+                world.tasks[attempt.id].through, f"{attempt.id} was closed with unprocessed data"
+            )
         if self.commits(job_id):
             last = world.storages[job_id].newest
             parts = [subtask for one in last.operators for subtask in one.subtasks] if last else []
             ended = bool(parts) and all(one.ended for one in parts)
-            require(ended, f"job {job_id} ends without a last checkpoint")
+            require(ended, f"job {job_id} ended without a final checkpoint")
 
     def commits(self, job_id: str) -> bool:
         """Return whether a job has operators that commit results when a checkpoint completes."""
@@ -239,38 +258,41 @@ class CheckpointProperties:
     def committed(self, job_id: str, result: bytes) -> None:
         """Record a commit and check that the result belongs to a completed checkpoint."""
         record = self.records[job_id]
-        require(result in self.world.storages[job_id].results, f"{result!r} is in no checkpoint")
-        require(result not in record.removed, f"{result!r} is to be committed, and was removed")
+        require(
+            result in self.world.storages[job_id].results,
+            f"{result!r} was committed without a checkpoint",
+        )
+        require(result not in record.removed, f"{result!r} was removed before its commit")
         record.committed.add(result)
 
     def finished(self, job_id: str) -> None:
         """Check that a FINISHED job has committed all results of its completed checkpoints."""
         missing = self.world.storages[job_id].results - self.records[job_id].committed
-        require(not missing, f"job {job_id} is FINISHED, {missing} are not committed")
+        require(not missing, f"job {job_id} is FINISHED, but did not commit {missing}")
 
     # -------------------------------------------------------------------------------- final checks
 
     def at_the_end(self) -> None:
         """Check the final state of all savepoint requests, storages and results."""
-        require(not self.asked, f"nobody has answered {self.asked}")
+        require(not self.asked, f"savepoint requests were never answered: {self.asked}")
         for job_id, record in self.records.items():
-            require(record.closed, f"the storage of job {job_id} is open")
+            require(record.closed, f"the storage of job {job_id} is still open")
             storage = self.world.storages[job_id]
             kept = [*storage.published.values(), *storage.savepoints.values()]
             operators = [operator for checkpoint in kept for operator in checkpoint.operators]
             held = set(results_of(operators))
             held.update(one for it in operators for one in it.coordinator.split())
             lacks = held & record.removed
-            require(not lacks, f"job {job_id} can go on from a checkpoint that lacks {lacks}")
+            require(not lacks, f"a checkpoint of job {job_id} refers to removed results: {lacks}")
             newest = storage.published.get(max(storage.published, default=0))
             if newest is not None and not record.kept:
                 left = newest.checkpoint_id not in storage.committed and self.commits(job_id)
                 require(
                     left or storage.unfinished,
-                    f"a checkpoint of job {job_id} stays that nobody needs",
+                    f"an unneeded checkpoint of job {job_id} was retained",
                 )
             lost = record.due - record.committed - held
-            require(not lost, f"{lost} are neither committed nor in a checkpoint that is kept")
+            require(not lost, f"{lost} are neither committed nor in a retained checkpoint")
             master = self.world.plane.dispatcher.job(job_id)
             assert master is not None
             if master.checkpoints is None:  # The job ended under an earlier JobManager.
@@ -279,5 +301,5 @@ class CheckpointProperties:
                 took_ms, timeout_ms = checkpoint.duration_ms, master.checkpoints.settings.schedule
                 require(
                     "timed out after" not in checkpoint.failure or took_ms >= timeout_ms.timeout_ms,
-                    f"checkpoint {checkpoint.checkpoint_id} was given up after {took_ms} ms",
+                    f"checkpoint {checkpoint.checkpoint_id} timed out early, after {took_ms} ms",
                 )

@@ -106,12 +106,12 @@ def without(name: str, owner: Any, method: str, kind: type) -> None:
 
 
 @plant(OperatorEvents, "_live")
-def events_of_dead_attempts_are_passed_on(original: Any, self: OperatorEvents, event: Any) -> Any:
+def events_of_dead_attempts_are_forwarded(original: Any, self: OperatorEvents, event: Any) -> Any:
     return self._executions.of_operator(event.operator_id, event.subtask_index)
 
 
 @plant(ExecutionGraph, "reset")
-def reports_of_dead_attempts_count(
+def reports_of_dead_attempts_are_accepted(
     original: Any, self: ExecutionGraph, subtasks: Any, *rest: Any
 ) -> None:
     old = [(s.current.attempt.id, s) for s in subtasks]
@@ -121,7 +121,7 @@ def reports_of_dead_attempts_count(
 
 
 @plant(ExecutionGraph, "report")
-def a_failure_while_cancelling_is_dropped(
+def failure_during_cancellation_is_dropped(
     original: Any, self: ExecutionGraph, attempt_id: str, state: ExecutionState, *rest: Any
 ) -> Report | None:
     subtask = self.current(attempt_id)
@@ -132,7 +132,7 @@ def a_failure_while_cancelling_is_dropped(
 
 
 @plant(ExecutionGraph, "report")
-def a_finish_while_cancelling_is_dropped(
+def finish_during_cancellation_is_dropped(
     original: Any, self: ExecutionGraph, attempt_id: str, state: ExecutionState, *rest: Any
 ) -> Report | None:
     subtask = self.current(attempt_id)
@@ -143,9 +143,7 @@ def a_finish_while_cancelling_is_dropped(
 
 
 @plant(ExecutionGraph, "in_slot")
-def a_lost_slot_does_not_end_cancelled_tasks(
-    original: Any, self: ExecutionGraph, allocation_id: str
-) -> Any:
+def slot_loss_skips_canceling_tasks(original: Any, self: ExecutionGraph, allocation_id: str) -> Any:
     return [
         subtask
         for subtask in original(self, allocation_id)
@@ -154,14 +152,14 @@ def a_lost_slot_does_not_end_cancelled_tasks(
 
 
 @plant(ExecutionGraph, "cancel")
-def tasks_that_wait_for_slots_are_not_cancelled(
+def tasks_waiting_for_slots_are_not_canceled(
     original: Any, self: ExecutionGraph, subtasks: Any, at_ms: int
 ) -> Any:
     return original(self, [s for s in subtasks if s.current.state.alive], at_ms)
 
 
 @plant(ExecutionGraph, "_new_execution")
-def a_new_attempt_has_the_old_number(
+def attempt_number_is_not_incremented(
     original: Any, self: Any, vertex_id: str, index: int, number: int, *others: Any
 ) -> Any:
     execution = original(self, vertex_id, index, number, *others)
@@ -173,7 +171,7 @@ def a_new_attempt_has_the_old_number(
 
 
 @plant(channels, "producers_of")
-def rescale_wires_neighbours_wrongly(
+def rescale_connects_wrong_producers(
     original: Any, consumer: int, producers: int, consumers: int, pointwise: bool
 ) -> range:
     if pointwise and producers < consumers:
@@ -182,14 +180,12 @@ def rescale_wires_neighbours_wrongly(
 
 
 @plant(job_slots.JobSlots, "cancel_tasks")
-def a_line_that_restarts_takes_all_with_it(
-    original: Any, self: Any, at_ms: int, part: Any = None
-) -> Any:
+def region_restart_cancels_all_tasks(original: Any, self: Any, at_ms: int, part: Any = None) -> Any:
     return original(self, at_ms)
 
 
 @plant(job_slots, "required_slots")
-def a_group_gets_as_many_slots_as_its_first_vertex_needs(original: Any, graph: Any, *_: Any) -> Any:
+def slot_sharing_group_is_sized_by_first_vertex(original: Any, graph: Any, *_: Any) -> Any:
     first: dict[str, int] = {}
     for vertex in graph.vertices:
         first.setdefault(vertex.slot_sharing_group, vertex.parallelism)
@@ -200,13 +196,13 @@ def a_group_gets_as_many_slots_as_its_first_vertex_needs(original: Any, graph: A
 
 
 @plant(FixedDelay, "handle")
-def attempts_are_not_counted(original: Any, self: FixedDelay, event: Any) -> Any:
+def restart_attempts_are_not_counted(original: Any, self: FixedDelay, event: Any) -> Any:
     self._used = 0
     return original(self, event)
 
 
 @plant(JobMaster, "_stop_tasks")
-def a_restart_does_not_wait_for_its_delay_to_be_stopped(
+def job_terminates_without_stopping_restart_timer(
     original: Any, self: JobMaster, status: JobStatus, at_ms: int
 ) -> None:
     self._enter(status, at_ms)
@@ -217,36 +213,36 @@ def a_restart_does_not_wait_for_its_delay_to_be_stopped(
 
 
 @plant(SlotPool, "_offered")
-def one_slot_is_taken_for_all(original: Any, self: SlotPool, event: SlotOffered) -> Any:
+def first_offer_completes_slot_request(original: Any, self: SlotPool, event: SlotOffered) -> Any:
     if self.owns(event.allocation_id):
         self._awaited = {self.key(event.allocation_id)}
     return original(self, event)
 
 
-answer("a_lost_slot_stays_in_the_pool", SlotPool, "_forget", None)
-answer("slots_are_not_given_back", SlotPool, "_release", [])
+answer("lost_slot_stays_in_pool", SlotPool, "_forget", None)
+answer("slots_are_not_released", SlotPool, "_release", [])
 
 
 @plant(SlotPool, "_release")
-def only_slots_that_are_there_are_given_back(original: Any, self: SlotPool, slots: Any) -> Any:
+def only_active_slots_are_released(original: Any, self: SlotPool, slots: Any) -> Any:
     return original(self, [slot for slot in slots if slot.state is SlotState.ACTIVE])
 
 
 @plant(SlotPool, "_require")
-def a_restarted_job_keeps_its_processes(original: Any, self: SlotPool, event: SlotsRequired) -> Any:
+def restarted_job_reuses_processes(original: Any, self: SlotPool, event: SlotsRequired) -> Any:
     if not all(self.slot(key) for key in event.keys):
         return original(self, event)
     return [SlotsComplete()]
 
 
-without("new_processes_are_not_asked_for", SlotPool, "_require", RenewSlots)
+without("new_processes_are_not_requested", SlotPool, "_require", RenewSlots)
 
 
 # ---------------------------------------------------------------------------- resource manager
 
 
 @plant(ResourceManager, "_release")
-def a_slot_is_free_before_its_process_is_gone(
+def slot_is_freed_before_process_exits(
     original: Any, self: ResourceManager, allocation_ids: Any, reason: str
 ) -> Any:
     commands = original(self, allocation_ids, reason)
@@ -256,8 +252,8 @@ def a_slot_is_free_before_its_process_is_gone(
     return commands
 
 
-@plant(ResourceManager, "_gone")
-def jobs_do_not_hear_of_a_lost_task_manager(
+@plant(ResourceManager, "_remove_task_manager")
+def jobs_are_not_notified_of_lost_task_manager(
     original: Any, self: ResourceManager, resource_id: str, reason: Any
 ) -> list[Any]:
     self.task_managers.pop(resource_id, None)
@@ -265,7 +261,7 @@ def jobs_do_not_hear_of_a_lost_task_manager(
 
 
 @plant(ResourceManager, "_allocated")
-def a_freed_slot_that_comes_late_is_offered(
+def freed_slot_is_offered_after_late_allocation(
     original: Any, self: ResourceManager, event: Any
 ) -> Any:
     manager = self.task_managers.get(event.resource_id)
@@ -276,7 +272,7 @@ def a_freed_slot_that_comes_late_is_offered(
 
 
 @plant(ResourceManager, "_ended")
-def a_slot_that_did_not_start_is_forgotten(original: Any, self: ResourceManager, event: Any) -> Any:
+def slot_start_failure_is_ignored(original: Any, self: ResourceManager, event: Any) -> Any:
     manager = self.task_managers.get(event.resource_id)
     known = manager.allocations.get(event.allocation_id) if manager else None
     starting = known is not None and known.state is AllocationState.ALLOCATING
@@ -284,7 +280,9 @@ def a_slot_that_did_not_start_is_forgotten(original: Any, self: ResourceManager,
 
 
 @plant(ResourceManager, "_ended")
-def the_end_of_a_replaced_process_counts(original: Any, self: ResourceManager, event: Any) -> Any:
+def exit_of_replaced_process_is_not_ignored(
+    original: Any, self: ResourceManager, event: Any
+) -> Any:
     return original(self, replace(event, slot_id=""))
 
 
@@ -292,7 +290,7 @@ answer("requests_never_time_out", ResourceManager, "_timed_out", [])
 
 
 @plant(ResourceManager, "_serve")
-def a_job_gets_the_slots_it_can_have(original: Any, self: ResourceManager) -> Any:
+def slots_are_allocated_partially(original: Any, self: ResourceManager) -> Any:
     """Allocate slots partially, so that two jobs can deadlock with half of their slots each."""
     for job_id, pending in list(self._pending.items()):
         free = self.free_slots()
@@ -308,17 +306,17 @@ def a_job_gets_the_slots_it_can_have(original: Any, self: ResourceManager) -> An
 
 
 @plant(ExecutionGraph, "all_in")
-def a_job_is_finished_when_one_task_is(
+def job_finishes_with_first_finished_task(
     original: Any, self: ExecutionGraph, *states: ExecutionState
 ) -> bool:
     return any(subtask.current.state in states for subtask in self.subtasks())
 
 
-answer("a_lost_peer_is_reason_enough", JobFailures, "explain", None)
+answer("lost_peer_is_reported_as_root_cause", JobFailures, "explain", None)
 
 
 @plant(JobMaster, "_settle")
-def a_job_finishes_before_its_coordinators(original: Any, self: JobMaster, at_ms: int) -> None:
+def job_finishes_before_coordinators(original: Any, self: JobMaster, at_ms: int) -> None:
     alive, self._coordinators.alive = self._coordinators.alive, False
     original(self, at_ms)
     self._coordinators.alive = alive
@@ -332,7 +330,7 @@ def tasks_restart_without_coordinators(original: Any, self: JobMaster, *given: A
 
 
 @plant(JobMaster, "_coordinators_ended")
-def the_death_of_coordinators_is_not_survived(
+def coordinator_failure_is_not_recovered(
     original: Any, self: JobMaster, event: CoordinatorsEnded
 ) -> None:
     if event.reason is None or not self._coordinators.alive:
@@ -343,13 +341,13 @@ def the_death_of_coordinators_is_not_survived(
 
 
 @plant(JobMaster, "_failed")
-def results_come_again_after_a_restart(original: Any, self: JobMaster, *given: Any) -> None:
+def restart_duplicates_collected_results(original: Any, self: JobMaster, *given: Any) -> None:
     self._collected = False
     original(self, *given)
 
 
-answer("coordinators_of_an_earlier_try_live_on", JobCoordinators, "end", [])
-answer("an_attempt_sends_events_before_it_is_introduced", OperatorEvents, "introduce", [])
+answer("coordinators_of_previous_run_are_not_stopped", JobCoordinators, "end", [])
+answer("attempt_sends_events_before_subtask_ready", OperatorEvents, "notify_ready", [])
 
 
 @plant(ExecutionGraph, "cancel")
@@ -365,14 +363,14 @@ def only_running_tasks_receive_cancellation(
 
 
 @plant(Dispatcher, "judge")
-def the_same_job_runs_twice(
+def duplicate_job_is_accepted(
     original: Any, self: Dispatcher, graph: Any, recovered: Any = None
 ) -> Accept:
     return Accept(graph, recovered)
 
 
 @plant(cp.ControlPlane, "_received")
-def messages_for_another_leader_count(
+def messages_for_another_leader_are_accepted(
     original: Any, self: cp.ControlPlane, event: cp.Received
 ) -> None:
     message = pb.ToJobManager()
@@ -382,7 +380,7 @@ def messages_for_another_leader_count(
 
 
 @plant(cp.ControlPlane, "_lost")
-def the_end_of_an_old_connection_ends_the_new_one(
+def closing_old_connection_drops_new_connection(
     original: Any, self: cp.ControlPlane, resource_id: str, why: str
 ) -> None:
     connection = self._connection_of[resource_id]
@@ -391,30 +389,30 @@ def the_end_of_an_old_connection_ends_the_new_one(
         self._resource_on[connection] = resource_id
 
 
-deaf("a_broken_connection_is_left_to_the_heartbeat", cp.ControlPlane, cp.ConnectionEnded)
+deaf("broken_connection_is_ignored", cp.ControlPlane, cp.ConnectionEnded)
 
 
 @plant(HeartbeatMonitor, "__init__")
-def silence_is_never_noticed(original: Any, self: Any, timeout_ms: int) -> None:
+def heartbeats_never_time_out(original: Any, self: Any, timeout_ms: int) -> None:
     original(self, 10**9)
 
 
-deaf("signs_of_life_are_not_taken", HeartbeatMonitor, HeartbeatReceived)
+deaf("heartbeats_are_ignored", HeartbeatMonitor, HeartbeatReceived)
 
 
 # ------------------------------------------------------------------------- slots of TaskManagers
 
 
 @plant(TaskSlotTable, "_offer")
-def a_slot_is_offered_twice(
+def slot_is_offered_twice(
     original: Any, self: TaskSlotTable, slot: TaskSlot, ready: pb.SlotReady
 ) -> None:
     original(self, slot, ready)
     original(self, slot, ready)
 
 
-@plant(TaskSlotTable, "_said")
-def a_freed_slot_still_answers(
+@plant(TaskSlotTable, "_on_slot_message")
+def messages_of_freed_slot_are_forwarded(
     original: Any, self: TaskSlotTable, slot: TaskSlot, message: pb.FromSlot, at_ms: int
 ) -> None:
     state, slot.state = slot.state, TaskSlotState.ACTIVE
@@ -422,7 +420,7 @@ def a_freed_slot_still_answers(
     slot.state = state
 
 
-@plant(TaskSlotTable, "_said")
+@plant(TaskSlotTable, "_on_slot_message")
 def results_are_not_completed(
     original: Any, self: TaskSlotTable, slot: TaskSlot, message: pb.FromSlot, at_ms: int
 ) -> None:
@@ -430,21 +428,23 @@ def results_are_not_completed(
         original(self, slot, message, at_ms)
 
 
-answer("the_end_of_a_task_is_told_twice", TaskSlotTable, "_forget", None)
+answer("terminal_task_state_is_reported_twice", TaskSlotTable, "_remove_attempt", None)
 
 
 @plant(TaskSlotTable, "handle")
-def a_deposed_leader_is_obeyed(original: Any, self: TaskSlotTable, event: slots.Event) -> Any:
+def messages_from_deposed_leader_are_accepted(
+    original: Any, self: TaskSlotTable, event: slots.Event
+) -> Any:
     if isinstance(event, slots.Received):
         event.message.epoch = self._epoch
     return original(self, event)
 
 
-answer("cancelled_user_code_that_hangs_is_waited_for", TaskSlotTable, "_force_cancel", None)
+answer("hanging_task_is_not_force_canceled", TaskSlotTable, "_force_cancel", None)
 
 
 @plant(TaskSlotTable, "_timer_fired")
-def a_slot_that_does_not_end_is_waited_for(
+def slot_release_never_times_out(
     original: Any, self: TaskSlotTable, slot: TaskSlot, at_ms: int
 ) -> None:
     if slot.state is not TaskSlotState.RELEASING:
@@ -452,7 +452,7 @@ def a_slot_that_does_not_end_is_waited_for(
 
 
 @plant(TaskSlotTable, "handle")
-def a_task_manager_comes_back_before_its_slots_are_gone(
+def task_manager_reregisters_before_slots_exit(
     original: Any, self: TaskSlotTable, event: slots.Event
 ) -> Any:
     commands = original(self, event)
@@ -463,24 +463,22 @@ def a_task_manager_comes_back_before_its_slots_are_gone(
 # ------------------------------------------------------------------------------------- workers
 
 
-answer("workers_on_their_way_are_not_counted", Workers, "_pending", [])
-answer("the_limit_of_slots_is_forgotten", Workers, "_room", 1 << 30)
+answer("pending_workers_are_not_counted", Workers, "_pending", [])
+answer("slot_limit_is_ignored", Workers, "_remaining_capacity", 1 << 30)
 
 
 @plant(Workers, "_idle_too_long")
-def idle_workers_of_the_minimum_are_given_back(original: Any, self: Workers, worker: Worker) -> Any:
+def idle_workers_are_released_below_minimum(original: Any, self: Workers, worker: Worker) -> Any:
     return self._release(worker, "idle for too long")
 
 
-deaf("used_workers_are_given_back_as_idle", Workers, WorkerUsed)
-deaf("idle_workers_are_kept_for_ever", Workers, WorkerIdle)
-deaf("a_lost_worker_is_not_replaced", Workers, WorkerLost)
-deaf("a_container_that_died_young_is_waited_for", Workers, WorkerEnded)
-without("a_worker_that_never_registers_is_waited_for", Workers, "_allocated", StartTimer)
-answer("whoever_comes_late_is_taken_in", Workers, "knows", True)
-answer("failed_starts_are_repeated_at_once", Workers, "_start_failed", [])
-without(
-    "after_too_many_failed_starts_nothing_is_asked_for_again", Workers, "_start_failed", StartTimer
-)
-without("requests_that_nobody_needs_are_not_taken_back", Workers, "settle", ReleaseWorker)
-answer("a_released_worker_still_gets_slots", cp.ControlPlane, "_send_home", None)
+deaf("busy_workers_are_released_as_idle", Workers, WorkerUsed)
+deaf("idle_workers_are_never_released", Workers, WorkerIdle)
+deaf("lost_worker_is_not_replaced", Workers, WorkerLost)
+deaf("container_exit_before_registration_is_ignored", Workers, WorkerEnded)
+without("worker_registration_never_times_out", Workers, "_allocated", StartTimer)
+answer("unknown_workers_can_register", Workers, "knows", True)
+answer("failed_starts_are_retried_without_delay", Workers, "_start_failed", [])
+without("requests_never_resume_after_failed_starts", Workers, "_start_failed", StartTimer)
+without("surplus_worker_requests_are_not_canceled", Workers, "settle", ReleaseWorker)
+answer("released_worker_still_receives_allocations", cp.ControlPlane, "_send_home", None)

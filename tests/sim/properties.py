@@ -77,14 +77,14 @@ class Properties:
         for resource_id, manager in self.world.plane.resources.task_managers.items():
             require(
                 len(manager.allocations) <= manager.info.slots,
-                f"{resource_id} was given more allocations than it has slots",
+                f"{resource_id} has more allocations than slots",
             )
-        self.workers.nothing_is_forgotten()
+        self.workers.all_workers_are_tracked()
         if isinstance(event, cp.ConnectionEnded):
             name = self.world.connections[event.connection].manager.name
             require(
                 self.world.plane.connected(name) != event.connection,
-                f"the connection of {name} is broken, and it is not given up",
+                f"{name} is still registered on a broken connection",
             )
         if isinstance(event, cp.Received) and event.message.HasField("slot_lost"):
             self.slot_was_lost(event)
@@ -101,7 +101,7 @@ class Properties:
             current = master.executions.current(attempt.id) if master else None
             require(
                 current is None or current.current.state.terminal,
-                f"{subtask} is believed to live in a slot that is lost",
+                f"{subtask} has a non-terminal attempt in a lost slot",
             )
 
     def saw(self, command: cp.Command) -> None:
@@ -144,13 +144,13 @@ class Properties:
                 )
                 require(
                     expected or not self.world.connections[command.connection].open_above,
-                    f"connection {command.connection} is given up, and lives",
+                    f"open connection {command.connection} was closed without a valid reason",
                 )
 
     def status_changed(self, command: jm.StatusChanged) -> None:
         job_id = command.job_id
         if command.status is JobStatus.RESTARTING:
-            require(job_id not in self.shown, f"results of job {job_id} come again")
+            require(job_id not in self.shown, f"job {job_id} restarted after exposing results")
         history = self.statuses.setdefault(job_id, [])
         history.append(command.status)
         master = self.world.plane.dispatcher.job(job_id)
@@ -160,7 +160,7 @@ class Properties:
             limit = self.world.jobs[job_id].restarts_max
             require(
                 limit is None or self.restarts[job_id] <= limit,
-                f"job {job_id} restarted {self.restarts[job_id]} times, {limit} are allowed",
+                f"job {job_id} restarted {self.restarts[job_id]} times, but the limit is {limit}",
             )
         if command.status is JobStatus.FINISHED:
             self.finished(job_id)
@@ -174,12 +174,12 @@ class Properties:
                 task = self.world.tasks.get(attempt.id) if attempt else None
                 require(
                     task is not None and task.state == pb.FINISHED,
-                    f"job {job_id} is FINISHED, {vertex.name} {index} is not",
+                    f"job {job_id} is FINISHED, but subtask {vertex.name} {index} is not",
                 )
         coordinators = self.world.coordinators_state(job_id)
         require(
             coordinators in ("", "drained"),
-            f"job {job_id} is FINISHED, its coordinators are {coordinators}",
+            f"job {job_id} is FINISHED, but its coordinators are {coordinators}",
         )
 
     def deploying(self, command: cp.Send) -> None:
@@ -192,10 +192,10 @@ class Properties:
             coordinators = self.world.coordinators_state(job)
             require(
                 coordinators in ("", "running", "failed"),
-                f"tasks of job {job} are deployed, its coordinators are {coordinators}",
+                f"tasks of job {job} were deployed while its coordinators were {coordinators}",
             )
             subtask = (job, attempt.vertex_id, attempt.subtask_index)
-            require(job not in self.ended, f"job {job} has ended, and deploys {attempt.id}")
+            require(job not in self.ended, f"job {job} deployed {attempt.id} after it ended")
             require(attempt.id not in self.deployed, f"attempt {attempt.id} was deployed twice")
             before = self.latest.get(subtask)
             if before is not None:
@@ -207,7 +207,7 @@ class Properties:
                 if task.subtask == subtask and task.alive:
                     require(
                         task.slot.freeing or self.given_up(task.id),
-                        f"{subtask} lives in {task.slot.manager.name} while attempt "
+                        f"{subtask} is still running on {task.slot.manager.name} while attempt "
                         f"{attempt.attempt_number} is deployed",
                     )
             self.latest[subtask] = attempt
@@ -224,7 +224,7 @@ class Properties:
             slot_of(subtask) == key and subtask.current.state is ExecutionState.SCHEDULED
             for subtask in master.executions.subtasks()
         )
-        require(waits, f"job {master.job_id} gets slot {key}, which it does not need")
+        require(waits, f"job {master.job_id} was allocated slot {key}, which it does not need")
 
     def given_up(self, attempt_id: str) -> bool:
         """Return whether an attempt was lost together with its TaskManager's connection."""
@@ -234,7 +234,7 @@ class Properties:
     def job_of(self, allocation_id: str) -> str:
         masters = self.world.plane.dispatcher.jobs()
         owners = [master.job_id for master in masters if master._slots.owns(allocation_id)]
-        require(len(owners) == 1, f"tasks are deployed to slot {allocation_id} of {owners}")
+        require(len(owners) == 1, f"slot {allocation_id} must have one owner, got {owners}")
         return owners[0]
 
     def current(self, job_id: str) -> list[pb.ExecutionAttempt]:
@@ -260,12 +260,15 @@ class Properties:
                 for channel in range(partition.num_channels):
                     key = (attempt.subtask_index, partition.edge, channel)
                     begins[task.slot.slot_id, key] += 1
-        require(ends == begins, f"job {job_id}: channels without another end")
+        require(ends == begins, f"job {job_id} has unconnected channels")
 
     def coordinators_start(self, job_id: str) -> None:
         """Check that a job's previous coordinators have ended, and discard their known attempts."""
         earlier = self.world.coordinators_state(job_id)
-        require(earlier in ("", "stopped", "failed"), f"coordinators of job {job_id} are {earlier}")
+        require(
+            earlier in ("", "stopped", "failed"),
+            f"previous coordinators of job {job_id} are still {earlier}",
+        )
         self.ready = {known for known in self.ready if known[0] != job_id}
 
     def to_coordinators(self, command: jm.ToCoordinators) -> None:
@@ -276,7 +279,7 @@ class Properties:
             event = message.operator_event
             self.accepted(event)
             key = (job_id, event.operator_id, event.subtask_index, event.attempt_number)
-            require(key in self.ready, f"{key} sends events before it is introduced")
+            require(key in self.ready, f"{key} sent an event before subtask_ready")
             return
         if kind not in ("subtask_ready", "subtask_failed"):
             return
@@ -284,10 +287,12 @@ class Properties:
         key = (job_id, news.operator_id, news.subtask_index, news.attempt_number)
         others = [known for known in self.ready if known[:3] == key[:3]]
         if kind == "subtask_ready":
-            require(not others, f"{key} is introduced, {others} is still known")
+            require(not others, f"{key} was reported ready while {others} is still ready")
             self.ready.add(key)
         else:
-            require(others == [key], f"{key} is said to be gone, {others} is known")
+            require(
+                others == [key], f"{key} was reported failed, but the ready attempts are {others}"
+            )
             self.ready.discard(key)
 
     def accepted(self, event: pb.OperatorEvent) -> None:
@@ -296,13 +301,12 @@ class Properties:
         task = self.world.tasks[attempt_id]
         require(
             self.latest[task.subtask].id == attempt_id and attempt_id not in self.over,
-            f"an event of {task.subtask}, attempt {event.attempt_number}, which is dead, "
-            "was accepted",
+            f"an event from dead attempt {event.attempt_number} of {task.subtask} was accepted",
         )
         connection, _ = self.deployed[attempt_id]
         require(
             self.world.connections[connection].open_above,
-            "an event of a TaskManager that was given up was accepted",
+            "an event from a disconnected TaskManager was accepted",
         )
 
     def event_for_task(self, slot: Slot, event: pb.OperatorEvent) -> None:
@@ -314,7 +318,7 @@ class Properties:
             for operator in task.deployment.vertex.operators
         ]
         known = (event.operator_id, event.attempt_number) in expected
-        require(known, f"an event came to {slot.slot_id}, where nobody expects it")
+        require(known, f"{slot.slot_id} received an event for an attempt that it does not host")
 
     def manager_lost(self, command: cp.TaskManagerLost) -> None:
         """Check that a TaskManager is declared lost for a valid reason."""
@@ -325,7 +329,7 @@ class Properties:
             stalled = [c for c in self.world.connections.values() if c.manager is manager]
             require(
                 any(c.stalled_until > 0 for c in stalled),
-                f"{name} is taken for silent, and was not",
+                f"{name} had a heartbeat timeout, but its connection never stalled",
             )
         for job_id in self.world.jobs:
             self.world.cause(job_id, command.reason)
@@ -350,21 +354,21 @@ class Properties:
         self.no_leaks()
         self.workers.at_the_end()
         alive = Counter(task.subtask for task in self.world.tasks.values() if task.alive)
-        require(not alive, f"tasks still run, and no job does: {dict(alive)}")
+        require(not alive, f"tasks are still running after all jobs ended: {dict(alive)}")
 
     def job_at_rest(self, job_id: str) -> None:
         world = self.world
         master = world.plane.dispatcher.job(job_id)
         assert master is not None
         status = master.status
-        require(status.is_terminal_state(), f"job {job_id} hangs in {status.name}")
-        require(job_id in self.ended, f"job {job_id} is {status.name} and did not end")
+        require(status.is_terminal_state(), f"job {job_id} is stuck in {status.name}")
+        require(job_id in self.ended, f"job {job_id} is {status.name}, but never emitted JobEnded")
         asked = world.cancel_asked.get(job_id)
         if status in (JobStatus.CANCELED, JobStatus.SUSPENDED):
-            require(asked is not None, f"job {job_id} is {status.name}, nobody asked")
+            require(asked is not None, f"job {job_id} is {status.name} without a request")
         if asked is not None and self.ended[job_id] > asked:
             took = self.ended[job_id] - asked
-            require(took <= CANCEL_MS_MAX, f"cancelling job {job_id} took {took} ms")
+            require(took <= CANCEL_MS_MAX, f"canceling job {job_id} took {took} ms")
         if status is JobStatus.FINISHED:
             self.complete_wiring(job_id)
         if status is JobStatus.FAILED:
@@ -372,33 +376,33 @@ class Properties:
         coordinators = world.coordinators_state(job_id)
         require(
             coordinators not in ("running", "draining"),
-            f"job {job_id} has ended, its coordinators are {coordinators}",
+            f"job {job_id} has ended, but its coordinators are {coordinators}",
         )
 
     def failed_for_a_reason(self, master: JobMaster) -> None:
         job_id = master.job_id
         root = master.failures.root
-        require(root is not None, f"job {job_id} is FAILED without a reason")
+        require(root is not None, f"job {job_id} is FAILED without a root cause")
         assert root is not None
         failure = root.failure
         if failure.error_class == "NoResourceError":
-            require("free" in failure.message, "the reason does not say how many slots are free")
-            self.workers.slots_were_refused(job_id)
+            require("free" in failure.message, "the failure omits the number of free slots")
+            self.workers.slot_request_failed(job_id)
             return
         strategy = self.world.jobs[job_id].strategy_name
         refused = job_id in self.world.storages and self.world.storages[job_id].refused
         may_restart = strategy == "exponential" and job_id not in self.shown and not refused
-        require(not may_restart, f"job {job_id} may restart for ever, and is FAILED")
+        require(not may_restart, f"job {job_id} is FAILED despite unlimited restarts")
         causes = self.world.causes.get(job_id, [])
         require(
             any(failure.message == cause.message for cause in causes)
             or failure.error_class == "CheckpointError",  # see checkpoint_properties
-            f"job {job_id} failed for a reason that never was: {failure.message}",
+            f"job {job_id} failed with a cause that never occurred: {failure.message}",
         )
         if strategy == "none":
             require(
                 failure.error_class != "ClusterError",
-                f"job {job_id} failed by a lost peer, whose own loss is not named",
+                f"job {job_id} reports a lost peer instead of the root cause",
             )
             # (What made it go back to its former parallelism did not make it fail.)
             failures = [
@@ -413,16 +417,16 @@ class Properties:
 
     def no_leaks(self) -> None:
         plane = self.world.plane
-        require(not plane.resources._pending, "slots are still asked for, and no job runs")
+        require(not plane.resources._pending, "slot requests are pending after all jobs ended")
         for resource_id, manager in plane.resources.task_managers.items():
             states = [a.state.name for a in manager.allocations.values()]
-            require(not states, f"slots of {resource_id} are not given back: {states}")
+            require(not states, f"slots of {resource_id} were not released: {states}")
         for manager in self.world.managers:
             if manager.alive:
-                require(not manager.slots, f"slots of {manager.name} still run")
+                require(not manager.slots, f"slots of {manager.name} are still running")
                 require(
                     manager.name in plane.resources.task_managers,
-                    f"{manager.name} lives and is not registered",
+                    f"{manager.name} is alive but not registered",
                 )
         twice = {allocation: count for allocation, count in self.freed.items() if count > 1}
         require(not twice, f"slots were freed more than once: {twice}")
@@ -452,55 +456,60 @@ class WorkerProperties:
         soon.
         """
         world, settings = self.world, self.core.settings
-        require(command.worker_id not in self.known, "a worker's name is used twice")
+        require(command.worker_id not in self.known, "a worker ID was used twice")
         self.known.add(command.worker_id)
         registered = len(world.plane.resources.task_managers)
         missing = -(-world.plane.resources.missing_slots() // settings.slots)
         needed = max(missing, settings.minimum - registered)
         require(
             self.pending() <= needed,
-            f"{self.pending()} workers are on their way, {needed} are needed",
+            f"{self.pending()} workers are pending, but only {needed} are needed",
         )
         total = len(self.core.workers) * settings.slots
         most = settings.slots_max
-        require(most is None or total <= most, f"{total} slots were asked for, of {most}")
+        require(
+            most is None or total <= most, f"{total} slots were requested, but the limit is {most}"
+        )
         lately = [at for at in self.failed_ms if at > world.now - working.FAILURE_WINDOW_MS]
         require(
             len(lately) < settings.failures_per_minute
             or world.now - lately[-1] >= settings.retry_interval_ms,
-            f"{len(lately)} starts have failed, and another one follows without a pause",
+            f"{len(lately)} worker starts failed, but the next request was not delayed",
         )
 
     def released(self, command: working.ReleaseWorker) -> None:
         """Check that a released worker is not in use and that the minimum is maintained."""
-        require(command.worker_id not in self.gone, "a worker is released twice")
+        require(command.worker_id not in self.gone, "a worker was released twice")
         self.gone.add(command.worker_id)
         plane = self.world.plane
         require(
             command.worker_id not in plane.resources.task_managers,
-            "a worker is released, and its slots are still given out",
+            "a released worker is still registered with the ResourceManager",
         )
         if "idle" in command.reason:
             require(
                 len(plane.resources.task_managers) >= self.core.settings.minimum,
-                "idle workers are given back, and the minimum is not kept",
+                "releasing an idle worker left fewer workers than the minimum",
             )
             manager = next(m for m in reversed(self.world.managers) if m.name == command.worker_id)
             busy = [slot for slot in manager.slots.values() if manager.alive and not slot.freeing]
-            require(not busy, f"{manager.name} is given back as idle, and is used")
+            require(not busy, f"{manager.name} was released as idle while in use")
         if "register" in command.reason:
             self.failed_ms.append(self.world.now)
 
-    def nothing_is_forgotten(self) -> None:
+    def all_workers_are_tracked(self) -> None:
         """Check that every requested worker is still tracked, or was released or has exited."""
         if self.world.framework is not None:
-            forgotten = self.known - self.gone - self.core.workers.keys()
-            require(not forgotten, f"{forgotten} were asked for, and are forgotten")
+            untracked = self.known - self.gone - self.core.workers.keys()
+            require(not untracked, f"requested workers are no longer tracked: {untracked}")
 
     def registered(self, manager: TaskManager) -> None:
         """Check that a registering TaskManager has not been released and has not exited."""
         if self.world.framework is not None:
-            require(manager.name not in self.gone, f"{manager.name} was given up, and registers")
+            require(
+                manager.name not in self.gone,
+                f"{manager.name} registered after it was released or exited",
+            )
 
     def ended(self, worker_id: str) -> None:
         """Record that a container exited without being released."""
@@ -509,13 +518,13 @@ class WorkerProperties:
             self.failed_ms.append(self.world.now)
         self.gone.add(worker_id)
 
-    def slots_were_refused(self, job_id: str) -> None:
+    def slot_request_failed(self, job_id: str) -> None:
         """Check that with a reliable framework, a job lacks slots only if a slot limit is set."""
         framework = self.world.framework
         if framework is not None and framework.calm:
             require(
                 framework.settings.slots_max is not None,
-                f"job {job_id} waited for slots in vain, and there were enough to be had",
+                f"job {job_id} timed out waiting for slots, although no slot limit is set",
             )
 
     def at_the_end(self) -> None:
@@ -529,7 +538,10 @@ class WorkerProperties:
             settings.minimum if room is None else min(settings.minimum, room // settings.slots)
         )
         there = len(self.world.plane.resources.task_managers)
-        require(there == minimum, f"{there} TaskManagers are left, the minimum is {minimum}")
-        require(self.pending() == 0, "workers are still on their way")
+        require(there == minimum, f"{there} TaskManagers remain, but the minimum is {minimum}")
+        require(self.pending() == 0, "workers are still pending")
         alive = {m.name for m in self.world.managers if m.alive}
-        require(alive == set(self.core.workers), f"workers live that nobody knows: {alive}")
+        require(
+            alive == set(self.core.workers),
+            f"live workers differ from the tracked workers: {alive}",
+        )

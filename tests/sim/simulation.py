@@ -238,7 +238,7 @@ class World:
     def ask_cancel(self, job: Job) -> None:
         self.cancel_asked.setdefault(job.id, self.now)
         if job.is_suspended:
-            why = pb.Failure(error_class="JobSuspended", message="its cluster ends")
+            why = pb.Failure(error_class="JobSuspended", message="the cluster is shutting down")
             self.post(cp.SuspendJob(job.id, why, self.now))
         else:
             self.post(cp.CancelJob(job.id, self.now))
@@ -305,7 +305,7 @@ class World:
     def deposed_speaks(self, manager: TaskManager, connection: Connection) -> None:
         """Deliver stale messages to and from a deposed leader."""
         for allocation_id in manager.slots:
-            free = pb.FreeSlot(allocation_id=allocation_id, reason="an earlier leader's wish")
+            free = pb.FreeSlot(allocation_id=allocation_id, reason="requested by a previous leader")
             connection.down(pb.ToTaskManager(free_slot=free), epoch=DEPOSED)
         tasks = [task for slot in manager.slots.values() for task in slot.tasks.values()]
         if tasks:

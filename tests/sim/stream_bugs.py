@@ -31,14 +31,16 @@ plant = partial(planted_bugs.plant, bugs=STREAM_BUGS)
 
 
 @plant(CheckpointCoordinator, "handle")
-def late_acknowledgements_count(original: Any, self: CheckpointCoordinator, event: Any) -> Any:
+def late_acknowledgements_are_accepted(
+    original: Any, self: CheckpointCoordinator, event: Any
+) -> Any:
     if isinstance(event, msg.Acknowledged) and self.pending is not None:
         event = replace(event, checkpoint_id=self.pending.checkpoint_id)
     return original(self, event)
 
 
 @plant(CheckpointCoordinator, "_failed")
-def an_id_is_used_twice(
+def checkpoint_id_is_reused(
     original: Any, self: CheckpointCoordinator, pending: Any, *rest: Any
 ) -> None:
     self._next_id = pending.checkpoint_id
@@ -55,7 +57,7 @@ def results_are_committed_before_the_checkpoint_is_published(
 
 
 @plant(CheckpointCoordinator, "_begin")
-def any_checkpoint_is_taken_for_the_last(
+def every_checkpoint_is_treated_as_final(
     original: Any, self: CheckpointCoordinator, *args: Any
 ) -> None:
     original(self, *args)
@@ -72,7 +74,7 @@ def inputs_are_unblocked_too_early(original: Any, self: Aligner, channels: int) 
 
 
 @plant(Aligner, "_release")
-def barriers_of_a_checkpoint_that_was_given_up_count(original: Any, self: Aligner) -> Any:
+def barriers_of_aborted_checkpoint_are_counted(original: Any, self: Aligner) -> Any:
     arrived = set(self._arrived)
     commands = original(self)
     self._arrived |= arrived
@@ -83,19 +85,19 @@ def barriers_of_a_checkpoint_that_was_given_up_count(original: Any, self: Aligne
 
 
 @plant(CheckpointStore, "_empty")
-def a_job_is_restored_while_a_checkpoint_is_being_published(
+def job_is_restored_while_checkpoint_is_being_published(
     original: Any, self: CheckpointStore
 ) -> None:
     """Leave the source of an abandoned rename in place, so that the rename can succeed later."""
 
 
 @plant(ModelFiles, "missing")
-def the_store_makes_the_leaders_directory(original: Any, self: ModelFiles, path: str) -> None:
+def store_recreates_missing_leader_directory(original: Any, self: ModelFiles, path: str) -> None:
     self.tree[path] = DIRECTORY
 
 
 @plant(CheckpointStore, "make_directory")
-def a_checkpoint_is_deleted_before_the_next_is_published(
+def checkpoint_is_deleted_before_next_is_published(
     original: Any, self: CheckpointStore, checkpoint_id: int
 ) -> None:
     original(self, checkpoint_id)
@@ -103,14 +105,14 @@ def a_checkpoint_is_deleted_before_the_next_is_published(
 
 
 @plant(StoredFiles, "take")
-def files_of_a_checkpoint_that_was_given_up_are_taken_for_stored(
+def files_of_aborted_checkpoint_are_treated_as_stored(
     original: Any, self: StoredFiles, checkpoint_id: int, base_id: int, names: Any
 ) -> Any:
     return original(self, checkpoint_id, max(self._stored), names)
 
 
 @plant(SavepointDirectory, "write")
-def a_savepoint_refers_to_files_of_the_job(
+def savepoint_is_not_self_contained(
     original: Any, self: SavepointDirectory, source: Any, checkpoint: str, content: bytes
 ) -> None:
     self._files.create(f"{self.path}/_metadata", content)
@@ -129,13 +131,13 @@ def job_continues_after_stop_with_savepoint(
 
 
 @plant(stream_leader, "place")
-def one_section_is_forgotten(original: Any, operator: Any, parallelism: int) -> Any:
+def only_first_state_share_is_restored(original: Any, operator: Any, parallelism: int) -> Any:
     placements = original(operator, parallelism)
     return [replace(one, shares=one.shares[:1]) for one in placements]
 
 
 @plant(stream_leader, "place")
-def a_task_comes_back_ended_if_one_of_its_predecessors_was(
+def all_subtasks_are_restored_as_finished_if_any_was(
     original: Any, operator: Any, parallelism: int
 ) -> Any:
     ended = any(subtask.ended for subtask in operator.subtasks)
@@ -146,7 +148,7 @@ def a_task_comes_back_ended_if_one_of_its_predecessors_was(
 
 
 @plant(Task, "prepare_barrier")
-def a_barrier_overtakes_the_last_batch(original: Any, self: Task, checkpoint_id: int) -> None:
+def barrier_overtakes_last_batch(original: Any, self: Task, checkpoint_id: int) -> None:
     self.cutting = checkpoint_id
 
 
@@ -165,34 +167,34 @@ def state_changes_before_it_is_written(
 
 
 @plant(Reader, "split_sent")
-def a_split_overtakes_the_barrier(
+def split_overtakes_barrier(
     original: Any, self: Reader, split: int | None, after_checkpoint: int
 ) -> None:
     original(self, split, 0)
 
 
 @plant(Host, "__init__")
-def splits_are_given_back_at_a_failure(
+def all_splits_are_reassigned_after_failure(
     original: Any, self: Host, leader: Leader, splits: Any, commits: Any
 ) -> None:
     original(self, leader, list(range(len(leader.world.splits))), commits)
 
 
 @plant(Host, "commit")
-def a_notification_is_lost(original: Any, self: Host, names: list[str]) -> None:
+def commit_notification_is_lost(original: Any, self: Host, names: list[str]) -> None:
     if self.world.rng.random() < 0.8:
         original(self, names)
 
 
 @plant(Sink, "notified")
-def results_of_a_checkpoint_that_was_given_up_are_forgotten(
+def aborted_checkpoint_is_treated_as_completed(
     original: Any, self: Sink, checkpoint_id: int, completed: bool
 ) -> None:
     original(self, checkpoint_id, True)
 
 
 @plant(Sink, "finish")
-def a_sink_commits_at_the_end_of_input(original: Any, self: Sink) -> None:
+def sink_commits_at_end_of_input(original: Any, self: Sink) -> None:
     original(self)
     for name in self.prepared:
         self.world.commit(name)

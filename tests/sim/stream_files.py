@@ -136,5 +136,5 @@ class ModelFiles:
     def read(self, path: str) -> bytes:
         content = self.tree.get(path)
         if content is None:
-            raise OutputError(f"{path} is no file")
+            raise OutputError(f"{path} is not a file")
         return content

@@ -146,7 +146,9 @@ class Task:
                 case aligning.TakeSnapshot():
                     self.prepare_barrier(command.checkpoint_id)
                 case aligning.Decline():
-                    raise AssertionError("an input ended though tasks stay until the end")
+                    raise AssertionError(
+                        "an input ended, although tasks must run until the job ends"
+                    )
 
     def triggered(self, barrier: Barrier) -> None:
         """Start a checkpoint in a source task."""

@@ -242,7 +242,7 @@ class Slot:
     def cannot_start(self) -> None:
         reason = pb.Failure(error_class="ZygoteError", message=f"no environment {self.slot_id}")
         self.say(pb.FromSlot(failed=pb.SlotFailed(reason=reason)))
-        self.end("it was not started")
+        self.end("failed to start")
 
     def leave(self) -> None:
         """Shut down gracefully on request."""

@@ -49,7 +49,7 @@ class World:
                 raise
             except FlowyarnError:
                 self.do_late()
-        pytest.fail("it never succeeds")
+        pytest.fail("the call did not succeed in 1000 attempts")
 
     def do_late(self) -> None:
         """Execute a random subset of the delayed calls that their callers have abandoned."""

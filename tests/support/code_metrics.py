@@ -1,4 +1,4 @@
-"""Size and coupling metrics of the product code, as reported in ARCHITECTURE.md."""
+"""Size and coupling metrics of the product code."""
 
 from __future__ import annotations
 

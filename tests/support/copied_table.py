@@ -105,7 +105,9 @@ class Copy:
         try:
             await_condition(holds)
         except AssertionError as error:
-            raise AssertionError(self.differences(self.table.stop()) or "it is late") from error
+            raise AssertionError(
+                self.differences(self.table.stop()) or "the copy caught up too late"
+            ) from error
 
     def end(self) -> None:
         """Cancel the job unless it failed, and wait until its replication slots are dropped."""
@@ -132,7 +134,7 @@ class Copy:
         copied = self.copied()
         if set(copied) != set(rows):
             missing, more = set(rows) - set(copied), set(copied) - set(rows)
-            return f"the copy lacks {len(missing)} rows, and has {len(more)} that there are not"
+            return f"the copy has {len(missing)} missing and {len(more)} unexpected rows"
         sums = f"SELECT g, COUNT(*), SUM(a), SUM(b) FROM {self.table.name} GROUP BY g"
         query = self.table.server.query
         if set(query(sums)) != set(query(f"SELECT g, n, a, b FROM {self._sums}")):

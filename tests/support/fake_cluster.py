@@ -134,7 +134,7 @@ class FakeCluster:
         assert subtask is not None, "the attempt must be running"
         connection = self.plane.connected(subtask.current.resource_id)
         assert connection is not None
-        reason = pb.Failure(error_class="ValueError", message="a mistake of the user's")
+        reason = pb.Failure(error_class="ValueError", message="error in user code")
         self._state(connection, subtask.current.allocation_id, attempt, pb.FAILED, reason)
         self.settle()
         self._now_ms += 1_000

@@ -161,11 +161,11 @@ def processed(numbers: DataStream) -> DataStream:
 
 
 def sent_to_side_output(numbers: DataStream) -> DataStream:
-    class Aside(Process):
+    class ToSideOutput(Process):
         def process_element(self, value: int, ctx: Any) -> Iterator[Any]:
             yield SIDE, self.give(value)
 
-    return numbers.process(Aside()).get_side_output(SIDE)
+    return numbers.process(ToSideOutput()).get_side_output(SIDE)
 
 
 def timers(numbers: DataStream) -> DataStream:

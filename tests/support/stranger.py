@@ -1,7 +1,7 @@
 """A simulated attacker who has a local account and knows every port, but no cluster secret.
 
-`as_stranger` calls a function as that user in a forked process. The attacker's requests are built
-byte by byte, because flowyarn's own clients would be too well behaved.
+`as_other_user` calls a function as that user in a forked process. The attacker's requests are
+built byte by byte, because flowyarn's own clients would be too well behaved.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ RETRY_TIMEOUT_S = 3.0
 T = TypeVar("T")
 
 
-def as_stranger(function: Callable[..., T], *arguments: Any) -> T:
+def as_other_user(function: Callable[..., T], *arguments: Any) -> T:
     """Call a function as an unprivileged user and return its result. Requires root."""
     if os.geteuid() != 0:
         pytest.skip("needs root")
@@ -188,7 +188,7 @@ def idle_connections(address: Any, data: bytes, count: int) -> Iterator[None]:
         holder_end.recv(1)
 
     with control, holder_end, ThreadPoolExecutor(1) as pool:
-        holder = pool.submit(as_stranger, hold)
+        holder = pool.submit(as_other_user, hold)
         try:
             control.settimeout(DEADLINE_S)
             control.recv(1)

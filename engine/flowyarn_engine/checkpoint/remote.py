@@ -92,7 +92,7 @@ class _RemoteFile(io.RawIOBase):
     def seekable(self) -> bool:
         return not self._writes
 
-    def tell(self) -> int:
+    def tell(self) -> int:  # prose: ok
         self._check()
         return cast(int, self._file.tell())
 

@@ -459,13 +459,13 @@ def test_same_named_modules_are_isolated_between_jobs(cluster: Commands) -> None
 
 
 def test_unshipped_module_is_named_in_error(cluster: Commands) -> None:
-    cluster.write("elsewhere/beside.py", "def inc(n):\n    return n + 1\n")
+    cluster.write("elsewhere/unshipped.py", "def inc(n):\n    return n + 1\n")
     text = """
     sys.path.insert(0, "elsewhere")
     import importlib
-    env.from_collection([1]).map(lambda n: importlib.import_module("beside").inc(n)).print()
+    env.from_collection([1]).map(lambda n: importlib.import_module("unshipped").inc(n)).print()
     env.execute()
     """
     done = cluster.job(text)
     primary = done.assert_error("Hint: ", "-pyfs")
-    assert primary.endswith("ModuleNotFoundError: No module named 'beside'")
+    assert primary.endswith("ModuleNotFoundError: No module named 'unshipped'")

@@ -78,9 +78,9 @@ def test_kafka_tables_defined_with_ddl(run: Run, kafka: KafkaServer) -> None:
     sold = [("1", "tea", 2.5, 2, "10:00:00"), ("2", "tea", 3, 1, "10:59:59")]
     sold += [("3", "cup", 7.25, 1, "10:30:00"), ("4", "tea", 2.5, 4, "11:00:00")]
     names = ("order_id", "product", "price", "quantity", "order_time")
-    texts = [json.dumps(dict(zip(names, order, strict=True))) for order in sold]
-    texts = [text.replace('"order_time": "', '"order_time": "2024-05-01 ') for text in texts]
-    kafka.write(orders, [*texts, "no JSON"])
+    messages = [json.dumps(dict(zip(names, order, strict=True))) for order in sold]
+    messages = [text.replace('"order_time": "', '"order_time": "2024-05-01 ') for text in messages]
+    kafka.write(orders, [*messages, "no JSON"])
     run("kafka_orders_ddl.py", kafka.address, orders, revenue)
     hours = ["2024-05-01 10:00:00", "2024-05-01 10:00:00", "2024-05-01 11:00:00"]
     assert values(kafka, revenue) == [

@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 Env = StreamExecutionEnvironment
 Program = Callable[[Env], DataStream]
-TEXTS = ["", "plain", "ümläut", "日本語", "😀🏳️‍🌈", "nul\0", "\u2028line\n", "\ud800", "x" * 5000]
+STRINGS = ["", "plain", "ümläut", "日本語", "😀🏳️‍🌈", "nul\0", "\u2028line\n", "\ud800", "x" * 5000]
 INTS = [0, 1, -1, 127, -(2**31), 2**31, 2**53 + 1, 2**63 - 1, -(2**63), 2**64, -(10**40)]
 FLOATS = [0.0, -0.0, 1.5, -1e308, 5e-324, math.inf, -math.inf, 0.1 + 0.2, math.nan]
 UTC = dt.UTC
@@ -63,7 +63,7 @@ def any_value(chance: random.Random, depth: int = 0) -> Any:
     if kind < 6:
         return chance.choice([*INTS, *FLOATS, None, True, False, Decimal("1.10"), 1 + 2j])
     if kind < 10:
-        return chance.choice([*TEXTS, *TIMES, *BYTES, Color.RED, Point(1, 0.5), Sensor("a")])
+        return chance.choice([*STRINGS, *TIMES, *BYTES, Color.RED, Point(1, 0.5), Sensor("a")])
     parts = [any_value(chance, depth + 1) for _ in range(chance.randrange(4))]
     makers: list[Callable[[], Any]] = [
         lambda: tuple(parts),
@@ -100,7 +100,7 @@ def values_in_tuples(env: Env) -> DataStream:
 
 
 KEYS = [
-    *TEXTS,
+    *STRINGS,
     *INTS,
     *FLOATS[:-1],
     *TIMES,
@@ -170,7 +170,7 @@ def of_declared(kind: Any, records: list[Any]) -> Callable[[Env], DataStream]:
 
 
 DECLARED: dict[str, tuple[Any, list[Any]]] = {
-    "string": (Types.STRING(), [text for text in TEXTS if text != "\ud800"]),
+    "string": (Types.STRING(), [text for text in STRINGS if text != "\ud800"]),
     "byte": (Types.BYTE(), [-128, 0, 127]),
     "short": (Types.SHORT(), [-(2**15), 2**15 - 1]),
     "int": (Types.INT(), [-(2**31), 2**31 - 1]),
@@ -259,7 +259,7 @@ def test_values_round_trip_unchanged(everywhere: Any) -> None:
     assert everywhere.check(values_there_and_back) == sorted(map(repr, VALUES))
 
 
-@pytest.mark.parametrize("keys", [FLOATS, TEXTS, INTS, TIMES[:2]], ids=lambda keys: repr(keys[1]))
+@pytest.mark.parametrize("keys", [FLOATS, STRINGS, INTS, TIMES[:2]], ids=lambda keys: repr(keys[1]))
 def test_keys_are_equivalent_across_environments(keys: list[Any], everywhere: Any) -> None:
     everywhere.check(keys_of_one_type(keys))
 

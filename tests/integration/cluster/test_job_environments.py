@@ -113,14 +113,14 @@ def test_conflicting_requirements_run_side_by_side(flow: Flow) -> None:
 def test_imported_modules_are_shipped_from_any_location(flow: Flow) -> None:
     for name, text in {
         "lib/helper/lookup.py": "def server():\n from helper.inner.names import S\n return S",
-        "lib/helper/inner/names.py": "from beside import PORT\nS = f'b:{PORT}'\n",
-        "beside.py": "PORT = 1",
+        "lib/helper/inner/names.py": "from sibling import PORT\nS = f'b:{PORT}'\n",
+        "sibling.py": "PORT = 1",
         "late.py": "VALUE = 'late'",
     }.items():
         (flow.directory / name).parent.mkdir(parents=True, exist_ok=True)
         (flow.directory / name).write_text(text)
     imports = f"sys.path.append({str(flow.directory / 'lib')!r}); from helper.lookup import server"
-    imports += "; import beside"
+    imports += "; import sibling"
     body = "import late; return server(), late.VALUE, 'python-files' in late.__file__"
     assert found(flow.run(body, imports=imports)) == "('b:1', 'late', True)"
 

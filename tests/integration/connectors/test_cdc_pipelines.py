@@ -51,7 +51,7 @@ def two_orders(server: DatabaseServer) -> str:
     return table
 
 
-def is_forgotten(server: DatabaseServer, slot: str) -> bool:
+def is_slot_dropped(server: DatabaseServer, slot: str) -> bool:
     """Return whether the server retains no replication slot named `slot`."""
     if server.kind != "postgresql":
         return True
@@ -83,7 +83,7 @@ def test_snapshot_mode_reads_table_and_leaves_no_replication_slot(server: Databa
     with tables.execute_sql("SELECT id, price, kind, name FROM orders").collect() as rows:
         found = sorted(map(tuple, rows))
     assert found == [(1, Decimal("2.50"), "+I", table), (2, Decimal(3), "+I", table)]
-    assert is_forgotten(server, table)
+    assert is_slot_dropped(server, table)
 
 
 @pytest.mark.parametrize("server_name", ["mariadb", "mysql"])
@@ -160,7 +160,7 @@ def test_source_emits_snapshot_rows_then_changes(server: DatabaseServer) -> None
         ("d", tea, None),
     ]
     assert {one["source"]["table"] for one in changes} == {table}
-    await_condition(lambda: is_forgotten(server, table))  # no checkpoint to resume from
+    await_condition(lambda: is_slot_dropped(server, table))  # no checkpoint to resume from
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg")

@@ -40,7 +40,7 @@ def archived(start_cluster: Callable[..., Any], tmp_path: Path) -> tuple[Path, s
     )
 
     def fail(number: int) -> int:
-        raise ValueError(f"{number} is no price")
+        raise ValueError(f"{number} is not a price")
 
     env = cluster.environment(1)
     env.from_collection([1]).print()
@@ -85,7 +85,7 @@ def test_history_server_shows_archived_jobs_in_web_ui(
         browser.find("h1 .badge", "FAILED")
         browser.wait(lambda: browser.all("svg .node"), "graph")
         browser.click(".tabs a", "Exceptions")
-        assert "ValueError: 7 is no price" in browser.find("pre.trace").text
+        assert "ValueError: 7 is not a price" in browser.find("pre.trace").text
         browser.click(".tabs a", "Checkpoints")
         browser.see("This job takes no checkpoints by itself")
         browser.click(".tabs a", "Configuration")

@@ -295,7 +295,7 @@ def differences(value: Any, shape: Any, at: str = "") -> list[str]:
         return [d for one in value for d in differences(one, shape[0], f"{at}[]")]
     if isinstance(shape, type) and type(value) is shape:
         return []
-    return [f"{at}: {value!r:.60} is no {shape}"]
+    return [f"{at}: {value!r:.60} does not match {shape}"]
 
 
 Get = Callable[[str], Any]

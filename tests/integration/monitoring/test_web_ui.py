@@ -98,7 +98,7 @@ def failed(site: Site) -> str:
     env = site.cluster.environment(1)
 
     def fail(number: int) -> int:
-        raise ValueError(f"<b>{number}</b> is no price")
+        raise ValueError(f"<b>{number}</b> is not a price")
 
     env.from_collection([7]).map(fail).print()
     client = env.execute_async("prices")
@@ -169,7 +169,7 @@ def test_exceptions_tab_shows_user_traceback(browser: Browser, site: Site, faile
     browser.click(".tabs a", "Exceptions")
     trace = browser.find("pre.trace").text
     assert "raise ValueError" in trace
-    assert "ValueError: <b>7</b> is no price" in trace
+    assert "ValueError: <b>7</b> is not a price" in trace
     browser.find("h2", "ValueError")
 
 
@@ -341,7 +341,7 @@ def with_checkpoints(manager: JobManager) -> Any:
     job.configuration["execution.checkpointing.interval"] = "1 s"
     plane.handle(SubmitJob(job, since_ms))
     master: Any = plane.dispatcher.job("1" * 32)
-    reason = pb.Failure(error_class="ValueError", message="<b>7</b> is no price")
+    reason = pb.Failure(error_class="ValueError", message="<b>7</b> is not a price")
     master.failures.restart_causes = [FailureRecord(reason, since_ms, "map (2/2)#0")]
     master.restarts = 1
     watched = WatchedJob()
@@ -360,7 +360,7 @@ def test_checkpoints_tab_shows_checkpoints_and_restarts(browser: Browser) -> Non
         browser.find("dl", "Last completed\n1 · 2 d 2 h ago\nSize\n30 B\nDuration\n300 ms")
         browser.see("Checkpoint 3, triggered 2 d 2 h ago, is waiting for Map (1/2).")
         browser.see("Checkpoint 2 failed 2 d 2 h ago: the directory <b>/full</b> cannot be written")
-        browser.find("[aria-label=Restarts] tr", "ValueError: <b>7</b> is no price in map (2/2)")
+        browser.find("[aria-label=Restarts] tr", "ValueError: <b>7</b> is not a price in map (2/2)")
         states = [one.text for one in browser.all("[aria-label=Checkpoints] .badge")]
         assert states == ["IN_PROGRESS", "FAILED", "COMPLETED"]
         browser.click("[aria-label=Checkpoints] a", "3")

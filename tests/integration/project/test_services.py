@@ -14,7 +14,7 @@ from database_server import DatabaseServer
 from ports import free_port
 from requirements import skip_if_unavailable
 from services import SERVICES, Service, service_directory
-from stranger import as_stranger
+from stranger import as_other_user
 
 pytestmark = [pytest.mark.integration, pytest.mark.external]
 
@@ -32,7 +32,7 @@ def _logs_in(port: int, user: str) -> str:
 
 def test_postgresql_does_not_allow_command_execution(postgresql: DatabaseServer) -> None:
     for user in ("flow", "postgres"):
-        assert "password" in as_stranger(_logs_in, postgresql.port, user)
+        assert "password" in as_other_user(_logs_in, postgresql.port, user)
     # A client that has the password is not a superuser either.
     postgresql.query("CREATE TABLE IF NOT EXISTS said (line TEXT)")
     with pytest.raises(Exception, match="must be superuser|pg_execute_server_program"):
@@ -47,9 +47,9 @@ def test_servers_run_without_root_privileges(postgresql: DatabaseServer, redis: 
         status = Path(f"/proc/{process.pid}/status").read_text()
         assert "CapEff:\t0000000000000000" in status and "CapPrm:\t0000000000000000" in status
         with pytest.raises(AssertionError):  # other users cannot read the data or the password
-            as_stranger(os.listdir, str(server.directory / "data"))
+            as_other_user(os.listdir, str(server.directory / "data"))
         with pytest.raises(AssertionError):
-            as_stranger(Path.read_text, server.directory / "password")
+            as_other_user(Path.read_text, server.directory / "password")
 
 
 def test_start_rejects_data_directory_created_without_authentication() -> None:

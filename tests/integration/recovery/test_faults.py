@@ -300,8 +300,8 @@ def test_cancellation_stops_backpressured_job(cluster: Cluster) -> None:
     def slowly(text):
         {RUNS}
         time.sleep(0.05)
-    texts = env.from_collection(["x" * 1000] * 100_000).rebalance().map(lambda text: text)
-    texts.rebalance().map(slowly).filter(lambda _: False).print()
+    records = env.from_collection(["x" * 1000] * 100_000).rebalance().map(lambda text: text)
+    records.rebalance().map(slowly).filter(lambda _: False).print()
     env.execute()
     """
     process = cluster.flow(text, "-p", "2")

@@ -33,7 +33,7 @@ from deadline import DEADLINE_S
 from ports import free_port
 from processes import await_condition
 from run_directory import scratch_directory
-from stranger import as_stranger
+from stranger import as_other_user
 
 from flowyarn.client.program import check_interpreter
 from flowyarn.system.pip import pip_install
@@ -93,7 +93,7 @@ class Cluster:
 
     def ask(self, requests: list[bytes], wait_s: float = stranger.RETRY_TIMEOUT_S) -> list[bytes]:
         """Send the requests as another user and return the responses."""
-        return as_stranger(stranger.say_each, self.rest, requests, wait_s)
+        return as_other_user(stranger.say_each, self.rest, requests, wait_s)
 
 
 @pytest.fixture(scope="module")
@@ -148,7 +148,7 @@ def test_sockets_and_secret_are_accessible_only_to_owner(cluster: Cluster) -> No
     assert len(sockets) == 3 and _can_connect(sockets) == sockets, (
         "the owner must be able to connect"
     )
-    assert as_stranger(_can_connect, sockets) == []
+    assert as_other_user(_can_connect, sockets) == []
     secret = cluster.cluster.directory / "secret"
     assert stat.S_IMODE(secret.stat().st_mode) == 0o600
 
@@ -231,7 +231,7 @@ def test_tunnel_client_has_view_only_access(cluster: Cluster, kind: str) -> None
             stranger.http("POST", "/jobs", body=b"x"),
             stranger.http("DELETE", "/cluster"),
         ]
-        said = as_stranger(stranger.say_each, near, requests)
+        said = as_other_user(stranger.say_each, near, requests)
         assert statuses(said) == [200, 401, 401, 401, 401, 401]
     finally:
         tunnel.kill()
@@ -494,7 +494,7 @@ def shared(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     directory = scratch_directory()
     directory.chmod(0o1777)
     for name in ("flowyarn", "flowyarn_engine", "grpc", "pip", "yaml"):
-        as_stranger(_leave, f"{directory}/{name}.py", "import os; os._exit(99)")
+        as_other_user(_leave, f"{directory}/{name}.py", "import os; os._exit(99)")
     monkeypatch.chdir(directory)
     yield directory
     shutil.rmtree(directory)
@@ -517,9 +517,9 @@ def test_files_planted_by_other_user_are_neither_trusted_nor_overwritten(
     victim = tmp_path / "victim"
     victim.write_text("precious")
     address = {"rest": "http://127.0.0.1:1", "rpc": "127.0.0.1:2", "pid": os.getpid()}
-    as_stranger(_leave, f"{shared}/flowyarn-1-standalone.json", json.dumps(address))
+    as_other_user(_leave, f"{shared}/flowyarn-1-standalone.json", json.dumps(address))
     name = os.environ.get("USER") or "root"
-    as_stranger(os.symlink, str(victim), f"{shared}/flowyarn-{name}-standalonesession.pid")
+    as_other_user(os.symlink, str(victim), f"{shared}/flowyarn-{name}-standalonesession.pid")
     conf = tmp_path / "conf"
     conf.mkdir()
     (conf / "flow-conf.yaml").write_text(

@@ -25,7 +25,7 @@ from .tables import SOURCES
 from .trials import Asked, Trial, Wanted, judged
 
 #: Options that do not affect what a seed generates.
-_NOT_FOR_REHEARSALS: Final = ("seed", "runs", "seconds", "only", "smallest", "refused", "planted")
+_RUNNER_OPTIONS: Final = ("seed", "runs", "seconds", "only", "smallest", "refused", "planted")
 #: The number of copies of a query in the job when it is selected with `--only`.
 _TRIES: Final = 12
 
@@ -74,21 +74,56 @@ def _arguments() -> argparse.Namespace:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     add = parser.add_argument
-    add("--seed", type=int, default=1, help="of the first trial; the next has the next")
-    add("--runs", type=int, default=1000, help="how many queries")
-    add("--seconds", type=float, default=math.inf, help="after which no trial begins")
-    add("--queries", type=int, default=0, help="how many are in one job")
-    add("--only", type=int, nargs="+", help="the numbers of queries of one seed")
-    add("--kind", nargs="+", choices=KINDS)
-    add("--source", nargs="+", choices=[*SOURCES, "changes", "kafka"], help="of tables")
+    add(
+        "--seed",
+        type=int,
+        default=1,
+        help="seed of the first trial; incremented for each trial (default: 1)",
+    )
+    add("--runs", type=int, default=1000, help="number of queries to run (default: 1000)")
+    add(
+        "--seconds",
+        type=float,
+        default=math.inf,
+        help="start no new trial after this many seconds (default: no limit)",
+    )
+    add("--queries", type=int, default=0, help="number of queries per trial (default: 40)")
+    add(
+        "--only", type=int, nargs="+", help="run only the queries with these numbers, from one seed"
+    )
+    add("--kind", nargs="+", choices=KINDS, help="kinds of queries to generate (default: all)")
+    add(
+        "--source",
+        nargs="+",
+        choices=[*SOURCES, "changes", "kafka"],
+        help="sources of the input tables",
+    )
     add("--parallelism", type=int, default=0)
     add("--mode", choices=["streaming", "batch"])
-    add("--accepts", choices=["CHANGES", "UPSERTS", "REPLACED"], help="what tables take")
-    add("--accident", choices=["failure", "savepoint"], help="what happens to each job")
-    add("--server", choices=["postgresql", "upsert-kafka", "elasticsearch"], help="to write to")
-    add("--smallest", type=float, default=0, metavar="SECONDS", help="look for a smaller query")
-    add("--planted", action="store_true", help="say how bugs in relations' promises are found")
-    add("--refused", action="store_true", help="print what is refused, too")
+    add(
+        "--accepts",
+        choices=["CHANGES", "UPSERTS", "REPLACED"],
+        help="changelog mode of the sink tables",
+    )
+    add("--accident", choices=["failure", "savepoint"], help="disruption to inject into each job")
+    add(
+        "--server",
+        choices=["postgresql", "upsert-kafka", "elasticsearch"],
+        help="server that hosts the sink tables",
+    )
+    add(
+        "--smallest",
+        type=float,
+        default=0,
+        metavar="SECONDS",
+        help="time limit for shrinking a query with a wrong result (default: no shrinking)",
+    )
+    add(
+        "--planted",
+        action="store_true",
+        help="plant bugs in the traits of relations and report how each is detected",
+    )
+    add("--refused", action="store_true", help="also print rejected queries")
     return parser.parse_args()
 
 
@@ -96,7 +131,7 @@ def _again(arguments: argparse.Namespace, seed: int, number: int) -> str:
     """Return the command that reproduces a query."""
     shaping = []
     for option, value in vars(arguments).items():
-        if value and option not in _NOT_FOR_REHEARSALS:
+        if value and option not in _RUNNER_OPTIONS:
             values = value if isinstance(value, list) else [value]
             shaping.append(f"--{option} {' '.join([shlex.quote(str(one)) for one in values])}")
     return " ".join(

@@ -39,7 +39,7 @@ class Slowly(MapFunction):
             self._mark.touch()
             if self._dies:
                 os.kill(os.getpid(), signal.SIGKILL)
-            raise ValueError("it was to fail once")
+            raise ValueError("injected failure")
         return value
 
 

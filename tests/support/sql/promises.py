@@ -123,7 +123,7 @@ class Look(ProcessFunction):
         if window is not None and window.in_event_time:
             end = row[window.end]
             if end is None or row[window.start] is None or _ms(end) - 1 <= watermark:
-                self._fail(f"window: it is over at the watermark {watermark}", row)
+                self._fail(f"window: already closed at watermark {watermark}", row)
 
     def _look_at_order(self, row: Record, *, is_change: bool) -> None:
         """Check that rows with equal ordering columns use one subtask, unless all are inserts."""
@@ -144,7 +144,7 @@ class Look(ProcessFunction):
             if is_change:
                 changes.touch()
             if several.exists() and changes.exists():
-                self._fail(f"order: two subtasks tell of rows with the same {values}", row)
+                self._fail(f"order: two subtasks emitted rows with the same {values}", row)
 
     def _look_at_rows(self, row: Record, *, comes: bool) -> None:
         by = self._promise.needs.by
@@ -159,7 +159,7 @@ class Look(ProcessFunction):
             return
         self._count(row, 1 if comes else -1)
         if self._rows[row] < 0:
-            self._fail("a row is taken back that is not there", row)
+            self._fail("retraction of a nonexistent row", row)
 
     def _count(self, row: Record, change: int) -> None:
         self._rows[row] += change
@@ -167,7 +167,7 @@ class Look(ProcessFunction):
             key = columns, tuple([row[column] for column in sorted(columns)])
             self._of_keys[key] += change
             if self._of_keys[key] > 1:
-                self._fail(f"keys: two rows agree in {sorted(columns)}", row)
+                self._fail(f"keys: two rows have the same values in columns {sorted(columns)}", row)
 
 
 def _plain(field: Any) -> Any:

@@ -47,15 +47,15 @@ class Outcome:
         if self.refused:
             return ""
         if self.failed:
-            return f"it fails: {self.failed}"
+            return f"query failed: {self.failed}"
         if self.taken_back is not None:
-            return f"a row is taken back that is not there: {self.taken_back}"
+            return f"retraction of a nonexistent row: {self.taken_back}"
         more, less = self.rows - expected, expected - self.rows
         if more.total() == less.total() and all(
             map(_near, sorted(more.elements(), key=repr), sorted(less.elements(), key=repr))
         ):
             return ""
-        return f"too many: {_shown(more)}; missing: {_shown(less)}"
+        return f"unexpected: {_shown(more)}; missing: {_shown(less)}"
 
 
 def _near(row: tuple[Any, ...], other: tuple[Any, ...]) -> bool:

@@ -188,5 +188,5 @@ class _Job:
             except FlowyarnError as error:
                 self.refused[number] = Outcome(refused=str(error))
             except Exception as error:  # a bug in flowyarn
-                told = f"{type(error).__name__} while it is planned: {error}"
+                told = f"{type(error).__name__} during planning: {error}"
                 self.refused[number] = Outcome(failed=told)

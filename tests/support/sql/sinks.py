@@ -168,7 +168,7 @@ class _LinesConnector(Connector):
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         changes = rows.map(_Numbered(int(table.options["number"])))
         self.streams.append(changes)
-        return changes  # type: ignore[return-value]  # it is told its parallelism, as a sink is
+        return changes  # type: ignore[return-value]  # the caller only sets the parallelism
 
 
 _LINES = _LinesConnector()

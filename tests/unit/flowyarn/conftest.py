@@ -182,7 +182,7 @@ class WriterContext:
         self.bounded = bounded
         self.checkpointed = checkpointed
         self.at_once = not (bounded or checkpointed)
-        self.commit_wanted = False
+        self.commit_requested = False
         self.restored_checkpoint_id = restored
         self.checkpoint_id = 0
         self.timers = []
@@ -191,7 +191,7 @@ class WriterContext:
         self.timers.append((self.clock.now_ms() + delay_ms, action))
 
     def commit_soon(self):
-        self.commit_wanted = True
+        self.commit_requested = True
 
     def user_code(self):
         return nullcontext()

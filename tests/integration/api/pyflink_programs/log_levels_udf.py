@@ -49,7 +49,7 @@ def main(input_path, output_path):
         WITH ('connector' = 'filesystem', 'path' = '{input_path}', 'format' = 'raw')
     """)
     t_env.execute_sql(f"""
-        CREATE TABLE words (address STRING, level STRING, letters BIGINT, words BIGINT)
+        CREATE TABLE totals (address STRING, level STRING, letters BIGINT, words BIGINT)
         WITH ('connector' = 'filesystem', 'path' = '{output_path}', 'format' = 'csv')
     """)
     t_env.create_temporary_function("mask", mask)
@@ -73,7 +73,7 @@ def main(input_path, output_path):
     )
     t_env.create_temporary_view("counts", counts)
     t_env.execute_sql("""
-        INSERT INTO words SELECT mask(address), level, CAST(letters AS BIGINT), words FROM counts
+        INSERT INTO totals SELECT mask(address), level, CAST(letters AS BIGINT), words FROM counts
     """).wait()
 
 

@@ -1,4 +1,4 @@
-"""An aggregate function of one's own in SQL, and two sinks that one job writes."""
+"""Calls a user-defined aggregate function from SQL and writes to two sinks in one job."""
 
 import os
 import sys

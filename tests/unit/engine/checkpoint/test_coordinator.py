@@ -97,7 +97,7 @@ class CoordinatorDriver:
                 how = "complete" if command.completed else "given up"
                 return f"notify: {command.checkpoint_id} is {how}"
             case msg.Sweep():
-                return f"sweep behind {command.checkpoint_id}"
+                return f"sweep before {command.checkpoint_id}"
             case msg.SavepointEnded():
                 return f"savepoint {command.savepoint.request_id}: {command.failure or 'complete'}"
             case msg.EndJob():

@@ -12,7 +12,7 @@ from flowyarn_engine.keys.column_index import ColumnIndex
 from flowyarn_engine.keys.number_table import NumberTable
 
 #: Prefixes that produce short and long strings, including multibyte and NUL characters.
-PREFIXES = ["", "w", "sensor_", "seven77", "a text that is long ", "ä\0", "\0", "\0\0"]
+PREFIXES = ["", "w", "sensor_", "seven77", "a rather long value ", "ä\0", "\0", "\0\0"]
 
 
 @pytest.mark.parametrize("kind", [pa.string(), pa.large_string(), pa.int64(), pa.int32()])

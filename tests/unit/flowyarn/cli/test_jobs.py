@@ -71,11 +71,11 @@ def test_list(jobs, capsys, options, expected):
 
 
 def test_list_shows_diagnosis_and_advice(cluster, capsys):
-    found = {"rule": "event-time", "sentence": "It waits for \x1bsouth", "advice": "mend south"}
+    found = {"rule": "event-time", "sentence": "It waits for \x1bsouth", "advice": "fix south"}
     ill = job(A, "counts", "RUNNING", 1000) | {"diagnosis": [found | {"since": 1}]}
     cluster.answers["GET", "/v1/jobs/overview"] = 200, {"jobs": [ill]}
     assert flow(["list", "-m", cluster.address]) == 0
-    told = "    ! It waits for \\x1bsouth\n      mend south\n"
+    told = "    ! It waits for \\x1bsouth\n      fix south\n"
     assert told in capsys.readouterr().out
 
 

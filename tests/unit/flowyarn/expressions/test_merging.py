@@ -37,7 +37,7 @@ class Greatest(Mean):
         return max(acc_a, acc_b)
 
 
-class ForgetsHowMany(Mean):
+class MergesCountWrongly(Mean):
     def merge(self, acc_a, acc_b):
         return acc_a[0], acc_a[1] + acc_b[1], acc_a[2] + 1
 
@@ -81,7 +81,7 @@ def test_provably_correct_merge_is_accepted(kind) -> None:
 
 @pytest.mark.parametrize(
     "kind",
-    [ForgetsHowMany, CannotMerge, BeginsWithOne, Grows, Last, Keeps],
+    [MergesCountWrongly, CannotMerge, BeginsWithOne, Grows, Last, Keeps],
     ids=lambda k: k.__name__,
 )
 def test_possibly_incorrect_merge_is_rejected(kind) -> None:

@@ -15,12 +15,26 @@ from flowyarn.expressions.columns import Evaluation, evaluate, outer_names
 from flowyarn.expressions.from_function import expression_of
 from flowyarn.expressions.values import NotVectorizable, RowFallbackRequired
 
-TEXTS = ["", "a", "b", "GET", "ab", "ß", "É", "\x1c", "İ", "\U0001f600", " ", "\t", "\x85"]
-TEXTS += ["\u3000a", ",", "a,b", ",a,,b,", "a, b", " a  b ", "\n5", "5\n", "GET /a HTTP", "a.b"]
-TEXTS += ["Get", "ǅ", "a\x00b", "a" * 50, "0", "-0", "007", "-12", "+5", " 5", "5 ", "1_0", "0x1F"]
-TEXTS += ["１２", "9" * 18, "9" * 19, "-" + "9" * 18, "1.5", "-1.50", "1.", ".5", "1e5", "1E-7"]
-TEXTS += ["1e400", "5e-324", "1e-99", "0.1", "123456789.123456789123456789", "nan", "inf", "-inf"]
-TEXTS += ["nan(1)", "1,5", "2,3.5,x"]
+STRINGS = ["", "a", "b", "GET", "ab", "ß", "É", "\x1c", "İ", "\U0001f600", " ", "\t", "\x85"]
+STRINGS += ["\u3000a", ",", "a,b", ",a,,b,", "a, b", " a  b ", "\n5", "5\n", "GET /a HTTP", "a.b"]
+STRINGS += [
+    "Get",
+    "ǅ",
+    "a\x00b",
+    "a" * 50,
+    "0",
+    "-0",
+    "007",
+    "-12",
+    "+5",
+    " 5",
+    "5 ",
+    "1_0",
+    "0x1F",
+]
+STRINGS += ["１２", "9" * 18, "9" * 19, "-" + "9" * 18, "1.5", "-1.50", "1.", ".5", "1e5", "1E-7"]
+STRINGS += ["1e400", "5e-324", "1e-99", "0.1", "123456789.123456789123456789", "nan", "inf", "-inf"]
+STRINGS += ["nan(1)", "1,5", "2,3.5,x"]
 
 TEXT_FORMS = """
 int(a) | float(a) | str(a) | len(a) | str(len(a)) | f'{a}' | f'{a}-{len(a)}!' | f'{a!r}' | f'x'
@@ -41,7 +55,7 @@ def test_vectorized_string_operations_match_python(tmp_path: Path) -> None:
         if form == "f'{a!r}'":
             continue
         expression = expression_of(function)
-        for text in TEXTS:
+        for text in STRINGS:
             arguments = [pa.array([text]), pa.array([text])]
             try:
                 [found] = rows_of(evaluate(expression, function, arguments, 1), 1)
@@ -50,7 +64,7 @@ def test_vectorized_string_operations_match_python(tmp_path: Path) -> None:
             given[form] += 1
             assert bits(found) == bits(function(text, text)), f"{form} of {text!r}"
         if given[form]:
-            whole = [text for text in TEXTS if text.isascii() and text.count(",") == 1]
+            whole = [text for text in STRINGS if text.isascii() and text.count(",") == 1]
             column = pa.array(whole)
             with suppress(RowFallbackRequired):
                 found = rows_of(

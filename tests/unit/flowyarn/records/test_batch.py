@@ -52,7 +52,7 @@ def test_timestamps_watermarks_and_keys_can_be_replaced():
     assert batch.timestamps.tolist() == [10, 20, 30] and batch.watermarks == ()
 
 
-def beside(batch):
+def rows_and_metadata(batch):
     stamps, numbers = batch.timestamps, batch.key_numbers
     return (
         batch.rows(),
@@ -69,14 +69,14 @@ def test_metadata_follows_records_in_slice_join_take_and_filter(make):
     batch = make().with_watermarks(((0, 5), (2, 25), (3, 35)))
     batch = batch.with_keys(["a", "b", "c"], numbers)
     slices = [batch.slice(offset, 2) for offset in (0, 2)]
-    assert beside(slices[0]) == (ROWS[:2], [10, 20], ["a", "b"], ((0, 5),), [7, 8])
-    assert beside(slices[1]) == (ROWS[2:], [30], ["c"], ((0, 25), (1, 35)), [9])
-    assert beside(join(slices)) == beside(batch)
+    assert rows_and_metadata(slices[0]) == (ROWS[:2], [10, 20], ["a", "b"], ((0, 5),), [7, 8])
+    assert rows_and_metadata(slices[1]) == (ROWS[2:], [30], ["c"], ((0, 25), (1, 35)), [9])
+    assert rows_and_metadata(join(slices)) == rows_and_metadata(batch)
     chosen = (ROWS[::2], [10, 30], ["a", "c"], ((0, 5), (1, 25), (2, 35)), [7, 9])
     for indices in ([0, 2], range(0, 3, 2), np.array([0, 2])):
-        assert beside(batch.take(indices)) == chosen
+        assert rows_and_metadata(batch.take(indices)) == chosen
     for mask in ([1, None, "yes"], np.array([True, False, True])):
-        assert beside(batch.filter(mask)) == chosen
+        assert rows_and_metadata(batch.filter(mask)) == chosen
     pieces = [
         piece if isinstance(piece, int) else piece.rows() for piece in batch.split_at_watermarks()
     ]
@@ -85,6 +85,6 @@ def test_metadata_follows_records_in_slice_join_take_and_filter(make):
 
 def test_with_records_carries_over_metadata():
     batch = rows_batch().with_watermarks(((1, 15), (3, 35)))
-    assert beside(batch.with_records([1, 2, 3]))[1:] == beside(batch)[1:]
+    assert rows_and_metadata(batch.with_records([1, 2, 3]))[1:] == rows_and_metadata(batch)[1:]
     more = batch.with_records(list("xyz"), counts=np.array([2, 0, 1]))
-    assert beside(more) == (list("xyz"), [10, 10, 30], None, ((2, 15), (3, 35)), None)
+    assert rows_and_metadata(more) == (list("xyz"), [10, 10, 30], None, ((2, 15), (3, 35)), None)

@@ -9,8 +9,8 @@ from flowyarn.system.error_text import describe, program_line, program_traceback
 
 
 def test_describe_formats_message_detail_and_hint():
-    error = FlowyarnError("it failed", detail="one\ntwo", hint="mend it")
-    assert describe(error) == "error: it failed\none\ntwo\nHint: mend it"
+    error = FlowyarnError("it failed", detail="one\ntwo", hint="fix it")
+    assert describe(error) == "error: it failed\none\ntwo\nHint: fix it"
 
 
 def test_job_failure_shows_user_traceback_once():

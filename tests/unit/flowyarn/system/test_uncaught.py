@@ -22,8 +22,8 @@ def uncaught(source):
 
 
 def test_flowyarn_error_is_shown_without_traceback(capsys):
-    uncaught("raise FlowyarnError('it failed', detail='so', hint='mend it')")
-    assert capsys.readouterr().err == "error: it failed\nso\nin job.py, line 1\nHint: mend it\n"
+    uncaught("raise FlowyarnError('it failed', detail='so', hint='fix it')")
+    assert capsys.readouterr().err == "error: it failed\nso\nin job.py, line 1\nHint: fix it\n"
 
 
 def test_get_execution_environment_installs_excepthook(monkeypatch):

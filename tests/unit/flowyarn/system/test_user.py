@@ -6,7 +6,7 @@ from flowyarn.system.user import user_name
 
 
 @pytest.fixture(autouse=True)
-def nobody_says(monkeypatch):
+def unset_user_variables(monkeypatch):
     for name in ("LOGNAME", "USER", "LNAME", "USERNAME"):
         monkeypatch.delenv(name, raising=False)
 

@@ -35,10 +35,10 @@ def test_operators_do_not_rebalance_rows(query: str) -> None:
     pairs = Types.TUPLE([Types.LONG(), Types.STRING()])
     tables.create_temporary_view("t", env.from_collection([(1, "a")], pairs))
     changes = tables.to_retract_stream(tables.sql_query(query), pairs)
-    assert list(dealt_out(changes)) == []
+    assert list(rebalanced_edges(changes)) == []
 
 
-def dealt_out(stream: DataStream) -> Iterator[str]:
+def rebalanced_edges(stream: DataStream) -> Iterator[str]:
     """Yield the non-keyed edges between operators that differ in parallelism."""
     for step in walk([stream._transformation]):
         if not isinstance(step, OperatorTransformation) or step.parallelism == 1:

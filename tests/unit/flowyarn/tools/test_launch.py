@@ -11,15 +11,17 @@ from flowyarn.tools import launch
 
 
 @pytest.fixture
-def told(monkeypatch, tmp_path):
+def run_cli(monkeypatch, tmp_path):
     """Return a function that runs a command line and returns the child's launch arguments."""
     monkeypatch.chdir(tmp_path)
     for name in ("job.py", "a.py", "b.zip", "c", "d.py", "x.zip", "y.zip"):
         (tmp_path / name).touch()
     calls = []
 
-    def run_program(program, arguments, *, context_json, **said):
-        calls.append((program, list(arguments), ContextEnvironment.from_json(context_json), said))
+    def run_program(program, arguments, *, context_json, **options):
+        calls.append(
+            (program, list(arguments), ContextEnvironment.from_json(context_json), options)
+        )
         return 7
 
     monkeypatch.setattr(launch, "run_program", run_program)
@@ -35,73 +37,73 @@ def told(monkeypatch, tmp_path):
     return run_command
 
 
-def test_job_runs_embedded_without_cluster(told):
-    program, arguments, context, said = told("run job.py")
+def test_job_runs_embedded_without_cluster(run_cli):
+    program, arguments, context, options = run_cli("run job.py")
     assert program.target.endswith("job.py") and arguments == []
     assert context.target == "local" and context.attached and context.configuration_complete
     assert context.configuration["parallelism.default"] == "1"
-    assert said["plan_only"] is None and said["interpreter"] is None
+    assert options["plan_only"] is None and options["interpreter"] is None
 
 
-def test_arguments_after_program_are_passed_to_program(told):
-    _, arguments, context, _ = told("run -p 3 job.py -p 4 --input x -m y -unknown")
+def test_arguments_after_program_are_passed_to_program(run_cli):
+    _, arguments, context, _ = run_cli("run -p 3 job.py -p 4 --input x -m y -unknown")
     assert arguments == ["-p", "4", "--input", "x", "-m", "y", "-unknown"]
     assert context.parallelism == 3
 
 
-def test_py_and_pym_options_pass_remaining_arguments_to_program(told):
-    program, arguments, _, _ = told("run -py job.py a --b")
+def test_py_and_pym_options_pass_remaining_arguments_to_program(run_cli):
+    program, arguments, _, _ = run_cli("run -py job.py a --b")
     assert program.target.endswith("job.py") and arguments == ["a", "--b"]
-    program, arguments, _, _ = told("run -pym app.job x")
+    program, arguments, _, _ = run_cli("run -pym app.job x")
     assert (program.kind, program.target, arguments) == ("module", "app.job", ["x"])
 
 
-def test_program_arguments_can_be_passed_with_flink_options(told):
-    assert told("run -a x -a --y job.py z")[1] == ["x", "--y", "z"]
-    assert told("run -py job.py --arguments x y")[1] == ["x", "y"]
+def test_program_arguments_can_be_passed_with_flink_options(run_cli):
+    assert run_cli("run -a x -a --y job.py z")[1] == ["x", "--y", "z"]
+    assert run_cli("run -py job.py --arguments x y")[1] == ["x", "y"]
 
 
-def test_jar_options_are_ignored_with_warning(told, capsys):
-    assert told("run -j a.jar -C file:///b.jar -C c --python job.py x")[1] == ["x"]
-    told("info --jarfile a.jar job.py")
-    said = capsys.readouterr().err.splitlines()
-    assert [one.partition(" has no effect")[0] for one in said] == [
+def test_jar_options_are_ignored_with_warning(run_cli, capsys):
+    assert run_cli("run -j a.jar -C file:///b.jar -C c --python job.py x")[1] == ["x"]
+    run_cli("info --jarfile a.jar job.py")
+    warnings = capsys.readouterr().err.splitlines()
+    assert [one.partition(" has no effect")[0] for one in warnings] == [
         "warning: -j a.jar",
         "warning: -C file:///b.jar c",
         "warning: -j a.jar",
     ]
 
 
-def test_jobmanager_address_selects_remote_target(told):
-    _, _, context, _ = told("run -m master:9999 -d -sae job.py")
+def test_jobmanager_address_selects_remote_target(run_cli):
+    _, _, context, _ = run_cli("run -m master:9999 -d -sae job.py")
     assert (context.target, context.attached) == ("remote", False)
     configuration = context.configuration
     assert (configuration["rest.address"], configuration["rest.port"]) == ("master", "9999")
     assert configuration["execution.shutdown-on-attached-exit"] == "true"
     assert configuration["execution.attached"] == "false"
-    assert told("run -m master:9999 -Dexecution.attached=false job.py")[2].attached is False
-    assert told("run -m master:9999 job.py")[2].attached
-    _, _, context, _ = told("run -m https://gate/proxy job.py")
+    assert run_cli("run -m master:9999 -Dexecution.attached=false job.py")[2].attached is False
+    assert run_cli("run -m master:9999 job.py")[2].attached
+    _, _, context, _ = run_cli("run -m https://gate/proxy job.py")
     assert context.configuration["rest.address"] == "https://gate:443/proxy"
 
 
-def test_running_local_cluster_is_default_target(told, job_manager):
+def test_running_local_cluster_is_default_target(run_cli, job_manager):
     here = {"rest": "http://127.0.0.1:8081", "rpc": "127.0.0.1:6123", "pid": job_manager}
     (installation_directory() / "flowyarn-1-standalone.json").write_text(json.dumps(here))
-    _, _, context, _ = told("run job.py")
+    _, _, context, _ = run_cli("run job.py")
     assert (context.target, context.configuration["rest.port"]) == ("remote", "8081")
-    assert told("run -t local job.py")[2].target == "local"
-    assert told("run -Dexecution.target=local job.py")[2].target == "local"
+    assert run_cli("run -t local job.py")[2].target == "local"
+    assert run_cli("run -Dexecution.target=local job.py")[2].target == "local"
 
 
-def test_target_is_read_from_configuration_file(told, nothing_else):
+def test_target_is_read_from_configuration_file(run_cli, nothing_else):
     nothing_else.write_text("execution.target: remote\n")
-    assert told("run job.py")[2].target == "remote"
-    assert told("run -e local job.py")[2].target == "local"
+    assert run_cli("run job.py")[2].target == "remote"
+    assert run_cli("run -e local job.py")[2].target == "local"
 
 
-def test_python_dependency_options_are_passed_to_context(told):
-    _, _, context, said = told(
+def test_python_dependency_options_are_passed_to_context(run_cli):
+    _, _, context, options = run_cli(
         "run -m host -pyfs a.py,b.zip -pyfs c -pyarch x.zip#data,y.zip -pyreq r.txt#packages "
         "-pypath /a:/b -pyexec /opt/python -pyclientexec /usr/python -D python.files=d.py job.py"
     )
@@ -110,34 +112,34 @@ def test_python_dependency_options_are_passed_to_context(told):
     assert context.python_requirements == ("r.txt", "packages")
     assert context.python_executable == "/opt/python"
     assert context.configuration["python.pythonpath"] == "/a:/b"
-    assert said["interpreter"] == "/usr/python"
-    assert said["python_files"] == ["a.py", "b.zip", "c", "d.py", "/r.txt/packages"]
+    assert options["interpreter"] == "/usr/python"
+    assert options["python_files"] == ["a.py", "b.zip", "c", "d.py", "/r.txt/packages"]
 
 
-def test_embedded_job_requirements_are_added_to_program_path(told):
-    _, _, context, said = told("run -pyreq r.txt job.py")
+def test_embedded_job_requirements_are_added_to_program_path(run_cli):
+    _, _, context, options = run_cli("run -pyreq r.txt job.py")
     assert context.python_requirements is None
-    assert said["python_files"] == ["/r.txt/None"]
+    assert options["python_files"] == ["/r.txt/None"]
 
 
-def test_program_directory_is_shipped_with_job(told, tmp_path):
+def test_program_directory_is_shipped_with_job(run_cli, tmp_path):
     (tmp_path / "app").mkdir()
     (tmp_path / "app" / "__main__.py").touch()
-    _, _, context, said = told("run -pyfs a.py app")
+    _, _, context, options = run_cli("run -pyfs a.py app")
     assert context.python_files == ("a.py", str(tmp_path / "app"))
-    assert said["python_files"] == ["a.py"]
+    assert options["python_files"] == ["a.py"]
 
 
-def test_info_requests_plan_only(told):
-    assert told("info -p 2 job.py --x")[3]["plan_only"] == "text"
-    assert told("info --json job.py")[3]["plan_only"] == "json"
+def test_info_requests_plan_only(run_cli):
+    assert run_cli("info -p 2 job.py --x")[3]["plan_only"] == "text"
+    assert run_cli("info --json job.py")[3]["plan_only"] == "json"
 
 
-def test_dynamic_properties_accept_attached_and_separate_values(told):
-    _, _, context, said = told("run -Dparallelism.default=2 -D pipeline.name=x=y -v job.py")
+def test_dynamic_properties_accept_attached_and_separate_values(run_cli):
+    _, _, context, options = run_cli("run -Dparallelism.default=2 -D pipeline.name=x=y -v job.py")
     assert context.configuration["parallelism.default"] == "2"
     assert context.configuration["pipeline.name"] == "x=y"
-    assert said["verbose"] is True
+    assert options["verbose"] is True
 
 
 @pytest.mark.parametrize(
@@ -156,6 +158,6 @@ def test_dynamic_properties_accept_attached_and_separate_values(told):
         ("run --configDir /no/dir job.py", 1, "/no/dir does not exist"),
     ],
 )
-def test_invalid_command_line_reports_error_and_exit_code(told, capsys, line, code, message):
+def test_invalid_command_line_reports_error_and_exit_code(run_cli, capsys, line, code, message):
     assert flow(line.split()) == code
     assert message in capsys.readouterr().err.splitlines()[0]

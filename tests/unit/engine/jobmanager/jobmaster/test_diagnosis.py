@@ -115,12 +115,12 @@ def test_stalled_event_time_is_not_reported_without_windows_or_timers() -> None:
 @pytest.mark.parametrize(
     ("north", "south"),
     [
-        pytest.param(source(900, 0), source(500, 0.9), id="not yet for a minute"),
-        pytest.param(source(900, 7), source(500, 8), id="at night all are silent"),
-        pytest.param(source(900, 0), source(500, 6, idle=True), id="it says that it is idle"),
-        pytest.param(source(900, 0), source(MAX_WATERMARK, 6), id="it has ended"),
-        pytest.param(source(900, 0), source(950, 6), id="it is ahead"),
-        pytest.param(source(900, 0), source(500, 6, pressed=0.9), id="it waits for room"),
+        pytest.param(source(900, 0), source(500, 0.9), id="stalled for under a minute"),
+        pytest.param(source(900, 7), source(500, 8), id="all sources stalled"),
+        pytest.param(source(900, 0), source(500, 6, idle=True), id="source is marked idle"),
+        pytest.param(source(900, 0), source(MAX_WATERMARK, 6), id="source has finished"),
+        pytest.param(source(900, 0), source(950, 6), id="source is ahead"),
+        pytest.param(source(900, 0), source(500, 6, pressed=0.9), id="source is backpressured"),
     ],
 )
 def test_stalled_event_time_is_not_reported_for_healthy_sources(
@@ -171,10 +171,12 @@ def test_skew_finding_names_the_busiest_subtask_and_its_share() -> None:
 @pytest.mark.parametrize(
     "job",
     [
-        pytest.param(line(replace(WAITS, pressed_since_ms=ago(4)), SLOW), id="for 4 min only"),
-        pytest.param(line(replace(WAITS, catches_up=True), SLOW), id="a backlog gets less"),
-        pytest.param(line(SubtaskStats(busy=0.9), SLOW), id="busy, and nobody waits"),
-        pytest.param(line(WAITS, SubtaskStats(busy=0.4)), id="nobody is busy"),
+        pytest.param(
+            line(replace(WAITS, pressed_since_ms=ago(4)), SLOW), id="backpressured for only 4 min"
+        ),
+        pytest.param(line(replace(WAITS, catches_up=True), SLOW), id="backlog is shrinking"),
+        pytest.param(line(SubtaskStats(busy=0.9), SLOW), id="busy without backpressure"),
+        pytest.param(line(WAITS, SubtaskStats(busy=0.4)), id="no operator is busy"),
     ],
 )
 def test_busy_job_is_not_reported_as_a_bottleneck(job: JobStats) -> None:

@@ -353,7 +353,7 @@ class JobDriver:
                 if inner.HasField("operator_event"):
                     return f"slot {slot}: event"
                 if inner.HasField("go_on"):
-                    return f"slot {slot}: go on"
+                    return f"slot {slot}: resume"
                 return f"slot {slot}: {self.show_checkpoint(inner)}"
         return "?"
 
@@ -394,7 +394,7 @@ class JobDriver:
             case MarkCommitted():
                 return f"{action.checkpoint_id} is committed"
             case Sweep():
-                return f"sweep behind {action.checkpoint_id}"
+                return f"sweep before {action.checkpoint_id}"
         left = ", keep what is not shown" * action.unfinished
         return "close" + ", keep checkpoints" * action.keep + left
 

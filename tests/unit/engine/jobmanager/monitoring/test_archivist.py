@@ -87,7 +87,7 @@ def with_overview(**changes: Any) -> str:
         with_overview(**{"end-time": None}),
         with_overview(**{"start-time": "yesterday"}),
         with_overview(name="\ud800"),
-        with_overview(jid=A, name="takes the place of another job"),
+        with_overview(jid=A, name="reuses the ID of another job"),
         with_overview(extra=float("nan")),
         with_overview(extra=json.loads("[" * 500 + "]" * 500)),
         "[" * 100_000,

@@ -483,10 +483,10 @@ class TalkingReader(SourceReader):
         self.heard = event
 
     def add_splits(self, splits):
-        raise AssertionError("there are none")
+        raise AssertionError("unexpected call to add_splits")
 
     def notify_no_more_splits(self):
-        raise AssertionError("nobody says so")
+        raise AssertionError("unexpected call to notify_no_more_splits")
 
     def snapshot_state(self, checkpoint_id):
         return []

@@ -146,7 +146,7 @@ def test_in_progress_file_is_committed_at_checkpointed_length(tmp_path, writer_c
     other.touch()
 
     sink.clean_up("job-sink", state, lambda _: False)
-    old.write_batch(batch("late, by a writer that nobody could reach"), 0)
+    old.write_batch(batch("late record from an unreachable writer"), 0)
     (one,) = visible(tmp_path)
     assert one.read_text() == "kept\n"
     sink.clean_up("job-sink", state, lambda _: False)

@@ -32,7 +32,7 @@ def test_missing_fields_are_null_and_extra_fields_are_ignored() -> None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "texts", "values"),
+    ("kind", "strings", "values"),
     [
         ("tinyint", ["127", "128", "-128", "+5", "x", ""], [127, None, -128, 5, None, None]),
         ("bigint", ["9223372036854775807", "9223372036854775808", "1.5"], [2**63 - 1, None, None]),
@@ -56,8 +56,8 @@ def test_missing_fields_are_null_and_extra_fields_are_ignored() -> None:
         ("struct<x:int,y:array<int>>", ["1\x022\x033"], [{"x": 1, "y": [2, 3]}]),
     ],
 )
-def test_values_are_parsed_like_hive(kind: str, texts: list[str], values: list[Any]) -> None:
-    assert read("".join([f"{text}\n" for text in texts]), kind) == [values]
+def test_values_are_parsed_like_hive(kind: str, strings: list[str], values: list[Any]) -> None:
+    assert read("".join([f"{text}\n" for text in strings]), kind) == [values]
 
 
 def test_escaped_characters_are_unescaped() -> None:

@@ -41,7 +41,7 @@ public final class Bench {
         System.exit(0);
     }
 
-    private static void report(String what, String workload, int parallelism, String file)
+    private static void report(String label, String workload, int parallelism, String file)
             throws Exception {
         var system = (com.sun.management.OperatingSystemMXBean)
                 ManagementFactory.getOperatingSystemMXBean();
@@ -50,7 +50,7 @@ public final class Bench {
         run(workload, parallelism, file);
         System.out.printf(
                 "{\"what\": \"%s\", \"wall\": %.4f, \"cpu\": %.4f}%n",
-                what, (System.nanoTime() - wall) / 1e9, (system.getProcessCpuTime() - cpu) / 1e9);
+                label, (System.nanoTime() - wall) / 1e9, (system.getProcessCpuTime() - cpu) / 1e9);
     }
 
     private static void run(String workload, int parallelism, String file) throws Exception {
@@ -85,7 +85,7 @@ public final class Bench {
                 .sinkTo(new DiscardingSink<>());
     }
 
-    private static DataStream<Tuple3<String, Long, Double>> stamped(DataStream<String> lines) {
+    private static DataStream<Tuple3<String, Long, Double>> timestampedReadings(DataStream<String> lines) {
         return lines.map(line -> {
                     int first = line.indexOf(',');
                     int second = line.indexOf(',', first + 1);
@@ -98,7 +98,7 @@ public final class Bench {
                 .assignTimestampsAndWatermarks(
                         WatermarkStrategy.<Tuple3<String, Long, Double>>forBoundedOutOfOrderness(
                                         Duration.ofSeconds(2))
-                                .withTimestampAssigner((reading, before) -> reading.f1));
+                                .withTimestampAssigner((reading, recordTimestamp) -> reading.f1));
     }
 
     /** Computes the maximum and mean by accumulating the maximum, sum and count. */
@@ -113,17 +113,17 @@ public final class Bench {
 
         @Override
         public Tuple4<String, Double, Double, Long> add(
-                Tuple3<String, Long, Double> reading, Tuple4<String, Double, Double, Long> to) {
-            to.f0 = reading.f0;
-            to.f1 = Math.max(to.f1, reading.f2);
-            to.f2 += reading.f2;
-            to.f3 += 1;
-            return to;
+                Tuple3<String, Long, Double> reading, Tuple4<String, Double, Double, Long> acc) {
+            acc.f0 = reading.f0;
+            acc.f1 = Math.max(acc.f1, reading.f2);
+            acc.f2 += reading.f2;
+            acc.f3 += 1;
+            return acc;
         }
 
         @Override
-        public Tuple3<String, Double, Double> getResult(Tuple4<String, Double, Double, Long> of) {
-            return Tuple3.of(of.f0, of.f1, of.f2 / of.f3);
+        public Tuple3<String, Double, Double> getResult(Tuple4<String, Double, Double, Long> acc) {
+            return Tuple3.of(acc.f0, acc.f1, acc.f2 / acc.f3);
         }
 
         @Override
@@ -135,7 +135,7 @@ public final class Bench {
 
     /** W2: maximum and mean over 10 s windows, with an AggregateFunction. */
     private static void windows(DataStream<String> lines) {
-        stamped(lines)
+        timestampedReadings(lines)
                 .keyBy(reading -> reading.f0)
                 .window(TumblingEventTimeWindows.of(Time.seconds(10)))
                 .aggregate(new MaxAndMean())
@@ -144,7 +144,7 @@ public final class Bench {
 
     /** W2 with reduce instead of aggregate. */
     private static void reducedWindows(DataStream<String> lines) {
-        stamped(lines)
+        timestampedReadings(lines)
                 .map(reading -> Tuple4.of(reading.f0, reading.f2, reading.f2, 1L))
                 .returns(new TypeHint<Tuple4<String, Double, Double, Long>>() {})
                 .keyBy(reading -> reading.f0)

@@ -51,7 +51,7 @@ public final class Checkpoints {
         }
         DataStream<Long> records = Boolean.parseBoolean(args[4].toLowerCase())
                 ? env.fromSequence(0, 1L << 60).map(number -> keyOf(number, keys))
-                : env.addSource(new Trickle(keys));
+                : env.addSource(new SlowSource(keys));
         records.keyBy(key -> key).process(new Count(directory)).sinkTo(new DiscardingSink<>());
         env.execute("checkpoints");
     }
@@ -67,17 +67,17 @@ public final class Checkpoints {
     }
 
     /** Emits each key once, then 100 records per second. */
-    public static final class Trickle implements SourceFunction<Long> {
+    public static final class SlowSource implements SourceFunction<Long> {
         private final long keys;
-        private volatile boolean runs = true;
+        private volatile boolean running = true;
 
-        Trickle(long keys) {
+        SlowSource(long keys) {
             this.keys = keys;
         }
 
         @Override
         public void run(SourceContext<Long> context) throws Exception {
-            for (long number = 0; runs; number++) {
+            for (long number = 0; running; number++) {
                 synchronized (context.getCheckpointLock()) {
                     context.collect(number < keys ? number * STEP % keys : 0);
                 }
@@ -89,7 +89,7 @@ public final class Checkpoints {
 
         @Override
         public void cancel() {
-            runs = false;
+            running = false;
         }
     }
 
@@ -98,8 +98,8 @@ public final class Checkpoints {
         private final String directory;
         private transient ValueState<Long> state;
         private transient PrintWriter log;
-        private transient long seen;
-        private transient double looked;
+        private transient long recordCount;
+        private transient double lastSampleSeconds;
 
         Count(String directory) {
             this.directory = directory;
@@ -110,34 +110,34 @@ public final class Checkpoints {
             state = getRuntimeContext().getState(new ValueStateDescriptor<>("count", Long.class));
             int attempt = getRuntimeContext().getTaskInfo().getAttemptNumber();
             log = new PrintWriter(new FileWriter(directory + "/log/" + attempt), true);
-            looked = Double.POSITIVE_INFINITY;
+            lastSampleSeconds = Double.POSITIVE_INFINITY;
         }
 
         @Override
         public void processElement(Long key, Context context, Collector<Long> out) throws Exception {
-            if (seen % 128 == 0) {
-                look();
+            if (recordCount % 128 == 0) {
+                sample();
             }
-            seen++;
+            recordCount++;
             Long count = state.value();
             state.update(count == null ? 1 : count + 1);
         }
 
-        private void look() throws Exception {
+        private void sample() throws Exception {
             double now = System.nanoTime() / 1e9;
-            if (now - looked > 0.002) {
-                log.println("gap " + now + " " + (now - looked));
+            if (now - lastSampleSeconds > 0.002) {
+                log.println("gap " + now + " " + (now - lastSampleSeconds));
             }
-            if (seen % 16384 == 0) {
+            if (recordCount % 16384 == 0) {
                 double cpu = ManagementFactory.getThreadMXBean().getCurrentThreadCpuTime() / 1e9;
-                log.println("seen " + now + " " + seen + " " + cpu);
+                log.println("seen " + now + " " + recordCount + " " + cpu);
                 if (Files.deleteIfExists(Path.of(directory, "fail"))) {
                     Files.writeString(Path.of(directory, "failing"), "" + System.nanoTime() / 1e9);
                     Files.move(Path.of(directory, "failing"), Path.of(directory, "failed"));
-                    throw new IllegalStateException("as it was told to");
+                    throw new IllegalStateException("injected failure");
                 }
             }
-            looked = now;
+            lastSampleSeconds = now;
         }
     }
 }

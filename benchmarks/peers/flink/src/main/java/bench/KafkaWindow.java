@@ -65,7 +65,7 @@ public final class KafkaWindow {
                         .build())
                 .build();
         var strategy = WatermarkStrategy.<Reading>forBoundedOutOfOrderness(Duration.ofSeconds(2))
-                .withTimestampAssigner((reading, before) -> reading.ts);
+                .withTimestampAssigner((reading, recordTimestamp) -> reading.ts);
         env.fromSource(reader, strategy, "Kafka")
                 .keyBy(reading -> reading.id)
                 .window(TumblingEventTimeWindows.of(Duration.ofSeconds(10)))

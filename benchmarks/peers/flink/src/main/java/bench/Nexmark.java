@@ -59,30 +59,30 @@ public final class Nexmark {
         System.exit(0);
     }
 
-    private static void report(String what, String query, int parallelism, String file) throws Exception {
+    private static void report(String label, String query, int parallelism, String file) throws Exception {
         var system = (com.sun.management.OperatingSystemMXBean) ManagementFactory.getOperatingSystemMXBean();
         long cpu = system.getProcessCpuTime();
         long wall = System.nanoTime();
         run(query, parallelism, file, false);
         System.out.printf(
                 "{\"what\": \"%s\", \"wall\": %.4f, \"cpu\": %.4f}%n",
-                what, (System.nanoTime() - wall) / 1e9, (system.getProcessCpuTime() - cpu) / 1e9);
+                label, (System.nanoTime() - wall) / 1e9, (system.getProcessCpuTime() - cpu) / 1e9);
     }
 
-    private static void run(String query, int parallelism, String file, boolean show) throws Exception {
+    private static void run(String query, int parallelism, String file, boolean print) throws Exception {
         var env = StreamExecutionEnvironment.createLocalEnvironment(parallelism, new Configuration());
         env.getConfig().enableObjectReuse();
         DataStream<String> lines = env.fromSource(
                 FileSource.forRecordStreamFormat(new TextLineInputFormat(), new Path(file)).build(),
                 WatermarkStrategy.noWatermarks(), "events");
         DataStream<?> results = query(query, lines);
-        if (show) {
+        if (print) {
             results.print();
         } else if (query.equals("q10")) {
             var directory = Files.createTempDirectory("nexmark");
             @SuppressWarnings("unchecked")
-            var texts = (DataStream<String>) results;
-            texts.sinkTo(FileSink.forRowFormat(new Path(directory.toUri()), new SimpleStringEncoder<String>()).build());
+            var rows = (DataStream<String>) results;
+            rows.sinkTo(FileSink.forRowFormat(new Path(directory.toUri()), new SimpleStringEncoder<String>()).build());
         } else {
             results.sinkTo(new DiscardingSink<>());
         }
@@ -101,30 +101,30 @@ public final class Nexmark {
                     .connect(auctions(lines).filter(a -> a.f2 == 10))
                     .keyBy(p -> p.f0, a -> a.f1)
                     .process(new LocalItems());
-            case "q4" -> winning(lines).map(w -> Tuple3.of(w.f2, w.f4, 1L))
+            case "q4" -> winningBids(lines).map(w -> Tuple3.of(w.f2, w.f4, 1L))
                     .returns(new TypeHint<Tuple3<Long, Long, Long>>() {})
                     .keyBy(p -> p.f0)
                     .reduce((a, b) -> Tuple3.of(a.f0, a.f1 + b.f1, a.f2 + b.f2));
-            case "q5" -> timed(bids(lines), 3)
+            case "q5" -> withTimestamps(bids(lines), 3)
                     .keyBy(b -> b.f0)
                     .window(SlidingEventTimeWindows.of(Time.seconds(10), Time.seconds(2)))
                     .aggregate(new Count<>(), new WithKey())
                     .windowAll(TumblingEventTimeWindows.of(Time.seconds(2)))
                     .reduce((a, b) -> a.f1 > b.f1 || (a.f1.equals(b.f1) && a.f0 < b.f0) ? a : b);
-            case "q6" -> winning(lines).keyBy(w -> w.f1).process(new LastTen());
-            case "q7" -> timed(bids(lines), 3)
+            case "q6" -> winningBids(lines).keyBy(w -> w.f1).process(new LastTen());
+            case "q7" -> withTimestamps(bids(lines), 3)
                     .windowAll(TumblingEventTimeWindows.of(Time.seconds(10)))
                     .reduce((a, b) -> a.f2 >= b.f2 ? a : b);
-            case "q8" -> timed(persons(lines), 4)
-                    .join(timed(auctions(lines), 4))
+            case "q8" -> withTimestamps(persons(lines), 4)
+                    .join(withTimestamps(auctions(lines), 4))
                     .where(p -> p.f0)
                     .equalTo(a -> a.f1)
                     .window(TumblingEventTimeWindows.of(Time.seconds(10)))
                     .apply((p, a) -> Tuple3.of(p.f0, p.f1, a.f0),
                             TypeInformation.of(new TypeHint<Tuple3<Long, String, Long>>() {}));
-            case "q9" -> winning(lines);
+            case "q9" -> winningBids(lines);
             case "q10" -> bids(lines).map(b -> b.f0 + "," + b.f1 + "," + b.f2 + "," + b.f3);
-            case "q11" -> timed(bids(lines), 3)
+            case "q11" -> withTimestamps(bids(lines), 3)
                     .keyBy(b -> b.f1)
                     .window(EventTimeSessionWindows.withGap(Time.seconds(10)))
                     .aggregate(new Count<>(), new WithKey());
@@ -132,11 +132,11 @@ public final class Nexmark {
         };
     }
 
-    private static <T extends org.apache.flink.api.java.tuple.Tuple> DataStream<T> timed(
+    private static <T extends org.apache.flink.api.java.tuple.Tuple> DataStream<T> withTimestamps(
             DataStream<T> stream, int field) {
         return stream.assignTimestampsAndWatermarks(
                 WatermarkStrategy.<T>forMonotonousTimestamps()
-                        .withTimestampAssigner((record, before) -> record.getField(field)));
+                        .withTimestampAssigner((record, recordTimestamp) -> record.getField(field)));
     }
 
     private static DataStream<Tuple4<Long, Long, Long, Long>> bids(DataStream<String> lines) {
@@ -193,8 +193,8 @@ public final class Nexmark {
                 Tuple5<Long, String, String, String, Long> value, Context context,
                 Collector<Tuple4<String, String, String, Long>> out) throws Exception {
             person.update(value);
-            for (Long number : waiting.get()) {
-                out.collect(Tuple4.of(value.f1, value.f2, value.f3, number));
+            for (Long auctionId : waiting.get()) {
+                out.collect(Tuple4.of(value.f1, value.f2, value.f3, auctionId));
             }
             waiting.clear();
         }
@@ -216,7 +216,7 @@ public final class Nexmark {
      * Returns the winning bids. Auctions and bids are first parsed into one tuple type: (auction,
      * seller or bidder, category, expiry or price, ms). A bid has the category -1.
      */
-    private static DataStream<Tuple5<Long, Long, Long, Long, Long>> winning(DataStream<String> lines) {
+    private static DataStream<Tuple5<Long, Long, Long, Long, Long>> winningBids(DataStream<String> lines) {
         DataStream<Tuple5<Long, Long, Long, Long, Long>> offers = lines
                 .filter(line -> !line.startsWith("P"))
                 .map(line -> {
@@ -229,7 +229,7 @@ public final class Nexmark {
                             Long.parseLong(parts[4]));
                 })
                 .returns(new TypeHint<Tuple5<Long, Long, Long, Long, Long>>() {});
-        return timed(offers, 4).keyBy(one -> one.f0).process(new WinningBids());
+        return withTimestamps(offers, 4).keyBy(offer -> offer.f0).process(new WinningBids());
     }
 
     /** Emits the highest bid when an auction ends: (auction, seller, category, bidder, price). */
@@ -255,10 +255,10 @@ public final class Nexmark {
                 context.timerService().registerEventTimeTimer(value.f3);
                 return;
             }
-            var on = auction.value();
-            if (on != null && value.f4 <= on.f3) {
-                var before = best.value();
-                if (before == null || value.f3 > before.f3) {
+            var item = auction.value();
+            if (item != null && value.f4 <= item.f3) {
+                var highestBid = best.value();
+                if (highestBid == null || value.f3 > highestBid.f3) {
                     best.update(value);
                 }
             }
@@ -268,10 +268,10 @@ public final class Nexmark {
         public void onTimer(
                 long timestamp, OnTimerContext context, Collector<Tuple5<Long, Long, Long, Long, Long>> out)
                 throws Exception {
-            var won = best.value();
-            if (won != null) {
-                var on = auction.value();
-                out.collect(Tuple5.of(on.f0, on.f1, on.f2, won.f1, won.f3));
+            var winningBid = best.value();
+            if (winningBid != null) {
+                var item = auction.value();
+                out.collect(Tuple5.of(item.f0, item.f1, item.f2, winningBid.f1, winningBid.f3));
             }
             auction.clear();
             best.clear();
@@ -325,17 +325,17 @@ public final class Nexmark {
         public void processElement(
                 Tuple5<Long, Long, Long, Long, Long> value, Context context, Collector<Tuple2<Long, Double>> out)
                 throws Exception {
-            List<Long> last = prices.value() == null ? new ArrayList<>() : prices.value();
-            last.add(value.f4);
-            if (last.size() > 10) {
-                last.remove(0);
+            List<Long> recent = prices.value() == null ? new ArrayList<>() : prices.value();
+            recent.add(value.f4);
+            if (recent.size() > 10) {
+                recent.remove(0);
             }
-            prices.update(last);
+            prices.update(recent);
             double sum = 0;
-            for (long price : last) {
+            for (long price : recent) {
                 sum += price;
             }
-            out.collect(Tuple2.of(value.f1, sum / last.size()));
+            out.collect(Tuple2.of(value.f1, sum / recent.size()));
         }
     }
 }

@@ -27,20 +27,20 @@ public final class Sql {
         System.exit(0);
     }
 
-    private static void report(String what, String[] statements, String parallelism, String file)
+    private static void report(String label, String[] statements, String parallelism, String file)
             throws Exception {
         var system = (com.sun.management.OperatingSystemMXBean)
                 ManagementFactory.getOperatingSystemMXBean();
         long cpu = system.getProcessCpuTime();
         long wall = System.nanoTime();
-        var tables = TableEnvironment.create(EnvironmentSettings.inStreamingMode());
-        tables.getConfig().set("parallelism.default", parallelism);
-        tables.getConfig().set("pipeline.object-reuse", "true");
+        var tableEnv = TableEnvironment.create(EnvironmentSettings.inStreamingMode());
+        tableEnv.getConfig().set("parallelism.default", parallelism);
+        tableEnv.getConfig().set("pipeline.object-reuse", "true");
         for (String statement : statements) {
             if (statement.isBlank()) {
                 continue;
             }
-            var result = tables.executeSql(statement.replace("{file}", file));
+            var result = tableEnv.executeSql(statement.replace("{file}", file));
             if (statement.strip().startsWith("SELECT")) {
                 try (var rows = result.collect()) {
                     rows.next();
@@ -51,6 +51,6 @@ public final class Sql {
         }
         System.out.printf(
                 "{\"what\": \"%s\", \"wall\": %.4f, \"cpu\": %.4f}%n",
-                what, (System.nanoTime() - wall) / 1e9, (system.getProcessCpuTime() - cpu) / 1e9);
+                label, (System.nanoTime() - wall) / 1e9, (system.getProcessCpuTime() - cpu) / 1e9);
     }
 }

@@ -1,0 +1,59 @@
+"""Check terminology, names and public docstrings: `python -m tests.style`."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from tests.style.public_api import docstring_problems, public_definitions
+from tests.style.terminology import nonstandard_terms, vague_names
+
+ROOT: Final = Path(__file__).parents[2]
+_PRODUCT: Final = ("flowyarn", "engine")
+_SUPPORT: Final = (
+    "benchmarks",
+    "conf",
+    "examples",
+    "plugins",
+    "scripts",
+    "tests",
+    "docs/decisions",
+)
+_SUFFIXES: Final = {"", *".css .html .java .js .proto .py .pyx .sh .toml .yaml .yml".split()}  # noqa: SIM905
+#: The rules quote the phrases that they forbid, and so do their tests.
+_SKIPPED_DIRECTORIES: Final = {"style", "__pycache__", "build", "savepoints", "sql_savepoints"}
+
+
+def _files(top: str) -> Iterator[Path]:
+    for directory, children, names in os.walk(ROOT / top):
+        children[:] = sorted(
+            child
+            for child in children
+            if child not in _SKIPPED_DIRECTORIES and "." not in child.removesuffix(".d")
+        )
+        for path in (Path(directory, name) for name in sorted(names)):
+            if (path.suffix in _SUFFIXES or top.startswith("docs")) and "_pb2" not in path.name:
+                yield path
+
+
+def _findings() -> Iterator[str]:
+    for top in (*_PRODUCT, *_SUPPORT):
+        for path in _files(top):
+            source, is_python = path.read_text(errors="replace"), path.suffix == ".py"
+            findings = list(nonstandard_terms(source, is_python))
+            if is_python and top in _PRODUCT:
+                findings += vague_names(source)
+            for line, message in sorted(findings):
+                yield f"{path.relative_to(ROOT)}:{line}: {message}"
+    for definition in public_definitions():
+        for message in docstring_problems(definition):
+            yield f"{definition.__module__}.{definition.__qualname__}: {message}"
+
+
+if __name__ == "__main__":
+    report = list(_findings())
+    print(*report, f"style: {len(report)} findings", sep="\n")
+    sys.exit(1 if report else 0)

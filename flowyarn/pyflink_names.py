@@ -68,10 +68,10 @@ class PyFlinkNames(MetaPathFinder, Loader):
 
 def stand_in_for_pyflink(*, announces: bool = False) -> None:
     """Redirect subsequent `pyflink` imports in this process to flowyarn."""
-    if not stands_in_for_pyflink():
+    if not emulates_pyflink():
         sys.meta_path.insert(0, PyFlinkNames(announces))
 
 
-def stands_in_for_pyflink() -> bool:
+def emulates_pyflink() -> bool:
     """Return whether `pyflink` imports in this process are redirected to flowyarn."""
     return any(isinstance(finder, PyFlinkNames) for finder in sys.meta_path)

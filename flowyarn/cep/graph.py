@@ -32,7 +32,7 @@ class ConditionContext(Protocol):
 Test = Callable[[ConditionContext], bool]
 
 
-def always(look: ConditionContext) -> bool:
+def always(context: ConditionContext) -> bool:
     """Accept every event."""
     return True
 

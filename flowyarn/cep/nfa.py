@@ -79,7 +79,7 @@ class Result(NamedTuple):
 class _EventContext(IterativeCondition.Context):
     """The condition context of one event. Caches non-iterative condition results across runs."""
 
-    __slots__ = ("_answers", "_processing_time", "event_id", "run", "time", "value")
+    __slots__ = ("_results", "_processing_time", "event_id", "run", "time", "value")
 
     def __init__(
         self, event_id: int, value: Any, time: int, processing_time: Callable[[], int]
@@ -89,13 +89,13 @@ class _EventContext(IterativeCondition.Context):
         self.time = time
         self._processing_time = processing_time
         self.run = Run()
-        self._answers: dict[int, bool] = {}
+        self._results: dict[int, bool] = {}
 
     def meets(self, condition: Condition) -> bool:
-        answer = self._answers.get(id(condition))
-        if answer is None:
-            answer = self._answers[id(condition)] = bool(condition(self.value, None))
-        return answer
+        result = self._results.get(id(condition))
+        if result is None:
+            result = self._results[id(condition)] = bool(condition(self.value, None))
+        return result
 
     def get_events_for_pattern(self, name: str) -> list[Any]:
         return [event.value for event in self.run.events if event.stage == name]
@@ -211,21 +211,21 @@ class NFA:
             return run.last_time + gap_ms
         return int(run.start_time + self._within_ms)
 
-    def _step(self, look: _EventContext, completed: list[Run]) -> list[Run]:
+    def _step(self, context: _EventContext, completed: list[Run]) -> list[Run]:
         """Apply the event to a run and return its successors. Add full matches to `completed`."""
-        run = look.run
+        run = context.run
         node = self._nodes[run.node]
-        edges, stopped = _open_edges(node, look)
+        edges, stopped = _open_edges(node, context)
         is_start = not run.events
         runs: list[Run] = []
         for edge in edges:
             if edge.action is Action.TAKE:
-                event = MatchedEvent(edge.source.name, look.event_id, look.value)
-                extended = run._replace(events=(*run.events, event), last_time=look.time)
+                event = MatchedEvent(edge.source.name, context.event_id, context.value)
+                extended = run._replace(events=(*run.events, event), last_time=context.time)
                 if is_start:
-                    extended = extended._replace(start=look.event_id, start_time=look.time)
+                    extended = extended._replace(start=context.event_id, start_time=context.time)
                 self._arrive(extended, edge.target, runs, completed)
-                end = _find_end_node(edge.target, look)
+                end = _find_end_node(edge.target, context)
                 if end is not None:
                     self._arrive(extended, end, runs, completed)
             elif edge.target is node:
@@ -262,9 +262,9 @@ class NFA:
             run = _pop(waiting)
             matches.append(_match(run))
             if skips:
-                first_kept = self._skip_target_id(run)
-                _keep(runs, first_kept)
-                _keep(waiting, first_kept)
+                first_retained = self._skip_target_id(run)
+                _keep(runs, first_retained)
+                _keep(waiting, first_retained)
         return matches
 
     def _skip_target_id(self, run: Run) -> float:
@@ -296,14 +296,14 @@ def _match(run: Run) -> Match:
     return match
 
 
-def _open_edges(node: Node, look: _EventContext) -> tuple[list[Edge], bool]:
+def _open_edges(node: Node, context: _EventContext) -> tuple[list[Edge], bool]:
     """Return the applicable take and ignore edges, and whether a stop node was reached."""
     edges: list[Edge] = []
     stopped = False
     nodes = [node]
     while nodes:
         for edge in nodes.pop().edges:
-            if edge.test(look):
+            if edge.test(context):
                 if edge.action is not Action.PROCEED:
                     edges.append(edge)
                 elif edge.target.kind is NodeKind.STOP:
@@ -313,7 +313,7 @@ def _open_edges(node: Node, look: _EventContext) -> tuple[list[Edge], bool]:
     return edges, stopped
 
 
-def _find_end_node(node: Node, look: _EventContext) -> Node | None:
+def _find_end_node(node: Node, context: _EventContext) -> Node | None:
     """Return the end node if proceed edges lead to it from `node`, or None.
 
     The edge conditions are evaluated against the event that was just accepted.
@@ -321,7 +321,7 @@ def _find_end_node(node: Node, look: _EventContext) -> Node | None:
     nodes = [node]
     while nodes:
         for edge in nodes.pop().edges:
-            if edge.action is Action.PROCEED and edge.test(look):
+            if edge.action is Action.PROCEED and edge.test(context):
                 if edge.target.kind is NodeKind.END:
                     return edge.target
                 nodes.append(edge.target)

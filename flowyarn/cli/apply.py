@@ -161,7 +161,7 @@ def _build(
 ) -> tuple[DesiredJob, Submission]:
     import msgspec
 
-    from flowyarn.tools.apply.discovery import mark
+    from flowyarn.tools.apply.discovery import tag_job
     from flowyarn.tools.apply.plan import DesiredJob
     from flowyarn.tools.apply.versions import version_of
     from flowyarn.tools.launch import build_submission
@@ -173,7 +173,7 @@ def _build(
     cluster = replace(cluster, properties=options)
     submission = build_submission(_program_of(spec), cluster, yarn, path, allowed)
     version = version_of(spec, Path(os.curdir), submission.graph)
-    mark(submission.graph, manifest.name, spec, version)
+    tag_job(submission.graph, manifest.name, spec, version)
     submission.graph.allow_non_restored_state = spec.allow_non_restored_state
     return DesiredJob(spec, version), submission
 

@@ -69,7 +69,7 @@ def _deploy(values: Mapping[str, str], properties: Mapping[str, str], detached: 
     )
     from flowyarn.deployment.yarn.properties_file import (
         LastSession,
-        forget,
+        discard,
         properties_file,
         write_properties,
     )
@@ -87,14 +87,14 @@ def _deploy(values: Mapping[str, str], properties: Mapping[str, str], detached: 
     try:
         return run_attached(cluster, partial(_show, cluster, address))
     finally:
-        forget(path, cluster.application_id)
+        discard(path, cluster.application_id)
 
 
 def _attach(values: Mapping[str, str], application_id: str, detached: bool) -> int:
     from flowyarn.common.configuration import Configuration
     from flowyarn.deployment.status_line import StatusLine
     from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
-    from flowyarn.deployment.yarn.properties_file import forget, properties_file
+    from flowyarn.deployment.yarn.properties_file import discard, properties_file
     from flowyarn.deployment.yarn.session import run_attached
     from flowyarn.deployment.yarn.start_up import StartUp
     from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
@@ -114,7 +114,7 @@ def _attach(values: Mapping[str, str], application_id: str, detached: bool) -> i
     try:
         return run_attached(cluster, partial(_show, cluster, address))
     finally:
-        forget(properties_file(values), cluster.application_id)
+        discard(properties_file(values), cluster.application_id)
 
 
 def _show(cluster: YarnCluster, address: JobManagerAddress) -> None:

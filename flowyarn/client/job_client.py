@@ -116,14 +116,14 @@ class RestJobClient(JobClient):
         return str(done["location"])
 
     def get_accumulators(self) -> CompletableFuture[dict[str, Any]]:
-        def ask() -> dict[str, Any]:
+        def request() -> dict[str, Any]:
             response = self._rest.get(f"{self._path}/accumulators")
             return {
                 accumulator["name"]: accumulator["value"]
                 for accumulator in response["user-task-accumulators"]
             }
 
-        return run_async(ask)
+        return run_async(request)
 
     def get_job_execution_result(self) -> CompletableFuture[JobExecutionResult]:
         return run_async(self._wait_for_result)
@@ -134,15 +134,15 @@ class RestJobClient(JobClient):
         position, path = 0, f"{self._path}/coordinators/{operator_id}"
         waits = _poll_intervals()
         while True:
-            answer = self._with_retry(partial(self._fetch, path, position))
-            headers = {name.lower(): value for name, value in answer.headers.items()}
-            for chunk in _chunks(answer.body):
+            response = self._with_retry(partial(self._fetch, path, position))
+            headers = {name.lower(): value for name, value in response.headers.items()}
+            for chunk in _chunks(response.body):
                 yield from loads(chunk)
             position = int(headers["x-flow-position"])
             if headers.get("x-flow-finished", "").lower() == "true":
                 self._wait_for_result()  # raises an error if the job has failed
                 return
-            if answer.body:
+            if response.body:
                 waits = _poll_intervals()
             else:
                 self._sleep(next(waits))
@@ -173,10 +173,10 @@ class RestJobClient(JobClient):
 
     def _wait_for_result(self) -> JobExecutionResult:
         for wait in _poll_intervals():
-            answer = self._with_retry(lambda: self._rest.get(f"{self._path}/execution-result"))
-            if answer["status"]["id"] == "COMPLETED":
-                return self._result(answer["job-execution-result"])
-            if answer.get("outlives-jobmanager"):
+            response = self._with_retry(lambda: self._rest.get(f"{self._path}/execution-result"))
+            if response["status"]["id"] == "COMPLETED":
+                return self._result(response["job-execution-result"])
+            if response.get("outlives-jobmanager"):
                 self._limit_s = TAKEOVER_LIMIT_S
             self._sleep(wait)
         raise AssertionError("unreachable: the poll intervals are infinite")

@@ -223,8 +223,8 @@ class RestClient:
         parts = {"jobgraph": job_graph}
         parts.update((f"blob-{digest}", data) for digest, data in blobs.items())
         body, content_type = encode_files(parts)
-        answer = self._send("POST", "/jobs", body, {"Content-Type": content_type}).json()
-        return str(answer["jobUrl"])
+        response = self._send("POST", "/jobs", body, {"Content-Type": content_type}).json()
+        return str(response["jobUrl"])
 
     # ----------------------------------------------------------------------------------- transport
 

@@ -87,12 +87,12 @@ class DeserializationSchema(ABC):
     Attributes:
         prefers_columns: Whether `deserialize_columns` is faster than `deserialize_all` even if the
             columns are then converted to rows.
-        gives_lists: Whether a message can contain any number of records. If true, `deserialize`
+        returns_lists: Whether a message can contain any number of records. If true, `deserialize`
             returns a list of records.
     """
 
     prefers_columns = True
-    gives_lists = False
+    returns_lists = False
 
     def open(self) -> None:  # noqa: B027
         """Initialize the schema. Called once per subtask, before the first message."""

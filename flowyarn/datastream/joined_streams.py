@@ -119,9 +119,9 @@ class JoinedStreams:
         )
         first = self._first.key_by(self._keys["where"])
         second = self._second.key_by(self._keys["equal_to"])
-        return first._two_input_operator(second, type(self)._step_name, spec, output)
+        return first._two_input_operator(second, type(self)._operator_name, spec, output)
 
-    _step_name: ClassVar[str] = "Window Join"
+    _operator_name: ClassVar[str] = "Window Join"
 
 
 class CoGroupedStreams(JoinedStreams):
@@ -129,4 +129,4 @@ class CoGroupedStreams(JoinedStreams):
 
     _co_group = True
     _function_kinds = (CoGroupFunction,)
-    _step_name = "Window CoGroup"
+    _operator_name = "Window CoGroup"

@@ -137,9 +137,9 @@ class DataStream(StreamSettings, Generic[T]):
             >>> list(doubled.execute_and_collect())
             [2, 4, 6]
         """
-        step = self._settable("force non-parallel")
-        step.parallelism = step.max_parallelism = 1
-        step.fixed_parallelism = True
+        transformation = self._settable("force non-parallel")
+        transformation.parallelism = transformation.max_parallelism = 1
+        transformation.fixed_parallelism = True
         return self
 
     def set_buffer_timeout(self, timeout_millis: int) -> DataStream:
@@ -399,8 +399,10 @@ class DataStream(StreamSettings, Generic[T]):
             raise ArgumentTypeError(f"split requires a callable, got {selector!r}")
         from flowyarn.datastream.split_stream import SplitStream
 
-        step = self._operator("Split", specs.SplitSpec(selector=selector), self._same_type())
-        return SplitStream(self._env, step._transformation)
+        transformation = self._operator(
+            "Split", specs.SplitSpec(selector=selector), self._same_type()
+        )
+        return SplitStream(self._env, transformation._transformation)
 
     def assign_timestamps_and_watermarks(
         self, watermark_strategy: WatermarkStrategy
@@ -1132,7 +1134,7 @@ class DataStream(StreamSettings, Generic[T]):
     ) -> DataStream:
         """Add an operator that reads this stream, and return its output stream."""
         check_functions(spec)
-        step = OperatorTransformation(
+        transformation = OperatorTransformation(
             name=name,
             inputs=(self._transformation,),
             spec=spec,
@@ -1140,15 +1142,15 @@ class DataStream(StreamSettings, Generic[T]):
             declared=output.declared,
             **options,
         )
-        self._env._add(step)
-        return DataStream(self._env, step)
+        self._env._add(transformation)
+        return DataStream(self._env, transformation)
 
     def _two_input_operator(
         self, second: DataStream, name: str, spec: specs.OperatorSpec, output: OutputType
     ) -> DataStream:
         """Add a two-input operator that reads this stream and `second`, keyed or not."""
         check_functions(spec)
-        step = OperatorTransformation(
+        transformation = OperatorTransformation(
             name=name,
             inputs=(self._transformation, second._transformation),
             spec=spec,
@@ -1157,12 +1159,12 @@ class DataStream(StreamSettings, Generic[T]):
             keys=(self._key, second._key),
             key_types=(self._key_type, second._key_type),
         )
-        self._env._add(step)
-        return DataStream(self._env, step)
+        self._env._add(transformation)
+        return DataStream(self._env, transformation)
 
     def _sink(self, name: str, spec: specs.OperatorSpec) -> DataStreamSink:
-        step = self._operator(name, spec, is_sink=True)._transformation
-        return DataStreamSink(self._env, step)
+        transformation = self._operator(name, spec, is_sink=True)._transformation
+        return DataStreamSink(self._env, transformation)
 
     def _partition(
         self, kind: PartitionerKind, key: KeySpec | None = None, custom: Any = None

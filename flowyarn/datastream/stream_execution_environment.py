@@ -63,7 +63,7 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
         #: Command-line options. Warnings about them have already been logged.
         self._client_options: dict[str, str] = {}
         self._warnings: set[str] = set()
-        self._steps: list[Transformation] = []
+        self._transformations: list[Transformation] = []
         self._python_files = list(self._context.python_files)
         self._python_archives = list(self._context.python_archives)
         self._python_requirements = self._context.python_requirements
@@ -216,7 +216,7 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
 
     def close(self) -> None:
         """Discard all recorded transformations."""
-        self._steps.clear()
+        self._transformations.clear()
 
     # ----------------------------------------------------------------------------------- internals
 
@@ -247,7 +247,7 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
                 )
             # As in Flink, clear the transformations even if the submission fails, so that the next
             # `execute()` starts with an empty job.
-            self._steps.clear()
+            self._transformations.clear()
             client = self._executor().submit(pipeline, attached=attached)
         except FlowyarnError as error:
             context.refused = error
@@ -261,8 +261,8 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
         return find_executor(self._configuration.get_string("execution.target", None) or "local")
 
     def _pipeline(self, job_name: str | None) -> Pipeline:
-        steps = list(self._steps)
-        sinks = leaves(steps)
+        transformations = list(self._transformations)
+        sinks = leaves(transformations)
         if not sinks:
             raise ProgramError(
                 "no operators defined in streaming topology. Cannot execute.",
@@ -287,14 +287,14 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
             cached_files=dict(self._cached_files),
         )
 
-    def _add(self, step: OperatorTransformation) -> None:
+    def _add(self, transformation: OperatorTransformation) -> None:
         """Add an operator to the next job. Sources are included through the operators that read
         them.
         """
-        self._steps.append(step)
+        self._transformations.append(transformation)
 
     def _recorded_transformations(self) -> list[Transformation]:
-        return walk(list(self._steps))
+        return walk(list(self._transformations))
 
 
 _INCREMENTAL = "execution.checkpointing.incremental"
@@ -403,10 +403,10 @@ def _accepts_value(option: ConfigOption[Any], value: str) -> bool:
     return not choices or value.lower() in choices
 
 
-def leaves(steps: list[Transformation]) -> list[Transformation]:
-    """Return the transformations in `steps` that have no consumer, in creation order."""
-    consumed_ids = {upstream.id for step in walk(list(steps)) for upstream in step.inputs}
-    return [step for step in steps if step.id not in consumed_ids]
+def leaves(transformations: list[Transformation]) -> list[Transformation]:
+    """Return the transformations in `transformations` that have no consumer, in creation order."""
+    consumed_ids = {upstream.id for step in walk(list(transformations)) for upstream in step.inputs}
+    return [step for step in transformations if step.id not in consumed_ids]
 
 
 def _environment(

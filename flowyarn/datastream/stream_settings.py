@@ -68,9 +68,9 @@ class StreamSettings:
         operator.
         """
         if not isinstance(self._transformation, OperatorTransformation):
-            step_name = self._transformation.name.lower()
+            operator_name = self._transformation.name.lower()
             raise ProgramError(
-                f"setting {setting} on a {step_name} is not supported",
+                f"setting {setting} on a {operator_name} is not supported",
                 detail="a partitioning, a union or a side output is not an operator",
                 hint="call it on the operator before or after it",
             )
@@ -134,13 +134,13 @@ class StreamSettings:
                 non-parallel operator.
             ProgramError: If this stream is a partitioning, a union or a side output.
         """
-        step = self._settable("parallelism")
-        if step.fixed_parallelism and check_parallelism(parallelism) != 1:
+        transformation = self._settable("parallelism")
+        if transformation.fixed_parallelism and check_parallelism(parallelism) != 1:
             raise ArgumentValueError(
                 "the parallelism of a non-parallel operator must be 1",
-                detail=f"the requested parallelism of {step.name} is {parallelism}",
+                detail=f"the requested parallelism of {transformation.name} is {parallelism}",
             )
-        step.parallelism = check_parallelism(parallelism)
+        transformation.parallelism = check_parallelism(parallelism)
         return self
 
     def set_max_parallelism(self, max_parallelism: int) -> Self:
@@ -155,14 +155,15 @@ class StreamSettings:
                 non-parallel operator.
             ProgramError: If this stream is a partitioning, a union or a side output.
         """
-        step = self._settable("max parallelism")
+        transformation = self._settable("max parallelism")
         check_max_parallelism(max_parallelism)
-        if step.fixed_parallelism and max_parallelism != 1:
+        if transformation.fixed_parallelism and max_parallelism != 1:
             raise ArgumentValueError(
                 "the maximum parallelism of a non-parallel operator must be 1",
-                detail=f"the requested maximum parallelism of {step.name} is {max_parallelism}",
+                detail=f"the requested maximum parallelism of {transformation.name} is "
+                f"{max_parallelism}",
             )
-        step.max_parallelism = max_parallelism
+        transformation.max_parallelism = max_parallelism
         return self
 
     def set_description(self, description: str) -> Self:
@@ -198,9 +199,9 @@ class StreamSettings:
         Raises:
             ProgramError: If this stream is a partitioning, a union or a side output.
         """
-        step = self._settable("slot sharing group")
+        transformation = self._settable("slot sharing group")
         if isinstance(slot_sharing_group, SlotSharingGroup):
             self._env.register_slot_sharing_group(slot_sharing_group)
             slot_sharing_group = slot_sharing_group.get_name()
-        step.slot_sharing_group = slot_sharing_group
+        transformation.slot_sharing_group = slot_sharing_group
         return self

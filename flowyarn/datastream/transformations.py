@@ -190,20 +190,20 @@ def walk(sinks: list[Transformation]) -> list[Transformation]:
     return ordered
 
 
-def forward_parallelism(step: Transformation) -> int | None:
+def forward_parallelism(transformation: Transformation) -> int | None:
     """Return the downstream parallelism that keeps records in their current subtask.
 
     None means the job's default. None is also returned if the records are repartitioned anyway, or
     if the inputs of a union differ in parallelism, so that no value suits them all.
     """
-    if isinstance(step, PartitionTransformation):
+    if isinstance(transformation, PartitionTransformation):
         return None
-    if isinstance(step, UnionTransformation):
-        parallelisms = {forward_parallelism(part) for part in step.inputs}
+    if isinstance(transformation, UnionTransformation):
+        parallelisms = {forward_parallelism(part) for part in transformation.inputs}
         return parallelisms.pop() if len(parallelisms) == 1 else None
-    if isinstance(step, SideOutputTransformation):
-        return forward_parallelism(step.inputs[0])
-    return step.parallelism
+    if isinstance(transformation, SideOutputTransformation):
+        return forward_parallelism(transformation.inputs[0])
+    return transformation.parallelism
 
 
 def is_bounded(sinks: list[Transformation], *, check_source_functions: bool = False) -> bool:

@@ -27,7 +27,7 @@ class StatusLine:
         self._drawn = self._stream.isatty()
         self._last = ""
 
-    def say(self, text: str) -> None:
+    def print_line(self, text: str) -> None:
         """Display a status message."""
         text = printable(text)
         same = (

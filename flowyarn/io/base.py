@@ -310,7 +310,7 @@ class SplitEnumerator(ABC, Generic[S]):
             checkpoint_id: The ID of the completed checkpoint.
         """
 
-    def end(self, finished: bool, checkpoint_kept: bool) -> None:
+    def end(self, finished: bool, checkpoint_retained: bool) -> None:
         """Handle the end of the job, after all readers have stopped permanently.
 
         This method may take a few seconds, for example to delete the job's resources in an external
@@ -319,8 +319,8 @@ class SplitEnumerator(ABC, Generic[S]):
         Args:
             finished: True if all splits were read or the job was stopped with a savepoint. False if
                 the job was canceled or failed.
-            checkpoint_kept: Whether the last completed checkpoint, if any, is retained after the
-                job ends.
+            checkpoint_retained: Whether the last completed checkpoint, if any, is retained after
+                the job ends.
         """
 
     def close(self) -> None:
@@ -338,9 +338,9 @@ class SourceReaderContext(Protocol):
         subtask_index: The index of this reader, from 0 to `parallelism - 1`.
         configuration: The job's options as a flat mapping.
         output_type: The declared type of the source's records, or None.
-        columns_wanted: Whether a vectorized operator is chained to the source. If so, a source that
-            supports both rows and columns should emit columns.
-        rows_wanted: Whether a row-based operator is chained to the source. If so, batches should
+        prefers_columns: Whether a vectorized operator is chained to the source. If so, a source
+            that supports both rows and columns should emit columns.
+        prefers_rows: Whether a row-based operator is chained to the source. If so, batches should
             not exceed the requested size.
         fields_read: The names or positions of the `Row` fields that the job may read, or None for
             all fields. The other fields must be present but may have any value.
@@ -354,8 +354,8 @@ class SourceReaderContext(Protocol):
     clock: Clock
     metric_group: MetricGroup
     output_type: TypeInformation | None
-    columns_wanted: bool
-    rows_wanted: bool
+    prefers_columns: bool
+    prefers_rows: bool
     fields_read: frozenset[int | str] | None
 
     def send_split_request(self) -> None:

@@ -33,7 +33,7 @@ def split_bytes(total: int, readers: int) -> int:
     return min(max(target_bytes, SPLIT_BYTES_MIN), SPLIT_BYTES_MAX)
 
 
-def cut(info: FileInfo, part_bytes: int) -> list[FileSplit]:
+def split_file(info: FileInfo, part_bytes: int) -> list[FileSplit]:
     """Divide a file into equal splits of about `part_bytes` bytes (at most 1.5 times that)."""
     parts = max((info.size + part_bytes // 2) // part_bytes, 1)
     bounds = [info.size * i // parts for i in range(parts + 1)]
@@ -72,7 +72,7 @@ class FileFinder:
         splits: list[FileSplit] = []
         for info in files:
             if readers > 1 and self._can_split(info, part_bytes):
-                splits += cut(info, part_bytes)
+                splits += split_file(info, part_bytes)
             else:
                 # Splitting does not help a single reader, and a whole file preserves the record
                 # order.

@@ -100,7 +100,7 @@ class _NumberSplitReader(SplitReader[NumberSequenceSplit]):
     def __init__(self, split: NumberSequenceSplit, context: SourceReaderContext) -> None:
         self._next = split.start if split.position is None else split.position
         self._end = split.end + 1
-        self._columns = context.columns_wanted
+        self._columns = context.prefers_columns
         self._type = context.output_type
 
     def fetch(self) -> Block:

@@ -306,7 +306,7 @@ class SourceReaderBase(SourceReader[P]):
                 open_split.skip -= dropped
                 open_split.emitted = dropped
             if open_split.emitted < length:
-                if batch.has_columns and not self.context.rows_wanted:
+                if batch.has_columns and not self.context.prefers_rows:
                     max_rows = min(max_rows * COLUMN_ROWS_FACTOR, COLUMN_ROWS_MAX)
                 if block.whole:
                     max_rows = length

@@ -124,7 +124,7 @@ class _LineReader(FileSplitReader):
     def _batch(self, data: bytes) -> RecordBatch | None:
         if not data:
             return None
-        if self.context.columns_wanted:
+        if self.context.prefers_columns:
             return RecordBatch.from_columns(line_columns(data, self._charset), self._type)
         return RecordBatch.from_rows(
             lines_of(data, self._charset), type_info=self._type, private=True

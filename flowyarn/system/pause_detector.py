@@ -25,19 +25,19 @@ class PauseDetector:
 
     Args:
         limit_s: The pause duration in seconds after which the process may have been declared dead.
-        ask: Requests confirmation that the process is still needed. The response must call `resume`
-            if it is, and `end` otherwise.
+        request: Requests confirmation that the process is still needed. The response must call
+            `resume` if it is, and `end` otherwise.
         now_s: A clock in seconds that keeps running while the machine is suspended.
     """
 
     def __init__(
         self,
         limit_s: float,
-        ask: Callable[[], None],
+        request: Callable[[], None],
         now_s: Callable[[], float] = lambda: time.clock_gettime(time.CLOCK_BOOTTIME),
     ) -> None:
         self._limit_s = limit_s
-        self._ask = ask
+        self._request = request
         self._now_s = now_s
         self._seen_s = now_s()
         #: Reentrant, since a signal handler may need the lock on the thread that holds it.
@@ -55,16 +55,16 @@ class PauseDetector:
             self._seen_s = now_s
 
     def _wait(self) -> None:
-        while (asked_s := self._now_s()) - self._seen_s > self._limit_s:
+        while (requested_s := self._now_s()) - self._seen_s > self._limit_s:
             self._answered.clear()
-            self._ask()
+            self._request()
             if not self._is_over:
                 self._answered.wait()
             if self._is_over:  # skip closing functions, which might write
                 os._exit(1)
             # If the process was paused again while waiting, the response is stale.
-            if self._now_s() - asked_s <= self._limit_s:
-                self._seen_s = asked_s
+            if self._now_s() - requested_s <= self._limit_s:
+                self._seen_s = requested_s
 
     def resume(self) -> None:
         """Confirm that the process is still needed. Thread-safe."""
@@ -82,17 +82,17 @@ class PauseDetector:
 _detector: PauseDetector | None = None
 
 
-def watch(limit_s: float, ask: Callable[[], None], *, is_writer: bool = True) -> PauseDetector:
+def watch(limit_s: float, request: Callable[[], None], *, is_writer: bool = True) -> PauseDetector:
     """Enable the checks in `before_writing`, and return the detector to notify of responses.
 
     Args:
         limit_s: See `PauseDetector`.
-        ask: See `PauseDetector`.
+        request: See `PauseDetector`.
         is_writer: Whether the calling thread, which is the main thread, writes. If true, the check
             also runs on SIGCONT, even in the middle of a batch.
     """
     global _detector
-    _detector = PauseDetector(limit_s, ask)
+    _detector = PauseDetector(limit_s, request)
 
     def continued(number: int, frame: FrameType | None) -> None:
         before_writing()

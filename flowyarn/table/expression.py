@@ -297,7 +297,7 @@ class Expression:
         functions: The user-defined functions that the expression calls.
 
     Attributes:
-        given_name: The value of `name`.
+        explicit_name: The value of `name`.
         more_names: The names of a table function's columns after the first.
     """
 
@@ -307,7 +307,7 @@ class Expression:
 
     def __init__(self, node: Node, name: str | None = None, functions: Sequence[Any] = ()) -> None:
         self.node = node
-        self.given_name = name
+        self.explicit_name = name
         self.functions = list(functions)
 
     def made(self, node: Node, *others: Any) -> Expression:
@@ -322,7 +322,7 @@ class Expression:
     @property
     def item(self) -> SelectItem:
         """Return the expression as an item of a SELECT list. For internal use."""
-        return SelectItem(self.node, self.given_name)
+        return SelectItem(self.node, self.explicit_name)
 
     __add__, __radd__ = _binary(PLUS), _binary(PLUS, True)
     __sub__, __rsub__ = _binary("-"), _binary("-", True)
@@ -1653,7 +1653,7 @@ class _Chain(Expression):
     """
 
     def __init__(self, operator: str, sides: Sequence[Any]) -> None:
-        self.given_name = None
+        self.explicit_name = None
         self.functions = _functions_of(sides)
         self._operator = operator
         self._operands: list[Node] = []

@@ -72,7 +72,7 @@ def _with_aggregate(
 
     A ROW result is flattened into columns. A table aggregate's array result is unnested into rows.
     """
-    names = [] if call.given_name is None else [call.given_name, *call.more_names]
+    names = [] if call.explicit_name is None else [call.explicit_name, *call.more_names]
     result = select(*keys, call.alias("$made"))
     data_type, column = result._relation.fields[-1].data_type, col("$made")
     others = [col(name) for name in result._relation.names[:-1]]
@@ -105,7 +105,9 @@ class AggregatedTable:
         return self._table.select(
             *[
                 Expression(
-                    rewritten(expression.node, change), expression.given_name, expression.functions
+                    rewritten(expression.node, change),
+                    expression.explicit_name,
+                    expression.functions,
                 )
                 for expression in expressions
             ]
@@ -168,7 +170,7 @@ class WindowGroupedTable:
             return window.call if node == name else None
 
         return Expression(
-            rewritten(expression.node, change), expression.given_name, expression.functions
+            rewritten(expression.node, change), expression.explicit_name, expression.functions
         )
 
     def aggregate(self, func: Any) -> AggregatedTable:

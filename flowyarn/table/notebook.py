@@ -21,7 +21,7 @@ ROWS_MAX: Final = 20
 #: Maximum number of rows to retain. For a long-running stream, the oldest rows are evicted.
 RETAINED_ROWS_MAX: Final = 10_000
 #: Preview limits: seconds to read a stream, and number of changes to read from any table.
-LOOK_S: Final = 5.0
+PREVIEW_S: Final = 5.0
 CHANGES_MAX: Final = 10_000
 #: Interval between redraws of a cell, in seconds.
 REDRAW_INTERVAL_S: Final = 0.5
@@ -129,7 +129,7 @@ class _Reader:
             self.error = error
 
 
-def look(result: TableResult) -> str:
+def preview(result: TableResult) -> str:
     """Return an HTML preview of a result, truncated if a time or size limit is reached.
 
     Raises:
@@ -139,7 +139,7 @@ def look(result: TableResult) -> str:
     reader = _Reader(contents, result.collect(), CHANGES_MAX)
     try:
         # A batch result is not valid until the job finishes, so wait without a timeout.
-        is_over = _look_at_stream(reader, result) if result.with_kinds else reader.ended(None)
+        is_over = _preview_stream(reader, result) if result.with_kinds else reader.ended(None)
     except KeyboardInterrupt:
         _end(result)
         raise
@@ -156,8 +156,8 @@ def look(result: TableResult) -> str:
         return contents.html(f" {more}")
 
 
-def _look_at_stream(reader: _Reader, result: TableResult) -> bool:
-    """Wait up to `LOOK_S` for the last row and return whether reading has finished.
+def _preview_stream(reader: _Reader, result: TableResult) -> bool:
+    """Wait up to `PREVIEW_S` for the last row and return whether reading has finished.
 
     The timeout starts once the job is running, because a cluster may have to start containers
     first.
@@ -168,7 +168,7 @@ def _look_at_stream(reader: _Reader, result: TableResult) -> bool:
         if until_s is None:
             vertices = client.progress().vertices if client is not None else ()
             if all(vertex.status in ("RUNNING", "FINISHED") for vertex in vertices):
-                until_s = time.monotonic() + LOOK_S
+                until_s = time.monotonic() + PREVIEW_S
         elif time.monotonic() > until_s:
             return False
     return True

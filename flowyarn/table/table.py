@@ -146,7 +146,7 @@ class Table(Queried):
         items = []
         for number, expression in enumerate(expressions, start_index):
             rewritten(expression.node, note)
-            name = expression.given_name
+            name = expression.explicit_name
             if name is None and expression.node in aggregates:
                 name = f"EXPR${aggregates.index(expression.node)}"
             elif name is None and not isinstance(expression.node, Name | Star):
@@ -258,7 +258,7 @@ class Table(Queried):
             [('tea', 6)]
         """
         expressions = as_expressions(fields)
-        new_columns = {str(column.given_name): column for column in expressions}
+        new_columns = {str(column.explicit_name): column for column in expressions}
         items = [
             new_columns.pop(column.alias).item if column.alias in new_columns else column
             for column in self._all()
@@ -282,7 +282,7 @@ class Table(Queried):
             >>> result.get_schema().get_field_names()
             ['item', 'cost']
         """
-        names = {column.node.parts[-1]: column.given_name for column in as_expressions(fields)}  # type: ignore[attr-defined]
+        names = {column.node.parts[-1]: column.explicit_name for column in as_expressions(fields)}  # type: ignore[attr-defined]
         items = [
             replace(column, alias=names.get(column.alias, column.alias)) for column in self._all()
         ]
@@ -963,9 +963,9 @@ class Table(Queried):
 
     def _repr_html_(self) -> str:
         """Run the query and return an HTML preview of its rows for notebooks."""
-        from flowyarn.table.notebook import look
+        from flowyarn.table.notebook import preview
 
-        return look(self.execute())
+        return preview(self.execute())
 
     def __getattr__(self, name: str) -> Any:
         """Return a reference to a column, as in `table.price`."""
@@ -975,4 +975,4 @@ class Table(Queried):
 
 
 def _alias_of(call: Expression) -> Alias | None:
-    return None if call.given_name is None else Alias("", (call.given_name, *call.more_names))
+    return None if call.explicit_name is None else Alias("", (call.explicit_name, *call.more_names))

@@ -507,7 +507,7 @@ class TableEnvironment:
         path = self._catalogs.path(parse_path(table_path))
         exists = isinstance(self._catalogs.entries.get(path), TableDescriptor)
         if exists:
-            self._catalogs.forget(path)
+            self._catalogs.discard(path)
         return exists
 
     def drop_table(self, table_path: str, ignore_if_not_exists: bool = True) -> bool:
@@ -565,7 +565,7 @@ class TableEnvironment:
         path = self._catalogs.path(parse_path(view_path))
         exists = isinstance(self._catalogs.entries.get(path), View)
         if exists:
-            self._catalogs.forget(path)
+            self._catalogs.discard(path)
         return exists
 
     def drop_view(self, view_path: str, ignore_if_not_exists: bool = True) -> bool:

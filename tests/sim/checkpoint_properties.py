@@ -68,7 +68,7 @@ class CheckpointProperties:
         """Record a storage response before the control plane handles it."""
         if not isinstance(event, cp.StorageResult):
             return
-        record, answer = self.records[event.job_id], event.answer
+        record, answer = self.records[event.job_id], event.response
         if isinstance(answer, sm.StorageOpened):
             record.opened |= answer.run == record.run
         elif isinstance(answer, Published) and not record.closed:
@@ -87,7 +87,7 @@ class CheckpointProperties:
             case jm.UseStorage():
                 self.uses_storage(command.job_id, command.action)
             case jm.SavepointAnswered():
-                self.answered(command.job_id, command.answer)
+                self.answered(command.job_id, command.response)
             case jm.StatusChanged() if command.job_id in self.records:
                 self.records[command.job_id].pending = None
                 if command.status is JobStatus.RESTARTING:

@@ -39,7 +39,7 @@ class FailoverWorld(World):
         for _ in range(self.rng.randrange(1, 4)):
             self.later(self.rng.randrange(HEAL_MS), self.job_manager_dies)
 
-    def carry_out(self, command: cp.Command) -> None:
+    def execute(self, command: cp.Command) -> None:
         """Execute a command, but close a storage only after the job's end is persisted."""
         if isinstance(command, jm.UseStorage) and isinstance(command.action, CloseStorage):
             self.see(command)

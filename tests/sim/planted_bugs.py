@@ -219,7 +219,7 @@ def first_offer_completes_slot_request(original: Any, self: SlotPool, event: Slo
     return original(self, event)
 
 
-answer("lost_slot_stays_in_pool", SlotPool, "_forget", None)
+answer("lost_slot_stays_in_pool", SlotPool, "_discard", None)
 answer("slots_are_not_released", SlotPool, "_release", [])
 
 

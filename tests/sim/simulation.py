@@ -252,7 +252,7 @@ class World:
             self.later(300, self.request_savepoint, job, savepoint)
         else:
             self.checkpoint_properties.asked.add(savepoint.request_id)
-            self.post(cp.WantSavepoint(job.id, savepoint, self.now))
+            self.post(cp.RequestSavepoint(job.id, savepoint, self.now))
 
     def misfortune(self) -> None:
         """Inject a random fault and schedule the next one, until `HEAL_MS`."""
@@ -378,7 +378,7 @@ class World:
                 self.properties.before(event)
                 self.checkpoint_properties.before(event)
                 for command in self.plane.handle(event):
-                    self.carry_out(command)
+                    self.execute(command)
                 self.properties.after(event)
         finally:
             self._handling = False
@@ -387,7 +387,7 @@ class World:
         self.properties.saw(command)
         self.checkpoint_properties.saw(command)
 
-    def carry_out(self, command: cp.Command) -> None:
+    def execute(self, command: cp.Command) -> None:
         self.see(command)
         match command:
             case cp.Send():
@@ -409,7 +409,7 @@ class World:
                 self.storages[command.job_id].use(command.action)
             case jm.Collected():
                 self.later(self.rng.randrange(300), self.post, cp.ChunkFetched(command.event))
-            case dispatching.Refuse():
+            case dispatching.RejectJob():
                 self.properties.refused(command.job_id)
             case working.RequestWorker():
                 assert self.framework is not None

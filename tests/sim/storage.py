@@ -126,7 +126,7 @@ class Storage:
             self.refused = True
             reason = failure("OutputError", "permission denied")
             self.world.cause(self.job_id, reason)
-            self._answer(sm.StorageRefused(run, reason))
+            self._answer(sm.StorageRejected(run, reason))
             return
         state, newest = None, self.newest
         if newest is not None:
@@ -146,7 +146,7 @@ class Storage:
     def _fails(self) -> bool:
         return self.world.faulty() and self.world.rng.random() < 0.05
 
-    def _answer(self, answer: sm.StorageAnswer) -> None:
+    def _answer(self, answer: sm.StorageResponse) -> None:
         """Send a response after all earlier responses, without delaying the next action."""
         world = self.world
         late_ms = world.rng.choice((0, 1, 50, 300))

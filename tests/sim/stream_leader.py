@@ -218,9 +218,9 @@ class Leader:
         if hasattr(event, "at_ms"):
             event = replace(event, at_ms=self.world.now)
         for command in self.core.handle(event):
-            self.carry_out(command)
+            self.execute(command)
 
-    def carry_out(self, command: msg.Command) -> None:
+    def execute(self, command: msg.Command) -> None:
         match command:
             case StartTimer():
                 self.timer += 1

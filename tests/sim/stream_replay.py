@@ -29,7 +29,7 @@ def replay(seed: int, only: str) -> None:
         return traced
 
     Leader.post = telling("->", Leader.post)  # type: ignore[method-assign]
-    Leader.carry_out = telling("   <-", Leader.carry_out)  # type: ignore[method-assign]
+    Leader.execute = telling("   <-", Leader.execute)  # type: ignore[method-assign]
     print(f"splits {world.splits}, {world.keys} keys, {world.settings}")
     world.run()
 

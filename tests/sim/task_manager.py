@@ -310,9 +310,9 @@ class TaskManager:
         self.world.slot_properties.heard(self, event, commands)
         for command in commands:
             self.world.slot_properties.saw(self, command)
-            self.carry_out(command)
+            self.execute(command)
 
-    def carry_out(self, command: core.Command) -> None:
+    def execute(self, command: core.Command) -> None:
         world = self.world
         match command:
             case core.Send():

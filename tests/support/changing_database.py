@@ -128,7 +128,7 @@ class MemoryDatabase(Database):
             self.server.see(number)
         return Start((TABLE,), (len(self.server.log), 0))
 
-    def cut(self, table: Table, low: Key | None) -> tuple[Sequence[Key], bool]:
+    def split_into_chunks(self, table: Table, low: Key | None) -> tuple[Sequence[Key], bool]:
         keys = sorted([(key,) for key in self.server.rows], key=order)
         left = keys if low is None else [key for key in keys if order(key) > order(low)]
         return left[9:20:10], len(left) < 20
@@ -160,12 +160,12 @@ class MemoryDatabase(Database):
         )
         return MemoryLog(self.server, *position)
 
-    def has_seen(self, mark: SnapshotMarker, commit: Commit) -> bool:
-        count, unseen = mark.seen
+    def has_seen(self, snapshot_marker: SnapshotMarker, commit: Commit) -> bool:
+        count, unseen = snapshot_marker.seen
         return commit.order < count and commit.order not in unseen
 
-    def is_behind(self, mark: SnapshotMarker, position: Any) -> bool:
-        return bool(position[0] >= mark.seen[0])
+    def is_behind(self, snapshot_marker: SnapshotMarker, position: Any) -> bool:
+        return bool(position[0] >= snapshot_marker.seen[0])
 
 
 class MemoryLog(Log):

@@ -168,7 +168,7 @@ class FakeCluster:
                 self._handle_job_manager_message(connection, pb.ToTaskManager.FromString(data))
 
     def _store(self, command: jobs.UseStorage) -> None:
-        answer: storing.StorageAnswer
+        answer: storing.StorageResponse
         match command.action:
             case storing.OpenStorage(run=run):
                 answer = storing.StorageOpened(run, None, self._checkpoint_id + 1)

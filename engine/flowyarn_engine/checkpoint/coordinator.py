@@ -86,7 +86,7 @@ class PendingCheckpoint(Struct, eq=False):
     Attributes:
         job: The tasks and operator coordinators that take part.
         last: Whether the checkpoint started after the end of all input.
-        directory_made, coordinators, snapshots: The responses received so far.
+        directory_created, coordinators, snapshots: The responses received so far.
         triggered: Whether the checkpoint has been triggered on the tasks.
         publishing: Whether all snapshots have arrived and the store is publishing the checkpoint.
     """
@@ -96,7 +96,7 @@ class PendingCheckpoint(Struct, eq=False):
     started_ms: int
     savepoint: Savepoint | None
     last: bool
-    directory_made: bool = False
+    directory_created: bool = False
     triggered: bool = False
     publishing: bool = False
     coordinators: dict[str, bytes] = field(default_factory=dict)
@@ -228,7 +228,7 @@ class CheckpointCoordinator:
             case Declined() if not pending.publishing:
                 self._failed(pending, event.reason, event.at_ms)
             case DirectoryCreated():
-                pending.directory_made = True
+                pending.directory_created = True
                 self._start_snapshots(pending)
             case CoordinatorSnapshot():
                 pending.coordinators[event.operator_id] = event.state
@@ -243,7 +243,7 @@ class CheckpointCoordinator:
         defer them until after its own snapshot. In the opposite order, a split sent to a task that
         had already taken its snapshot would be missing from both snapshots.
         """
-        ready = pending.directory_made and len(pending.coordinators) == len(
+        ready = pending.directory_created and len(pending.coordinators) == len(
             pending.job.coordinators
         )
         if ready and not pending.triggered:
@@ -351,25 +351,25 @@ class CheckpointCoordinator:
     def _timeout_message(self, pending: PendingCheckpoint) -> str:
         """Return the timeout message, which names the participants that have not responded."""
         missing = waits_for(
-            pending.job, pending.directory_made, pending.coordinators, pending.snapshots
+            pending.job, pending.directory_created, pending.coordinators, pending.snapshots
         )
         return f"timed out after {self._settings.timeout_ms} ms waiting for {missing}"
 
 
 def waits_for(
-    job: Started, directory_made: bool, coordinators: Collection[str], tasks: Collection[str]
+    job: Started, directory_created: bool, coordinators: Collection[str], tasks: Collection[str]
 ) -> str:
     """Describe what a checkpoint is waiting for, or return an empty string if nothing is missing.
 
     Args:
         job: The tasks and operator coordinators that take part.
-        directory_made: Whether the store has created the checkpoint directory.
+        directory_created: Whether the store has created the checkpoint directory.
         coordinators, tasks: The IDs of the participants that have responded.
     """
     missing = _missing(job.coordinators, coordinators)
     if missing:
         return f"the coordinators of {missing}"
-    return _missing(job.tasks, tasks) if directory_made else "its directory"
+    return _missing(job.tasks, tasks) if directory_created else "its directory"
 
 
 def _missing(names: Mapping[str, str], answered: Collection[str]) -> str:

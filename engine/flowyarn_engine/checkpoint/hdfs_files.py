@@ -104,12 +104,12 @@ class HdfsFiles:
     def _call(self, method: str, path: str, *arguments: Any) -> Any:
         call = getattr(hdfs.filesystem(path).client, method)
 
-        def ask() -> Any:
+        def request() -> Any:
             return call(_strip_scheme(path), *arguments)
 
         # Calls are retried if the response is lost, except for `create`. Its retry would mistake
         # the file of the first attempt for another client's file.
-        work = ask if method == "create" else lambda: hdfs.retry_once(ask)
+        work = request if method == "create" else lambda: hdfs.retry_once(request)
         return self._run_request(path, work)
 
     def _run_request(self, path: str, request: Callable[[], Any]) -> Any:

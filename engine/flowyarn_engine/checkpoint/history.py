@@ -56,7 +56,8 @@ class CheckpointRecord(Struct, eq=False):
     Attributes:
         job: The participating tasks and coordinators.
         savepoint: The savepoint request, if a copy of the checkpoint was requested.
-        directory_made, coordinators, parts: The responses so far. `parts` is keyed by attempt ID.
+        directory_created, coordinators, parts: The responses so far. `parts` is keyed by attempt
+            ID.
         state_bytes: The state size of all tasks that have acknowledged the checkpoint.
         stored_bytes: The part of `state_bytes` that earlier checkpoints had not stored.
         ended_ms: The time when the checkpoint completed or was aborted, or -1 while in progress.
@@ -69,7 +70,7 @@ class CheckpointRecord(Struct, eq=False):
     savepoint: Savepoint | None
     started_ms: int
     status: CheckpointStatus = CheckpointStatus.IN_PROGRESS
-    directory_made: bool = False
+    directory_created: bool = False
     coordinators: set[str] = field(default_factory=set)
     parts: dict[str, TaskPart] = field(default_factory=dict)
     state_bytes: int = 0
@@ -85,14 +86,14 @@ class CheckpointRecord(Struct, eq=False):
 
     def waits_for(self) -> str:
         """Return a description of what the checkpoint is currently waiting for."""
-        missing = waits_for(self.job, self.directory_made, self.coordinators, self.parts)
+        missing = waits_for(self.job, self.directory_created, self.coordinators, self.parts)
         return missing or "its metadata to be written"
 
     def record_response(self, event: DirectoryCreated | CoordinatorSnapshot | Acknowledged) -> None:
         """Record a response. Duplicate acknowledgements and those of unknown tasks are ignored."""
         match event:
             case DirectoryCreated():
-                self.directory_made = True
+                self.directory_created = True
             case CoordinatorSnapshot():
                 self.coordinators.add(event.operator_id)
             case Acknowledged() if (

@@ -393,13 +393,13 @@ def main(connection: socket.socket) -> int:
         return 1
     hosts: dict[int, _JobThread] = {}
 
-    def ask() -> None:
+    def request() -> None:
         question = pb.FromSlot(stood_still=pb.StoodStill())
         for number in hosts:  # the JobManager replies only for hosts whose job still runs here
             _send_from(number, control.send, question)
 
-    # `ask` must not wait for the reply, because this thread reads it.
-    standstill = watch(start.standstill_ms / 1000 or math.inf, ask, is_writer=False)
+    # `request` must not wait for the reply, because this thread reads it.
+    standstill = watch(start.standstill_ms / 1000 or math.inf, request, is_writer=False)
     while (message := control.receive()) is not None and message.HasField("for_host"):
         number, inner = message.for_host.host, message.for_host.message
         if inner.HasField("start"):

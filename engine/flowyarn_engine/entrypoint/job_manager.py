@@ -72,7 +72,7 @@ from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import temporary_s
 from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
 from flowyarn_engine.jobmanager.resourcemanager.workers import WorkerSettings
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
-from flowyarn_engine.rest.archive_responses import answers
+from flowyarn_engine.rest.archive_responses import archived_responses
 from flowyarn_engine.rest.server import create_app
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.auth import read_or_create_secret
@@ -248,7 +248,7 @@ async def _lead(
             driver=leader_context and leader_context.driver,
             workers=leader_context and leader_context.workers,
             archivist=Archivist(
-                partial(answers, configuration=configuration),
+                partial(archived_responses, configuration=configuration),
                 configuration.get(options.ARCHIVE_DIRECTORY),
             ),
         )

@@ -43,7 +43,7 @@ from flowyarn_engine.jobmanager.storage.failed_call_store import (
 _TRIES_MAX: Final = 10
 #: How long a savepoint that `flow rehearse` has taken remains available for `--fromSavepoint` (ms).
 REHEARSAL_RETENTION_MS: Final = 7 * 86_400_000
-_REHEARSAL_MARK: Final = "_rehearsal"
+_REHEARSAL_MARKER: Final = "_rehearsal"
 #: Maximum number of open windows that are listed per operator.
 _WINDOWS_SHOWN_MAX: Final = 4
 
@@ -133,9 +133,9 @@ def search_dead_letters(
 def expire_rehearsal_savepoints(newest: str, now_ms: int) -> None:
     """Mark a savepoint as taken for a rehearsal, and delete old marked ones in its directory."""
     files, directory = files_of(newest), newest.rpartition("/")[0]
-    files.create(join(newest, _REHEARSAL_MARK), str(now_ms).encode())
+    files.create(join(newest, _REHEARSAL_MARKER), str(now_ms).encode())
     for name in files.names(directory):
-        mark = join(directory, name, _REHEARSAL_MARK)
+        mark = join(directory, name, _REHEARSAL_MARKER)
         # Savepoints of other users may be unreadable, and a concurrent rehearsal may delete them
         # first.
         with suppress(FlowyarnError, ValueError):

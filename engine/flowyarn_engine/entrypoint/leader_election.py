@@ -40,15 +40,15 @@ async def _call_with_timeout(seconds: float, request: Callable[[], T]) -> T:
         TimeoutError: If the call takes longer than `seconds`. The thread is abandoned.
     """
     loop = asyncio.get_running_loop()
-    answer: asyncio.Future[T] = loop.create_future()
+    response: asyncio.Future[T] = loop.create_future()
 
     def complete(result: T | None, error: Exception | None) -> None:
-        if answer.done():
+        if response.done():
             return
         if error is not None:
-            answer.set_exception(error)
+            response.set_exception(error)
         else:
-            answer.set_result(cast("T", result))
+            response.set_result(cast("T", result))
 
     def run() -> None:
         result = error = None
@@ -60,7 +60,7 @@ async def _call_with_timeout(seconds: float, request: Callable[[], T]) -> T:
             loop.call_soon_threadsafe(complete, result, error)
 
     threading.Thread(target=run, name="flowyarn-zookeeper", daemon=True).start()
-    return await asyncio.wait_for(answer, seconds)
+    return await asyncio.wait_for(response, seconds)
 
 
 class Leadership(Protocol):

@@ -58,13 +58,13 @@ def watching_memory(configuration: Configuration, others_bytes: int = 0) -> Iter
         return
     watch = MemoryWatch(configuration.get(options.JOBMANAGER_MEMORY) - others_bytes)
 
-    async def look() -> None:
+    async def check_usage() -> None:
         while True:
             await asyncio.sleep(WATCH_S)
             if warning := watch.warning(tree_resident_bytes(os.getpid())):
                 logger.warning("%s", warning)
 
-    monitor_task = asyncio.ensure_future(look())
+    monitor_task = asyncio.ensure_future(check_usage())
     try:
         yield
     finally:

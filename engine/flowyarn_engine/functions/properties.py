@@ -61,7 +61,7 @@ def facts_of(
     )
 
 
-def step_expression(spec: MapSpec | FlatMapSpec | FilterSpec | ReduceSpec) -> Expression:
+def operator_expression(spec: MapSpec | FlatMapSpec | FilterSpec | ReduceSpec) -> Expression:
     """Translate an operator's function into an expression.
 
     Raises:
@@ -86,7 +86,7 @@ def _expression(spec: OperatorSpec, configuration: Mapping[str, str]) -> Express
     if not Configuration(configuration).get(options.VECTORIZATION):
         return None
     try:
-        return step_expression(spec)
+        return operator_expression(spec)
     except UnsupportedFunction:
         return None
 

@@ -126,14 +126,14 @@ def _conversion(node: StreamNode, tag: str, needing: set[int]) -> Conversion:
     is_alone = len(edges) == len(node.out_edges) == 1
     # In PyFlink this operator runs in Java, so its records are converted.
     leaves = isinstance(spec, TimestampsAndWatermarksSpec)
-    if is_alone and not leaves and _goes_to_next_function(edges[0]):
+    if is_alone and not leaves and _feeds_next_function(edges[0]):
         return Conversion.NONE
     if any(edge.target.id in needing for edge in edges):
         return Conversion.ALWAYS
     return Conversion.WHERE_POSSIBLE
 
 
-def _goes_to_next_function(edge: StreamEdge) -> bool:
+def _feeds_next_function(edge: StreamEdge) -> bool:
     """Return whether the edge leads to a function without explicit repartitioning or a union."""
     stays = edge.partition_id is None or edge.partitioner.kind is PartitionerKind.FORWARD
     target = edge.target

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.expressions.from_function import UnsupportedFunction
-from flowyarn_engine.functions.properties import EXPRESSIVE, step_expression
+from flowyarn_engine.functions.properties import EXPRESSIVE, operator_expression
 
 if TYPE_CHECKING:
     from flowyarn_engine.graph.stream_graph import StreamGraph
@@ -25,7 +25,7 @@ def describe_functions(graph: StreamGraph) -> list[str]:
         spec = node.transformation.spec
         if isinstance(spec, EXPRESSIVE):
             try:
-                step_expression(spec)
+                operator_expression(spec)
                 lines.append(f"{node.name}: {vectorized_status}")
             except UnsupportedFunction as reason:
                 lines.append(f"{node.name}: called for each record: {reason}")

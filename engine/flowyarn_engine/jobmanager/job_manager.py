@@ -41,7 +41,7 @@ from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import (
     set_dead_letter_options,
     temporary_storage,
 )
-from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageAnswer
+from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageResponse
 from flowyarn_engine.jobmanager.monitoring import views
 from flowyarn_engine.jobmanager.monitoring.archive import Archive
 from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
@@ -328,7 +328,7 @@ class JobManager:
             if self._plane.dispatcher.job(graph.job_id) is None:
                 self._blobs.drop(graph.job_id)
                 if self._persistence is not None:
-                    self._persistence.forget(
+                    self._persistence.discard(
                         graph.job_id
                     )  # otherwise the next JobManager would run it
             raise ClusterError(rejection.message)
@@ -435,7 +435,7 @@ class JobManager:
     # ----------------------------------------------------------------------------------- internals
 
     def _request_savepoint(self, job_id: str, savepoint: Savepoint) -> None:
-        self._post(cp.WantSavepoint(job_id, savepoint, self.now_ms()))
+        self._post(cp.RequestSavepoint(job_id, savepoint, self.now_ms()))
 
     def _post(self, event: cp.Event) -> None:
         """Pass an event to the control plane, after any events that are already being handled."""
@@ -472,12 +472,12 @@ class JobManager:
             case working.ReleaseWorker():
                 assert self._driver is not None, "workers are only released if there is a driver"
                 self._driver.release(command.worker_id)
-            case dispatching.Refuse():
+            case dispatching.RejectJob():
                 self._rejections[command.job_id] = command.reason
-            case dispatching.Forget():
-                self.results.forget(command.job_id)
+            case dispatching.DiscardJob():
+                self.results.discard(command.job_id)
                 self.archives.pop(command.job_id, None)
-                self.ends.forget(command.job_id)
+                self.ends.discard(command.job_id)
                 self._changed(command.job_id)
             case _:
                 self._execute_job_command(command)
@@ -514,7 +514,7 @@ class JobManager:
             case jm.UseStorage():
                 self._storages.use(command.job_id, command.action)
             case jm.SavepointAnswered():
-                self.savepoints.answered(command.answer)
+                self.savepoints.answered(command.response)
             case jm.Collected():
                 self.results.add(command.job_id, command.event)
 
@@ -550,8 +550,8 @@ class JobManager:
         )
         return checkpoints.settings
 
-    def _on_storage_result(self, job_id: str, answer: StorageAnswer) -> None:
-        self._post(cp.StorageResult(job_id, answer, self.now_ms()))
+    def _on_storage_result(self, job_id: str, response: StorageResponse) -> None:
+        self._post(cp.StorageResult(job_id, response, self.now_ms()))
 
     def _changed(self, job_id: str) -> None:
         event = self._changes.pop(job_id, None)

@@ -128,9 +128,9 @@ class JobTermination:
             self._archivist.publish(view)
         master.release_executions()
 
-    def forget(self, job_id: str) -> None:
+    def discard(self, job_id: str) -> None:
         """Evict a terminated job that clients can no longer query."""
-        self._completed_jobs.forget(job_id)
-        self._storages.forget(job_id)
+        self._completed_jobs.discard(job_id)
+        self._storages.discard(job_id)
         if self._persistence is not None:
-            self._persistence.forget(job_id)
+            self._persistence.discard(job_id)

@@ -16,7 +16,7 @@ class OpenRequests(Generic[T]):
         self._waiting: dict[str, asyncio.Future[T]] = {}
         self._number = 0
 
-    async def ask(self, send: Callable[[str], None], timeout_s: float) -> T:
+    async def request(self, send: Callable[[str], None], timeout_s: float) -> T:
         """Send a request and return its response.
 
         Args:
@@ -36,8 +36,8 @@ class OpenRequests(Generic[T]):
         finally:
             del self._waiting[request_id]
 
-    def arrived(self, request_id: str, answer: T) -> None:
+    def arrived(self, request_id: str, response: T) -> None:
         """Complete a request with its response, if the request is still pending."""
         future = self._waiting.get(request_id)
         if future is not None and not future.done():
-            future.set_result(answer)
+            future.set_result(response)

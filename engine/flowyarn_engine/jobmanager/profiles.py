@@ -31,9 +31,9 @@ class Profiles:
         self._send = send
         self._requests: OpenRequests[pb.Profiled] = OpenRequests()
 
-    def arrived(self, answer: pb.Profiled) -> None:
+    def arrived(self, response: pb.Profiled) -> None:
         """Handle the profile that a slot sends when it has finished sampling."""
-        self._requests.arrived(answer.request_id, answer)
+        self._requests.arrived(response.request_id, response)
 
     async def take(
         self, job_id: str, duration_ms: int, vertex_id: str | None = None
@@ -60,9 +60,9 @@ class Profiles:
             raise StateError(
                 f"job {job_id} has no running tasks" + (" for that vertex" if vertex_id else "")
             )
-        requests = [self._ask(*slot, duration_ms) for slot in slots]
-        answers = await asyncio.gather(*requests, return_exceptions=True)
-        profiles = [answer for answer in answers if isinstance(answer, pb.Profiled)]
+        requests = [self._request(*slot, duration_ms) for slot in slots]
+        responses = await asyncio.gather(*requests, return_exceptions=True)
+        profiles = [answer for answer in responses if isinstance(answer, pb.Profiled)]
         if not profiles:
             raise ClusterError(
                 f"no slot of job {job_id} responded to the profiling request",
@@ -70,10 +70,10 @@ class Profiles:
             )
         return profiles
 
-    async def _ask(self, resource_id: str, allocation_id: str, duration_ms: int) -> pb.Profiled:
+    async def _request(self, resource_id: str, allocation_id: str, duration_ms: int) -> pb.Profiled:
         def send(request_id: str) -> None:
             profile = pb.Profile(request_id=request_id, duration_ms=duration_ms)
             for_slot = pb.ForSlot(allocation_id=allocation_id, message=pb.ToSlot(profile=profile))
             self._send(resource_id, pb.ToTaskManager(for_slot=for_slot))
 
-        return await self._requests.ask(send, duration_ms / 1000 + LATE_S)
+        return await self._requests.request(send, duration_ms / 1000 + LATE_S)

@@ -51,11 +51,11 @@ class Savepoints:
         self._slots_for = slots_for
         self._pending: dict[str, asyncio.Future[SavepointEnded]] = {}
 
-    def answered(self, answer: SavepointEnded) -> None:
+    def answered(self, response: SavepointEnded) -> None:
         """Complete a pending savepoint request with its result."""
-        future = self._pending.pop(answer.savepoint.request_id, None)
+        future = self._pending.pop(response.savepoint.request_id, None)
         if future is not None and not future.done():
-            future.set_result(answer)
+            future.set_result(response)
 
     async def take(self, job_id: str, directory: str | None = None) -> str:
         """Take a savepoint and leave the job running.
@@ -73,7 +73,7 @@ class Savepoints:
                 now.
         """
         path = self._directory(job_id, directory)
-        await self._ask(job_id, Savepoint(token_hex(8), path))
+        await self._request(job_id, Savepoint(token_hex(8), path))
         return path
 
     async def stop(
@@ -102,7 +102,7 @@ class Savepoints:
         path = self._directory(job_id, directory)
         master = self._master(job_id)
         restarts = master.restarts
-        await self._ask(
+        await self._request(
             job_id, Savepoint(token_hex(8), path, stop=not drain, drain=drain, cancel=cancel)
         )
         while not self._is_over(job_id):
@@ -120,7 +120,7 @@ class Savepoints:
             FlowyarnError: In the same cases as `take`.
         """
         self._checked(job_id)
-        return (await self._ask(job_id, Savepoint(token_hex(8)))).checkpoint_id
+        return (await self._request(job_id, Savepoint(token_hex(8)))).checkpoint_id
 
     async def rescale(self, job_id: str, parallelism: int, reason: str = "") -> None:
         """Take a checkpoint and restart a job from it with a new parallelism.
@@ -141,7 +141,7 @@ class Savepoints:
         self._checked(job_id)
         request = Savepoint(token_hex(8), stop=True, parallelism=parallelism, reason=reason)
         async with self._slots_for(job_id, parallelism):
-            await self._ask(job_id, request)
+            await self._request(job_id, request)
 
     async def dispose(self, path: str) -> None:
         """Delete a savepoint. `path` is the savepoint directory or its `_metadata` file.
@@ -183,12 +183,12 @@ class Savepoints:
         )
         return master.checkpoints.settings.savepoints
 
-    async def _ask(self, job_id: str, savepoint: Savepoint) -> SavepointEnded:
+    async def _request(self, job_id: str, savepoint: Savepoint) -> SavepointEnded:
         future = asyncio.get_running_loop().create_future()
         self._pending[savepoint.request_id] = future
         self._trigger(job_id, savepoint)
-        answer: SavepointEnded = await future
-        if answer.failure:
+        response: SavepointEnded = await future
+        if response.failure:
             problem = (
                 "could not take a savepoint"
                 if savepoint.directory
@@ -196,8 +196,8 @@ class Savepoints:
             )
             if savepoint.parallelism:
                 problem = "could not be rescaled"
-            raise ClusterError(f"job {job_id} {problem}", detail=answer.failure)
-        return answer
+            raise ClusterError(f"job {job_id} {problem}", detail=response.failure)
+        return response
 
     def _not_stopped(self, master: JobMaster, directory: str, reason: str) -> ClusterError:
         assert master.failures.root is not None, "a failed or restarted job must have a root cause"

@@ -125,7 +125,7 @@ class TaskManagerConnections:
             ClusterError: If the TaskManager is not registered or does not respond.
         """
         request = pb.LogRequest(name=name, offset=offset, length=length, list=not name)
-        return await self._ask(resource_id, request)
+        return await self._request(resource_id, request)
 
     async def threads(self, resource_id: str) -> pb.LogChunk:
         """Fetch a thread dump of a TaskManager as JSON.
@@ -133,9 +133,9 @@ class TaskManagerConnections:
         Raises:
             ClusterError: If the TaskManager is not registered or does not respond.
         """
-        return await self._ask(resource_id, pb.LogRequest(threads=True))
+        return await self._request(resource_id, pb.LogRequest(threads=True))
 
-    async def _ask(self, resource_id: str, request: pb.LogRequest) -> pb.LogChunk:
+    async def _request(self, resource_id: str, request: pb.LogRequest) -> pb.LogChunk:
         if self._plane.connected(resource_id) is None:
             raise ClusterError(f"no TaskManager {resource_id} is registered")
 
@@ -144,7 +144,7 @@ class TaskManagerConnections:
             self.send(resource_id, pb.ToTaskManager(log_request=request))
 
         try:
-            return await self._logs.ask(send, ANSWER_S)
+            return await self._logs.request(send, ANSWER_S)
         except TimeoutError as error:
             raise ClusterError(
                 f"TaskManager {resource_id} did not answer within {ANSWER_S:g} s"

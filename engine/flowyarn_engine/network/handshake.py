@@ -53,7 +53,7 @@ class Identity:
         return f"slot {self.slot_id} (task manager {self.task_manager})"
 
 
-class Refused(FlowyarnError):
+class HandshakeRejected(FlowyarnError):
     """Raised when the peer is rejected. `reply` is the rejection message to send to it."""
 
     def __init__(self, error: FlowyarnError, reply: bytes) -> None:
@@ -160,7 +160,7 @@ class Handshake:
     def _read_hello(self) -> Generator[int, bytes, bytes]:
         """Read and validate the peer's hello, and return its nonce."""
         head = yield _HELLO.size
-        yield from self._check_refused(head)
+        yield from self._check_rejected(head)
         magic, *versions = _HELLO.unpack(head)
         if magic != _MAGIC:
             raise ClusterError("the peer is not a flowyarn slot")
@@ -176,14 +176,14 @@ class Handshake:
 
     def _read_identity(self) -> Generator[int, bytes, Identity]:
         head = yield _TEXT.size
-        yield from self._check_refused(head)
+        yield from self._check_rejected(head)
         kind, length = _TEXT.unpack(head)
         if kind != _IDENTITY or length > _TEXT_BYTES_MAX:
             raise ClusterError("the peer violated the handshake protocol")
         text = yield length
         return Identity(**json.loads(text))
 
-    def _check_refused(self, head: bytes) -> Generator[int, bytes, None]:
+    def _check_rejected(self, head: bytes) -> Generator[int, bytes, None]:
         kind, length = _TEXT.unpack(head)
         if kind != _REFUSED:
             return
@@ -199,8 +199,8 @@ def _text(kind: bytes, text: str) -> bytes:
     return _TEXT.pack(kind, len(data)) + data
 
 
-def _rejection_error(error: FlowyarnError) -> Refused:
-    return Refused(error, _text(_REFUSED, error.message))
+def _rejection_error(error: FlowyarnError) -> HandshakeRejected:
+    return HandshakeRejected(error, _text(_REFUSED, error.message))
 
 
 def _versions(versions: tuple[int, ...]) -> str:

@@ -122,7 +122,7 @@ class BorrowedBlocks:
         address = self._address + _HEAD_BYTES + block * BLOCK_BYTES
         return memoryview(pa.foreign_buffer(address, length, _Loan(self, block))).cast("B")
 
-    def give_back(self, block: int) -> None:
+    def release(self, block: int) -> None:
         """Free a block that this process no longer refers to."""
         # User code may have forked this process. The child inherits the references to blocks but
         # must not free the blocks.
@@ -140,4 +140,4 @@ class _Loan:
         self._block = block
 
     def __del__(self) -> None:
-        self._blocks.give_back(self._block)
+        self._blocks.release(self._block)

@@ -32,7 +32,7 @@ from typing import Final
 from flowyarn.errors import ClusterError, FlowyarnError
 from flowyarn.system.addresses import is_loopback
 from flowyarn_engine.network.connection import STAGING_BYTES, Connection, RemoteChannel, RemoteSink
-from flowyarn_engine.network.handshake import Handshake, Identity, Refused
+from flowyarn_engine.network.handshake import Handshake, HandshakeRejected, Identity
 from flowyarn_engine.network.io_loop import IoLoop
 from flowyarn_engine.network.producers import ChannelKey, InputChannel
 from flowyarn_engine.network.shared_memory import LentBlocks
@@ -105,7 +105,7 @@ class Transport:
         self._own_directory: str | None = None
         #: Maps pending handshakes, oldest first, to whether the peer initiated the connection.
         self._opening: dict[_Opening, bool] = {}
-        self._refused = _RejectionLog()
+        self._rejected = _RejectionLog()
         self._connections: set[Connection] = set()
         self._by_slot: dict[str, Connection] = {}
         self._waiting: dict[str, list[tuple[ChannelKey, RemoteChannel]]] = {}
@@ -237,7 +237,7 @@ class Transport:
         except BlockingIOError:
             return
         except OSError as error:
-            self._refused(error.strerror or str(error))
+            self._rejected(error.strerror or str(error))
             self._io.remove_reader(listener.fileno())
             self._io.call_later(_ACCEPT_RETRY_MS, partial(self._accept_again, listener))
             return
@@ -245,7 +245,7 @@ class Transport:
         incoming = [opening for opening, is_incoming in self._opening.items() if is_incoming]
         if len(incoming) >= HANDSHAKES_MAX:
             incoming[0].close()
-        self._open(sock, None, on_failed=self._refused)
+        self._open(sock, None, on_failed=self._rejected)
 
     def _accept_again(self, listener: socket.socket) -> None:
         if listener in self._listeners:
@@ -262,12 +262,12 @@ class Transport:
             encrypt=self._encryption(sock, is_client=dialled is not None),
             on_opened=partial(self._opened, dialled),
             on_failed=on_failed,
-            on_done=self._forget,
+            on_done=self._discard,
         )
         self._opening[opening] = dialled is None
         opening.start(wait_connected=dialled is not None)
 
-    def _forget(self, opening: _Opening) -> None:
+    def _discard(self, opening: _Opening) -> None:
         del self._opening[opening]
 
     def _encryption(
@@ -451,7 +451,7 @@ class _Opening:
             reply = self._handshake.receive(data)
             if reply:
                 self._sock.send(reply)
-        except Refused as refused:
+        except HandshakeRejected as refused:
             try:
                 self._sock.send(refused.reply)
             except OSError:

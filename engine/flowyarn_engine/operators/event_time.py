@@ -106,16 +106,16 @@ class EventTime:
         if self._extract is not None:
             timestamps = self._timestamps(batch)
         self._active = True
-        marks: list[tuple[int, int]] = []
+        watermarks: list[tuple[int, int]] = []
         if self._bound_ms is not None:
             times = timestamps if self._batch_times is None else self._batch_times.of(batch)
             if times is not None:
                 if self._each_record:
-                    marks = self._marks(times, self._bound_ms)
+                    watermarks = self._watermarks(times, self._bound_ms)
                 self._greatest = max(self._greatest, _greatest(times))
         elif self._generator is not None:
-            marks = self._generate(batch, timestamps)
-        return batch.with_timestamps(timestamps, tuple(marks))
+            watermarks = self._generate(batch, timestamps)
+        return batch.with_timestamps(timestamps, tuple(watermarks))
 
     def _timestamps(self, batch: RecordBatch) -> array[int]:
         assert self._extract is not None, "no timestamp assigner"
@@ -161,26 +161,26 @@ class EventTime:
         return [extract(row, time) for row, time in zip(batch.rows(), before)]  # noqa: B905
 
     def _generate(self, batch: RecordBatch, timestamps: array[int] | None) -> list[tuple[int, int]]:
-        marks: list[tuple[int, int]] = []
+        watermarks: list[tuple[int, int]] = []
         on_event = self._generator.on_event
         stamps = repeat(NO_TIMESTAMP) if timestamps is None else timestamps
         for index, (row, stamp) in enumerate(zip(batch.rows(), stamps)):  # noqa: B905
             before = self.watermark
             on_event(row, stamp, self)
             if self.watermark > before:
-                marks.append((index + 1, self.watermark))
-        return marks
+                watermarks.append((index + 1, self.watermark))
+        return watermarks
 
-    def _marks(self, times: array[int], bound_ms: int) -> list[tuple[int, int]]:
+    def _watermarks(self, times: array[int], bound_ms: int) -> list[tuple[int, int]]:
         """Return an inline watermark after each record that advances event time."""
-        marks, greatest = [], self._greatest
+        watermarks, greatest = [], self._greatest
         for index, time_ms in enumerate(times, 1):
             if time_ms > greatest:
                 greatest = time_ms
-                marks.append((index, time_ms - bound_ms - 1))
-        if marks:
-            self.emit_watermark(marks[-1][1])
-        return marks
+                watermarks.append((index, time_ms - bound_ms - 1))
+        if watermarks:
+            self.emit_watermark(watermarks[-1][1])
+        return watermarks
 
     def periodic(self, late_ms: int = 0) -> bool:
         """Update the watermark and check whether the input has become idle.

@@ -237,9 +237,11 @@ class SortedInput:
             end = min(start + min(self._piece_rows, self._rows_max), count)
             self._piece_rows = min(self._piece_rows * _GROWTH, _BLOCK_ROWS_MAX)
             ended = ends[bisect_right(ends, start) : bisect_right(ends, end)]
-            marks = tuple([(at - start, MAX_WATERMARK) for at in ended])
+            watermarks = tuple([(at - start, MAX_WATERMARK) for at in ended])
             stamps = array("q", times[start:end]) if self._timed else None
-            batch = RecordBatch(records[start:end], None, stamps, keys[start:end], watermarks=marks)
+            batch = RecordBatch(
+                records[start:end], None, stamps, keys[start:end], watermarks=watermarks
+            )
             yield batch, self._input_index
             start = end
 

@@ -14,7 +14,7 @@ from flowyarn_engine.rest import checkpoint_responses, job_responses, metrics
 _ALL: Final = 1 << 30
 
 
-def answers(
+def archived_responses(
     job: JobView, configuration: Configuration, logs: Mapping[str, str] | None = None
 ) -> dict[str, Any]:
     """Return the REST responses for a job, keyed by path without the `/v1` prefix.

@@ -22,7 +22,7 @@ from flowyarn_engine.rest.access import may_act
 from flowyarn_engine.rest.requests import RestError, combined_metrics, query_list, requested_metrics
 from flowyarn_engine.rest.responses import JSONResponse
 from flowyarn_engine.rpc import control_pb2 as pb
-from flowyarn_engine.taskmanager.diagnostics.log_files import answer_log_request
+from flowyarn_engine.taskmanager.diagnostics.log_files import handle_log_request
 from flowyarn_engine.taskmanager.diagnostics.thread_dump import thread_infos
 from flowyarn_engine.taskmanager.process.process_memory import resident_bytes
 
@@ -132,7 +132,7 @@ class ClusterHandlers:
 
     async def job_manager_logs(self, _: Request) -> Response:
         """List the files in the JobManager's log directory."""
-        chunk = answer_log_request(pb.LogRequest(list=True), self._log_directory)
+        chunk = handle_log_request(pb.LogRequest(list=True), self._log_directory)
         return JSONResponse(cluster_responses.log_list(chunk))
 
     async def job_manager_named_log(self, request: Request) -> Response:
@@ -151,10 +151,10 @@ class ClusterHandlers:
     async def _own_log(self, request: Request, name: str) -> Response:
         async def read(offset: int, length: int) -> pb.LogChunk:
             log_request = pb.LogRequest(name=name, offset=offset, length=length)
-            return answer_log_request(log_request, self._log_directory)
+            return handle_log_request(log_request, self._log_directory)
 
         missing = f"This file does not exist in JobManager log dir: {name}"
-        return await logs.answer(request, read, missing)
+        return await logs.respond(request, read, missing)
 
     # ---------------------------------------------------------------------------- TaskManagers
 
@@ -217,7 +217,7 @@ class ClusterHandlers:
         async def read(offset: int, length: int) -> pb.LogChunk:
             return await self._jobs.connections.log(manager.id, name, offset, length)
 
-        return await logs.answer(request, read, missing)
+        return await logs.respond(request, read, missing)
 
     def _task_manager(self, request: Request) -> TaskManagerView:
         task_manager_id = request.path_params["taskmanagerid"]

@@ -102,10 +102,10 @@ class JobHandlers:
         """
 
         @wraps(endpoint)
-        async def answer(request: Request) -> Response:
+        async def respond(request: Request) -> Response:
             archive = self._jobs.archives.get(request.path_params["jobid"].lower())
             path: str = request.scope["path"].removeprefix("/v1")
-            body: Any = None if archive is None else archive.answer(path)
+            body: Any = None if archive is None else archive.respond(path)
             if body is None:
                 return await endpoint(request)
             if path.endswith("/metrics"):
@@ -117,7 +117,7 @@ class JobHandlers:
                 )
             return JSONResponse(body)
 
-        return answer
+        return respond
 
     async def take_failed_calls(self, request: Request) -> Response:
         """Return a zip archive with a job's failed calls and its program.

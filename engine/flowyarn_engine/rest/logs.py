@@ -29,7 +29,7 @@ _RANGE = re.compile(r"bytes=(\d{0,18})-(\d{0,18})$")
 _NUMBER = re.compile(r"-?\d{1,18}$")
 
 
-async def answer(request: Request, read: ReadLog, missing: str) -> Response:
+async def respond(request: Request, read: ReadLog, missing: str) -> Response:
     """Return the requested part of a log file.
 
     Args:

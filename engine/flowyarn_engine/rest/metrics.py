@@ -84,7 +84,7 @@ def aggregated_metrics(
     """
     if names is None:
         return [{"id": name} for name in dict.fromkeys(name for part in parts for name in part)]
-    answers = []
+    responses = []
     for name in names:
         values = [part[name] for part in parts if name in part]
         if values:
@@ -92,8 +92,8 @@ def aggregated_metrics(
             combined = {
                 aggregation: float(AGGREGATIONS[aggregation](values)) for aggregation in chosen
             }
-            answers.append({"id": name, **combined})
-    return answers
+            responses.append({"id": name, **combined})
+    return responses
 
 
 def _mean(values: list[float]) -> float:

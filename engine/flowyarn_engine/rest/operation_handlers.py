@@ -89,9 +89,9 @@ class OperationHandlers:
         return await self._begin(request, work)
 
     async def _profile(self, job_id: str, duration_ms: int, vertex_id: str | None) -> Json:
-        answers = await self._jobs.profiles.take(job_id, duration_ms, vertex_id)
+        responses = await self._jobs.profiles.take(job_id, duration_ms, vertex_id)
         job = self._jobs.job_details(job_id)
-        tree = profile_responses.flame_graph(job, answers, vertex_id)
+        tree = profile_responses.flame_graph(job, responses, vertex_id)
         return {"duration": duration_ms, "profile": tree}
 
     async def dispose(self, request: Request) -> Response:

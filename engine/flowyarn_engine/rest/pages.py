@@ -18,7 +18,7 @@ _TYPES = {
 }
 
 
-class WebPage:
+class WebUi:
     """Serves the files in `rest/static/`: index.html at `/` and the others at `/web/<name>`.
 
     Subdirectories are not served. All URLs in the files are relative, so that they also work
@@ -35,13 +35,13 @@ class WebPage:
 
     async def index(self, request: Request) -> Response:
         """Serve index.html."""
-        return self._answer(request, "index.html")
+        return self._respond(request, "index.html")
 
     async def file(self, request: Request) -> Response:
         """Serve a static file by name."""
-        return self._answer(request, request.path_params["name"])
+        return self._respond(request, request.path_params["name"])
 
-    def _answer(self, request: Request, name: str) -> Response:
+    def _respond(self, request: Request, name: str) -> Response:
         data = self._files.get(name)
         if data is None:
             raise RestError(404, f"Unable to load requested file /web/{name}.")

@@ -35,7 +35,7 @@ class _Node(Struct):
         }
 
 
-def flame_graph(job: JobView, answers: Iterable[pb.Profiled], vertex_id: str | None) -> Json:
+def flame_graph(job: JobView, responses: Iterable[pb.Profiled], vertex_id: str | None) -> Json:
     """Build a flame graph from the stack samples that the slots reported for a job.
 
     The tree covers one vertex, or all vertices and the other threads if `vertex_id` is None. Each
@@ -45,8 +45,8 @@ def flame_graph(job: JobView, answers: Iterable[pb.Profiled], vertex_id: str | N
     """
     root = _Node({"name": job.name})
     vertices = {vertex.id: vertex for vertex in job.vertices}
-    for answer in answers:
-        for stack in answer.stacks:
+    for response in responses:
+        for stack in response.stacks:
             if vertex_id not in (None, stack.vertex_id):
                 continue
             vertex = vertices.get(stack.vertex_id)
@@ -54,7 +54,7 @@ def flame_graph(job: JobView, answers: Iterable[pb.Profiled], vertex_id: str | N
             path: list[tuple[Hashable, Json]] = [
                 (stack.vertex_id, {"name": vertex.name if vertex else "other threads"}),
                 (part or stack.thread, {"name": part or stack.thread}),
-                *_calls(answer, stack),
+                *_calls(response, stack),
             ]
             node = root
             _add_time(node, stack)
@@ -69,9 +69,9 @@ def _add_time(node: _Node, stack: pb.Stack) -> None:
     node.cpu_ms += stack.cpu_ms
 
 
-def _calls(answer: pb.Profiled, stack: pb.Stack) -> Iterator[tuple[Hashable, Json]]:
+def _calls(response: pb.Profiled, stack: pb.Stack) -> Iterator[tuple[Hashable, Json]]:
     for index in stack.lines:
-        frame = answer.lines[index]
+        frame = response.lines[index]
         label: Json = {"name": frame.function, "file": frame.file}
         if frame.line:
             label["line"] = frame.line

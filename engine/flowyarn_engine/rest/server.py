@@ -34,7 +34,7 @@ from flowyarn_engine.rest.access import UNAUTHORIZED_MESSAGE, Access, Authorizer
 from flowyarn_engine.rest.cluster_handlers import ClusterHandlers
 from flowyarn_engine.rest.handlers import JobHandlers
 from flowyarn_engine.rest.operation_handlers import OperationHandlers
-from flowyarn_engine.rest.pages import WebPage
+from flowyarn_engine.rest.pages import WebUi
 from flowyarn_engine.rest.requests import RestError
 from flowyarn_engine.rest.responses import JSONResponse
 from flowyarn_engine.rest.security import BehindPrefix, Guard, SafeHeaders
@@ -230,7 +230,7 @@ def create_app(
         token=token,
         token_for_all=token_for_all,
         page_host=page_host,
-        pages=WebPage(),
+        pages=WebUi(),
     )
 
 
@@ -242,7 +242,7 @@ def guarded_application(
     token_for_all: bool | None,
     page_host: str,
     prefixes: Sequence[str] = ("", "/v1"),
-    pages: WebPage | None = None,
+    pages: WebUi | None = None,
     unauthorized_message: str = UNAUTHORIZED_MESSAGE,
 ) -> Starlette:
     """Create an application that authenticates direct clients.
@@ -288,7 +288,7 @@ def create_proxied_app(
     jobs = JobHandlers(job_manager, configuration)
     cluster = ClusterHandlers(job_manager, configuration, log_file, shut_down)
     specs = proxied_routes(jobs, cluster, OperationHandlers(job_manager))
-    app = _application(specs, Authorizer(None, for_all=False), [], ("", "/v1"), WebPage())
+    app = _application(specs, Authorizer(None, for_all=False), [], ("", "/v1"), WebUi())
     return SafeHeaders(BehindPrefix(app, prefix=prefix, route=SKEIN_ROUTE))
 
 
@@ -302,7 +302,7 @@ def _application(
     authorizer: Authorizer,
     middleware: list[Middleware],
     prefixes: Sequence[str],
-    pages: WebPage | None,
+    pages: WebUi | None,
 ) -> Starlette:
     app_routes = [
         Route(

@@ -55,7 +55,7 @@ class TimerQueue:
         self._clear()
 
     def _clear(self) -> None:
-        self._later: dict[int, list[Timer] | dict[Timer, None]] = {}
+        self._future_buckets: dict[int, list[Timer] | dict[Timer, None]] = {}
         self._buckets: list[int] = []  # min-heap of future bucket numbers
         self._bucket_bits = _BUCKET_BITS
         # The timers of the current bucket in reverse order, so the next timer is last.
@@ -80,27 +80,27 @@ class TimerQueue:
                 heappush(self._added, (timestamp_ms, number, timer))
             return
         number = timestamp_ms >> self._bucket_bits
-        bucket = self._later.get(number)
+        bucket = self._future_buckets.get(number)
         if bucket is None:
-            self._later[number] = [timer]
+            self._future_buckets[number] = [timer]
             heappush(self._buckets, number)
             if len(self._buckets) > _BUCKETS_MAX:
                 self._widen_buckets()
         elif isinstance(bucket, list):
             bucket.append(timer)
             if len(bucket) == _LISTED_MAX:
-                self._later[number] = dict.fromkeys(bucket)
+                self._future_buckets[number] = dict.fromkeys(bucket)
         else:
             bucket[timer] = None
 
     def _widen_buckets(self) -> None:
         self._bucket_bits += 4
         merged_buckets: dict[int, list[Timer] | dict[Timer, None]] = {}
-        for number, bucket in self._later.items():
+        for number, bucket in self._future_buckets.items():
             merged_bucket = merged_buckets.setdefault(number >> 4, {})
             assert isinstance(merged_bucket, dict)
             merged_bucket.update(dict.fromkeys(bucket))
-        self._later = merged_buckets
+        self._future_buckets = merged_buckets
         self._buckets = sorted(merged_buckets)
 
     def delete(self, timestamp_ms: int, key: Any, namespace: Any = None) -> None:
@@ -114,9 +114,9 @@ class TimerQueue:
                 heapify(self._added)
             return
         number = timestamp_ms >> self._bucket_bits
-        bucket = self._later.get(number)
+        bucket = self._future_buckets.get(number)
         if isinstance(bucket, list):
-            self._later[number] = bucket = dict.fromkeys(bucket)
+            self._future_buckets[number] = bucket = dict.fromkeys(bucket)
         if bucket is not None:
             bucket.pop(timer, None)
 
@@ -172,7 +172,7 @@ class TimerQueue:
 
     def _sort_next_bucket(self) -> None:
         number = heappop(self._buckets)
-        bucket = self._later.pop(number)
+        bucket = self._future_buckets.pop(number)
         self._near = sorted(dict.fromkeys(bucket), key=_TIME)[::-1]
         self._near_end_ms = (number + 1) << self._bucket_bits
         self._alive = None
@@ -180,7 +180,7 @@ class TimerQueue:
     def of_key(self, key: Any) -> list[tuple[int, Any]]:
         """Return the (timestamp, namespace) of a key's timers in order. Scans all timers."""
         near = self._near if self._alive is None else self._alive
-        all_timers = chain(near, *self._later.values())
+        all_timers = chain(near, *self._future_buckets.values())
         key_timers = dict.fromkeys((timer[0], timer[2]) for timer in all_timers if timer[1] == key)
         return sorted(key_timers, key=_TIME)
 
@@ -190,12 +190,12 @@ class TimerQueue:
         Timers with the same timestamp remain in registration order.
         """
         near = self._near[::-1] if self._alive is None else list(self._alive)
-        return _serialize_buckets([near, *map(list, self._later.values())])
+        return _serialize_buckets([near, *map(list, self._future_buckets.values())])
 
     def take_later(self, left_max: int) -> list[Timer]:
         """Remove the latest timers so that at most `left_max` remain, and return them in order."""
         near = self._near[::-1] if self._alive is None else self._alive
-        timers = sorted(dict.fromkeys(chain(near, *self._later.values())), key=_TIME)
+        timers = sorted(dict.fromkeys(chain(near, *self._future_buckets.values())), key=_TIME)
         if len(timers) <= left_max:
             return []
         end = bisect_left(timers, timers[left_max][0], key=_TIME)

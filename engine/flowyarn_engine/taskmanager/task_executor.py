@@ -29,7 +29,7 @@ from flowyarn_engine.rpc.timers import Timers
 from flowyarn_engine.taskmanager import slots
 from flowyarn_engine.taskmanager.blob_cache import BlobCache
 from flowyarn_engine.taskmanager.diagnostics import watchdog
-from flowyarn_engine.taskmanager.diagnostics.log_files import answer_log_request
+from flowyarn_engine.taskmanager.diagnostics.log_files import handle_log_request
 from flowyarn_engine.taskmanager.process.process_memory import SlotsMemory, resident_bytes
 from flowyarn_engine.taskmanager.process.slot_launcher import SlotHandle, SlotLauncher
 from flowyarn_engine.taskmanager.settings import TaskManagerSettings
@@ -177,7 +177,7 @@ class TaskExecutor:
         """Handle a message from the JobManager. Return True if it requests a shutdown."""
         match message.WhichOneof("message"):
             case "log_request":
-                chunk = answer_log_request(message.log_request, self.info.log_dir)
+                chunk = handle_log_request(message.log_request, self.info.log_dir)
                 self._execute(slots.Send(pb.ToJobManager(log_chunk=chunk)))
             case "registered":
                 logger.info("Registered with the JobManager as %s", self.info.resource_id)

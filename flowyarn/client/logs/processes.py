@@ -55,7 +55,7 @@ def process_of_task_manager(source: LogSource, task_manager: str) -> str:
     """
     id_pattern = re.compile(rb"\bid=" + re.escape(task_manager.encode()) + rb"\s")
     candidates = {}
-    for file in source.look().files:
+    for file in source.poll().files:
         process = file.process
         if process.role != TASK_MANAGER:
             continue

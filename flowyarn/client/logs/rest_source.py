@@ -40,7 +40,7 @@ class RestLogs:
         self._process_filter = process_filter
         self._answered_at: float | None = None
 
-    def look(self) -> LogListing:
+    def poll(self) -> LogListing:
         """List the current log files of the selected processes.
 
         Raises:
@@ -77,13 +77,13 @@ class RestLogs:
     def _files(self, path: str, process: LogProcess) -> Iterator[LogFile]:
         for part, suffix in _FILES:
             try:
-                answer = self._client.fetch(f"{path}/{part}?start=-1")
+                response = self._client.fetch(f"{path}/{part}?start=-1")
             except ClusterUnreachableError:
                 return
             except ClusterError:
                 continue  # the file does not exist, or the TaskManager has just exited
-            size = int(answer.headers.get("x-flow-log-size", 0))
-            modified = int(answer.headers.get("x-flow-log-modified", 0)) / 1000
+            size = int(response.headers.get("x-flow-log-size", 0))
+            modified = int(response.headers.get("x-flow-log-modified", 0)) / 1000
             read = partial(self._read, f"{path}/{part}", size)
             name = f"{process.role}.{suffix}"
             yield LogFile(process, name, size, modified, None, complete=False, read=read)
@@ -91,8 +91,8 @@ class RestLogs:
     def _read(self, path: str, size: int, offset: int) -> Iterator[bytes]:
         """Yield the file in chunks chosen by the server, until the listed size is reached."""
         while offset < size:
-            answer = self._client.fetch(f"{path}?start={offset}")
-            if not answer.body or int(answer.headers.get("x-flow-log-start", 0)) != offset:
+            response = self._client.fetch(f"{path}?start={offset}")
+            if not response.body or int(response.headers.get("x-flow-log-start", 0)) != offset:
                 return  # the file was truncated, which the next poll detects
-            yield answer.body
-            offset += len(answer.body)
+            yield response.body
+            offset += len(response.body)

@@ -66,7 +66,7 @@ class LogListing:
 class LogSource(Protocol):
     """Finds the log files of a cluster."""
 
-    def look(self) -> LogListing:
+    def poll(self) -> LogListing:
         """List the log files that currently exist.
 
         This method is called repeatedly while logs are followed. A file may be missing from one

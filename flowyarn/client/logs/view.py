@@ -64,7 +64,7 @@ class LogFilter:
     grep: tuple[re.Pattern[str], ...] = ()
     last: int | None = None
 
-    def wants_file(self, name: str) -> bool:
+    def accepts_file(self, name: str) -> bool:
         """Return whether the file name passes the filter."""
         if self.files is None:
             return name not in _YARN_LAUNCH_FILES
@@ -72,7 +72,7 @@ class LogFilter:
             return name.endswith(self.files) and name not in _YARN_LAUNCH_FILES
         return fnmatchcase(name, self.files)
 
-    def wants(self, message: Sequence[LogLine]) -> bool:
+    def accepts(self, message: Sequence[LogLine]) -> bool:
         """Return whether the message passes the filter."""
         if self.since is not None and message[0].time < self.since:
             return False
@@ -154,17 +154,17 @@ class LogView:
             ClusterError: If the files cannot be found.
         """
         self._all = True
-        listing = self._source.look()
+        listing = self._source.poll()
         for _ in range(SETTLE_TRIES):
             if not listing.settling:
                 break
             self._pause(POLL_S)
-            listing = self._source.look()
+            listing = self._source.poll()
         else:
             self._report("not all logs of the cluster have been collected yet; try again later")
         names = sorted({file.name for file in listing.files})
         pattern = self._choice.files
-        if names and pattern is not None and not any(map(self._choice.wants_file, names)):
+        if names and pattern is not None and not any(map(self._choice.accepts_file, names)):
             self._report(f"no file matches {pattern}; available files: {', '.join(names)}")
         return self._first(listing)
 
@@ -178,14 +178,14 @@ class LogView:
             ClusterError: If listing the files fails on the first attempt, or later for about a
                 minute.
         """
-        listing = self._source.look()
+        listing = self._source.poll()
         yield from self._first(listing)
         failures = 0
         while not listing.ended:
             idle()
             self._pause(POLL_S)
             try:
-                listing = self._source.look()
+                listing = self._source.poll()
             except ClusterError as error:
                 failures += 1
                 if failures >= FAILURES_MAX:
@@ -221,7 +221,7 @@ class LogView:
         return heapq.merge(*streams, key=_time)
 
     def _has_new_data(self, file: LogFile) -> bool:
-        if not self._choice.wants_file(file.name):
+        if not self._choice.accepts_file(file.name):
             return False
         position = self._position(file)
         if file.complete:
@@ -318,7 +318,7 @@ class LogView:
     def _filter_message(self, message: list[LogLine], position: _Position) -> list[LogLine]:
         """Return the message if it matches or continues a matching message, else no lines."""
         is_continuation = not message[0].begins
-        position.matched = (is_continuation and position.matched) or self._choice.wants(message)
+        position.matched = (is_continuation and position.matched) or self._choice.accepts(message)
         return message if position.matched else []
 
     def _parse_lines(self, fetched: _Fetched) -> Iterator[LogLine]:

@@ -17,7 +17,7 @@ from types import ModuleType
 
 import msgspec
 
-from flowyarn.pyflink_names import stands_in_for_pyflink
+from flowyarn.pyflink_names import emulates_pyflink
 
 _INSTALLED = (
     *{sysconfig.get_path(name) for name in ("stdlib", "platstdlib", "purelib", "platlib")},
@@ -61,7 +61,7 @@ def _imports_are_changed() -> bool:
     if any(module is not None and _is_program_module(module) for module in finders):
         return True
     expected_prefixes = (
-        (*_FLOWYARN_PREFIXES, "pyflink") if stands_in_for_pyflink() else _FLOWYARN_PREFIXES
+        (*_FLOWYARN_PREFIXES, "pyflink") if emulates_pyflink() else _FLOWYARN_PREFIXES
     )
     return any(
         not name.startswith(expected_prefixes)

@@ -125,11 +125,12 @@ class CopiedRows(NamedTuple):
 
     Attributes:
         rows: At most `fetch_rows` rows, ordered by key. Empty only if the chunk is empty.
-        mark: The snapshot marker, which is the same for all batches of one `read_chunk` call.
+        snapshot_marker: The snapshot marker, which is the same for all batches of one `read_chunk`
+            call.
     """
 
     rows: Sequence[Values]
-    mark: SnapshotMarker
+    snapshot_marker: SnapshotMarker
 
 
 class LogBlock(NamedTuple):
@@ -261,7 +262,7 @@ class Database(ABC):
         """
 
     @abstractmethod
-    def cut(self, table: Table, low: Key | None) -> tuple[Sequence[Key], bool]:
+    def split_into_chunks(self, table: Table, low: Key | None) -> tuple[Sequence[Key], bool]:
         """Compute the chunk boundaries of a table after `low`, or from the start if `low` is None.
 
         A call takes at most about a second. To get more boundaries, the caller passes the last
@@ -303,14 +304,14 @@ class Database(ABC):
         """
 
     @abstractmethod
-    def has_seen(self, mark: SnapshotMarker, commit: Commit) -> bool:
+    def has_seen(self, snapshot_marker: SnapshotMarker, commit: Commit) -> bool:
         """Return whether a chunk with this marker contains the effects of a transaction.
 
         Called for each change.
         """
 
     @abstractmethod
-    def is_behind(self, mark: SnapshotMarker, position: Any) -> bool:
+    def is_behind(self, snapshot_marker: SnapshotMarker, position: Any) -> bool:
         """Return whether no transaction at or after `position` was visible to the snapshot."""
 
 

@@ -113,8 +113,8 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
                 continue
             if isinstance(split, ChunkSplit) and not self._started:
                 # The failed attempt may have emitted rows of the chunk since the checkpoint.
-                retold = split.retold or ReplayedRange(None)
-                split = chunk(split.table, split.low, split.high, retold)
+                replayed = split.replayed or ReplayedRange(None)
+                split = chunk(split.table, split.low, split.high, replayed)
             super().add_splits([split])
 
     def poll_next(self, max_rows: int) -> SplitBatch | InputStatus:
@@ -139,7 +139,7 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
         if isinstance(split, ChunkSplit):
             assert split.position is not None, "a chunk finished without a snapshot marker"
             piece = FinishedSnapshotSplitInfo(
-                split.table, split.low, split.high, split.position.mark, split.retold
+                split.table, split.low, split.high, split.position.snapshot_marker, split.replayed
             )
             self._pieces[piece.place] = piece
             self._report()
@@ -239,8 +239,10 @@ class ChunkReader(SplitReader[PositionedSplit]):
             return Block(None, self._position, finished=True, whole=True)
         last = self._table.key_of(copied.rows[-1]) if copied.rows else None
         if last is None:
-            return Block(None, ChunkProgress(self._high, copied.mark), finished=True, whole=True)
-        self._position = ChunkProgress(last, copied.mark)
+            return Block(
+                None, ChunkProgress(self._high, copied.snapshot_marker), finished=True, whole=True
+            )
+        self._position = ChunkProgress(last, copied.snapshot_marker)
         return Block(self._records.copied(self._table, copied.rows), self._position, whole=True)
 
     def close(self) -> None:
@@ -266,7 +268,7 @@ class LogReader(SplitReader[PositionedSplit]):
         position: LogPosition = split.position
         self._catching = position.catching
         #: Snapshot markers that the log position has not passed yet.
-        self._marks = [] if self._catching is None else self._catching.marks()
+        self._snapshot_markers = [] if self._catching is None else self._catching.snapshot_markers()
         self._position = position.position
         self._log: Log | None = None
 
@@ -295,9 +297,9 @@ class LogReader(SplitReader[PositionedSplit]):
             changes, self._catching = catching.corrections(log.ranks)
             return self._block(changes)
         is_behind = partial(self._database.is_behind, position=self._position)
-        while self._marks and is_behind(self._marks[-1]):
-            self._marks.pop()
-        if self._marks:
+        while self._snapshot_markers and is_behind(self._snapshot_markers[-1]):
+            self._snapshot_markers.pop()
+        if self._snapshot_markers:
             return None
         self._catching = None
         return self._block(catching.caught_up(), finished=self._split.ends)

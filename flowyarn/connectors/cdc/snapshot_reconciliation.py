@@ -51,14 +51,14 @@ class FinishedSnapshotSplitInfo:
     """A key range (low < key <= high) whose rows were emitted as of a snapshot marker.
 
     Attributes:
-        retold: Set if a failed attempt may have emitted the rows earlier as well.
+        replayed: Set if a failed attempt may have emitted the rows earlier as well.
     """
 
     table: Table
     low: Key | None
     high: Key | None
-    mark: SnapshotMarker
-    retold: ReplayedRange | None = None
+    snapshot_marker: SnapshotMarker
+    replayed: ReplayedRange | None = None
 
     @property
     def place(self) -> tuple[str, Key | None]:
@@ -118,9 +118,9 @@ class BackfillState:
             {},
         )
 
-    def marks(self) -> list[SnapshotMarker]:
+    def snapshot_markers(self) -> list[SnapshotMarker]:
         """Return the markers of all finished snapshot splits."""
-        return [piece.mark for pieces in self.pieces.values() for piece in pieces]
+        return [piece.snapshot_marker for pieces in self.pieces.values() for piece in pieces]
 
     def corrections(self, ranks: Ranks) -> tuple[list[Change], BackfillState]:
         """Return the snapshot corrections to emit before the log is read, and the new state.
@@ -130,7 +130,9 @@ class BackfillState:
         changes = []
         for pieces in self.pieces.values():
             table = pieces[0].table
-            owners = [(piece, each) for piece in pieces for each in piece.mark.corrections]
+            owners = [
+                (piece, each) for piece in pieces for each in piece.snapshot_marker.corrections
+            ]
             keys = [table.key_of(before or after or ()) for _, (before, after) in owners]
             places = ranks(table, _bounds(pieces), keys) if keys else []
             # If a chunk was read as two splits, both have the same corrections.
@@ -161,7 +163,7 @@ class BackfillState:
                 key = table.key_of(values)
                 piece = find(table.path, key)
                 place = table.path, key
-                if piece is None or not has_seen(piece.mark, commit):
+                if piece is None or not has_seen(piece.snapshot_marker, commit):
                     sides[index] = values
                     if place in (
                         self.possibly_emitted if possibly_emitted is None else possibly_emitted
@@ -172,7 +174,7 @@ class BackfillState:
                             else possibly_emitted
                         )
                         output += possibly_emitted.pop(place).changes()
-                elif piece.retold is not None and not _is_older(commit, piece.retold, has_seen):
+                elif piece.replayed is not None and not _is_older(commit, piece.replayed, has_seen):
                     possibly_emitted = (
                         dict(self.possibly_emitted)
                         if possibly_emitted is None
@@ -242,9 +244,9 @@ def _bounds(pieces: Sequence[FinishedSnapshotSplitInfo]) -> list[Any]:
     return [piece.high for piece in pieces if piece.high is not None]
 
 
-def _is_older(commit: Commit, retold: ReplayedRange, has_seen: HasSeen) -> bool:
+def _is_older(commit: Commit, replayed: ReplayedRange, has_seen: HasSeen) -> bool:
     """Return whether a transaction predates every snapshot that a failed attempt read.
 
     In that case, the row that the transaction replaced cannot have been emitted.
     """
-    return retold.since is not None and has_seen(retold.since, commit)
+    return replayed.since is not None and has_seen(replayed.since, commit)

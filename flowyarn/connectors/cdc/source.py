@@ -140,8 +140,8 @@ class _State:
         allowed: The limit on `assigned_count` until the next checkpoint completes, or None for no
             limit.
         pieces: The finished snapshot splits, by `FinishedSnapshotSplitInfo.place`.
-        retold: The replay flag for all chunks that have not been created yet.
-        log_given: Whether the log split has been assigned, which is the last assignment.
+        replayed: The replay flag for all chunks that have not been created yet.
+        log_assigned: Whether the log split has been assigned, which is the last assignment.
     """
 
     start: Start | None = None
@@ -150,22 +150,22 @@ class _State:
     assigned_count: int = 0
     allowed: int | None = 0
     pieces: dict[tuple[str, Key | None], FinishedSnapshotSplitInfo] = field(default_factory=dict)
-    retold: ReplayedRange | None = None
-    log_given: bool = False
+    replayed: ReplayedRange | None = None
+    log_assigned: bool = False
 
     def after_failure(self) -> _State:
         """Return the state for the next attempt, flagging chunks that may already have been
         read.
         """
-        since = next(reversed(self.pieces.values())).mark if self.pieces else None
-        retold = ReplayedRange(since)
+        since = next(reversed(self.pieces.values())).snapshot_marker if self.pieces else None
+        replayed = ReplayedRange(since)
         read = len(self.todo) if self.allowed is None else self.allowed - self.assigned_count
         todo = [
-            replace(split, retold=split.retold or retold) if number < read else split
+            replace(split, replayed=split.replayed or replayed) if number < read else split
             for number, split in enumerate(self.todo)
         ]
-        of_uncut = (self.retold or retold) if self.allowed is None else self.retold
-        return replace(self, todo=deque(todo), retold=of_uncut)
+        of_uncut = (self.replayed or replayed) if self.allowed is None else self.replayed
+        return replace(self, todo=deque(todo), replayed=of_uncut)
 
 
 class CdcEnumerator(SplitEnumerator[Any]):
@@ -232,7 +232,9 @@ class CdcEnumerator(SplitEnumerator[Any]):
         """Request the next chunk boundaries asynchronously, if a table remains to be split."""
         if self._state.uncut:
             table, low = self._state.uncut[0]
-            self.context.call_async(partial(self._database.cut, table, low), self._on_chunk_bounds)
+            self.context.call_async(
+                partial(self._database.split_into_chunks, table, low), self._on_chunk_bounds
+            )
 
     def _on_chunk_bounds(
         self, cuts: tuple[Sequence[Key], bool] | None, error: BaseException | None
@@ -243,10 +245,10 @@ class CdcEnumerator(SplitEnumerator[Any]):
         state, (bounds, finished) = self._state, cuts
         table, low = state.uncut[0]
         for high in bounds:
-            state.todo.append(chunk(table, low, high, state.retold))
+            state.todo.append(chunk(table, low, high, state.replayed))
             low = high
         if finished:
-            state.todo.append(chunk(table, low, None, state.retold))
+            state.todo.append(chunk(table, low, None, state.replayed))
             del state.uncut[0]
         else:
             state.uncut[0] = table, low
@@ -264,7 +266,7 @@ class CdcEnumerator(SplitEnumerator[Any]):
         self._interval_ms = event.interval_ms
         self._log_finished = self._log_finished or event.is_log_finished
         if event.pieces:
-            if not self._state.log_given:
+            if not self._state.log_assigned:
                 self._state.pieces.update({piece.place: piece for piece in event.pieces})
             places = tuple([piece.place for piece in event.pieces])
             self.context.send_event(subtask_index, Acknowledged(places))
@@ -279,11 +281,11 @@ class CdcEnumerator(SplitEnumerator[Any]):
             state.assigned_count += 1
             self.context.assign_split(state.todo.popleft(), self._next_waiting())
         if self._waiting and self._can_assign_log():
-            state.log_given = True
+            state.log_assigned = True
             self.context.assign_split(self._log(), self._next_waiting())
             state.pieces = {}
             logger.info("Starting to read the database log")
-        if state.log_given:
+        if state.log_assigned:
             while self._waiting:
                 self.context.signal_no_more_splits(self._next_waiting())
 
@@ -313,7 +315,7 @@ class CdcEnumerator(SplitEnumerator[Any]):
 
     def _can_assign_log(self) -> bool:
         state = self._state
-        if state.start is None or state.log_given or not self._is_snapshot_complete():
+        if state.start is None or state.log_assigned or not self._is_snapshot_complete():
             return False
         if self._startup.mode.copies:
             one_reader = self.context.parallelism == 1 or self._interval_ms == math.inf
@@ -384,7 +386,7 @@ class CdcEnumerator(SplitEnumerator[Any]):
             self._snapshot_checkpointed = True
         self._serve()
 
-    def end(self, finished: bool, checkpoint_kept: bool) -> None:
+    def end(self, finished: bool, checkpoint_retained: bool) -> None:
         """Release the job's resources on the server if the job cannot be resumed."""
         mode = self._startup.mode
         if finished:
@@ -392,7 +394,7 @@ class CdcEnumerator(SplitEnumerator[Any]):
             is_over = self._log_finished
         elif self._has_checkpoint:
             ends = mode is StartupMode.SNAPSHOT or self._database.ends_with_job
-            is_over = ends and not checkpoint_kept
+            is_over = ends and not checkpoint_retained
         else:
             is_over = mode is not StartupMode.COMMITTED_OFFSET
         if is_over:

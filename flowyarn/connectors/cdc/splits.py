@@ -19,7 +19,7 @@ class ChunkProgress(NamedTuple):
     """The position of a `ChunkSplit`: the last key copied and the snapshot marker."""
 
     last: Key | None
-    mark: SnapshotMarker
+    snapshot_marker: SnapshotMarker
 
 
 @dataclass(frozen=True)
@@ -29,7 +29,7 @@ class ChunkSplit(PositionedSplit):
     table: Table = None  # type: ignore[assignment]  # fields before it have defaults
     low: Key | None = None
     high: Key | None = None
-    retold: ReplayedRange | None = None
+    replayed: ReplayedRange | None = None
 
     def parts(self) -> tuple[FinishedSnapshotSplitInfo | None, ChunkSplit | None]:
         """Return the copied part of this chunk and the remaining part.
@@ -38,25 +38,27 @@ class ChunkSplit(PositionedSplit):
         """
         if self.position is None:
             return None, self
-        last, mark = self.position
+        last, snapshot_marker = self.position
         assert last is not None, (
             "a position can be at the end of a chunk only after all of its rows were emitted"
         )
-        piece = FinishedSnapshotSplitInfo(self.table, self.low, last, mark, self.retold)
+        piece = FinishedSnapshotSplitInfo(
+            self.table, self.low, last, snapshot_marker, self.replayed
+        )
         if last == self.high:  # an empty remainder would hide the next chunk
             return piece, None
         # Rows of the chunk may have been emitted from this snapshot.
-        retold = self.retold or ReplayedRange(mark)
-        rest = chunk(self.table, last, self.high, retold)
+        replayed = self.replayed or ReplayedRange(snapshot_marker)
+        rest = chunk(self.table, last, self.high, replayed)
         return piece, rest
 
 
 def chunk(
-    table: Table, low: Key | None, high: Key | None, retold: ReplayedRange | None
+    table: Table, low: Key | None, high: Key | None, replayed: ReplayedRange | None
 ) -> ChunkSplit:
     """Create an unread chunk split."""
     name = f"{table.path}>{'' if low is None else low}"
-    return ChunkSplit(name, table=table, low=low, high=high, retold=retold)
+    return ChunkSplit(name, table=table, low=low, high=high, replayed=replayed)
 
 
 @dataclass(frozen=True)

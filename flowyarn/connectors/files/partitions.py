@@ -92,8 +92,8 @@ class PartitionBuckets(BucketAssigner):
 
     def _named(self, key: str, value: Any) -> str:
         text = str(value).lower() if isinstance(value, bool) else str(value)
-        is_given = value is not None and text != ""
-        return f"{_escaped(key)}={_escaped(text) if is_given else self._default_name}"
+        is_specified = value is not None and text != ""
+        return f"{_escaped(key)}={_escaped(text) if is_specified else self._default_name}"
 
     def directories(self, columns: pa.RecordBatch) -> tuple[list[str], np.ndarray]:
         """Return the directories in order of first appearance, and each row's index into them."""

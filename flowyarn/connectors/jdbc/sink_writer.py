@@ -185,7 +185,7 @@ class TransactionWriter(BatchWriter):
         self._records = 0
         #: The last prepared transaction, while the writer waits for its commit.
         self._last: Transaction | None = None
-        self._ask_at_ms = 0.0
+        self._next_request_ms = 0.0
 
     def _connect(self) -> None:
         self._connection = self._database.connect()
@@ -207,9 +207,9 @@ class TransactionWriter(BatchWriter):
             return True
         if len(self._waiting) < MAX_BUFFERED_BATCHES * self._size:
             now_ms = self._context.clock.monotonic_ms()
-            if now_ms < self._ask_at_ms:
+            if now_ms < self._next_request_ms:
                 return False
-            self._ask_at_ms = now_ms + COMMIT_POLL_INTERVAL_MS
+            self._next_request_ms = now_ms + COMMIT_POLL_INTERVAL_MS
             if self._is_prepared(self._last):
                 return False
         self._last = None

@@ -109,8 +109,8 @@ class Cluster:
             InputError: If a named topic or partition does not exist, or access is denied.
         """
         if subscription.pattern is not None:
-            ask = partial(self._admin.list_topics, timeout=REQUEST_TIMEOUT_S)
-            topics = self._request("its topics", ask).topics
+            request = partial(self._admin.list_topics, timeout=REQUEST_TIMEOUT_S)
+            topics = self._request("its topics", request).topics
             return {
                 KafkaTopicPartition(name, number)
                 for name, topic in topics.items()
@@ -133,13 +133,13 @@ class Cluster:
     def _partitions_of(self, name: str) -> list[KafkaTopicPartition]:
         from confluent_kafka import KafkaException
 
-        def ask() -> list[KafkaTopicPartition]:
+        def request() -> list[KafkaTopicPartition]:
             topic = self._admin.list_topics(name, timeout=REQUEST_TIMEOUT_S).topics[name]
             if topic.error is not None:
                 raise KafkaException(topic.error)
             return [KafkaTopicPartition(name, number) for number in topic.partitions]
 
-        return self._request(f"topic {name}", ask)
+        return self._request(f"topic {name}", request)
 
     # ----------------------------------------------------------------- the offset retriever
 
@@ -171,13 +171,13 @@ class Cluster:
 
         group_partitions = [ConsumerGroupTopicPartitions(self._group, _native(partitions))]
 
-        def ask() -> list[TopicPartition]:
+        def request() -> list[TopicPartition]:
             futures = self._admin.list_consumer_group_offsets(
                 group_partitions, request_timeout=REQUEST_TIMEOUT_S
             )
             return list(futures[self._group].result().topic_partitions)
 
-        results = self._request(f"group {self._group}", ask)
+        results = self._request(f"group {self._group}", request)
         return {
             KafkaTopicPartition(result.topic, result.partition): result.offset
             for result in results
@@ -193,7 +193,7 @@ class Cluster:
             else IsolationLevel.READ_UNCOMMITTED
         )
 
-        def ask() -> Offsets:
+        def request() -> Offsets:
             futures = self._admin.list_offsets(
                 dict.fromkeys(_native(partitions), spec),
                 isolation_level=level,
@@ -204,7 +204,7 @@ class Cluster:
                 for partition, future in futures.items()
             }
 
-        return self._request(f"offsets of {', '.join(map(str, sorted(partitions)))}", ask)
+        return self._request(f"offsets of {', '.join(map(str, sorted(partitions)))}", request)
 
     def _request(self, subject: str, send_request: Callable[[], T]) -> T:
         """Send a request with retries and return the response.

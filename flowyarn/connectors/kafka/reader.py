@@ -121,7 +121,7 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
     ) -> None:
         self._context = context
         self._settings = settings
-        self._decoder = Decoder(schema, settings.skips_unreadable, context.columns_wanted)
+        self._decoder = Decoder(schema, settings.skips_unreadable, context.prefers_columns)
         self._partitions: dict[tuple[str, int], _Partition] = {}
         # Set while the reader has a single partition, so that messages need no grouping.
         self._single_partition: tuple[str, int] | None = None
@@ -283,7 +283,7 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
         """
         if partition.next == 0 and partition.messages:
             partition.columns = self._decoder.columns(partition.messages)
-        if partition.columns is not None and not self._context.rows_wanted:
+        if partition.columns is not None and not self._context.prefers_rows:
             max_rows = len(partition.messages)
         messages = partition.messages[partition.next : partition.next + max_rows]
         batch = side = None

@@ -182,7 +182,7 @@ class Decoder:
     Args:
         schema: The deserialization schema.
         tolerant: Whether to return deserialization failures instead of raising an error.
-        columns_wanted: Whether the downstream operator is vectorized.
+        prefers_columns: Whether the downstream operator is vectorized.
 
     Attributes:
         has_columns: Whether columnar deserialization is supported by the schema and enabled.
@@ -192,7 +192,7 @@ class Decoder:
         self,
         schema: KafkaRecordDeserializationSchema,
         tolerant: bool = False,
-        columns_wanted: bool = False,
+        prefers_columns: bool = False,
     ) -> None:
         self._schema = schema
         self._tolerant = tolerant
@@ -203,7 +203,7 @@ class Decoder:
             self._values = schema.schema
             read = type(schema.schema).deserialize_columns
             self.has_columns = read is not DeserializationSchema.deserialize_columns and (
-                columns_wanted or schema.schema.prefers_columns
+                prefers_columns or schema.schema.prefers_columns
             )
         schema.open()
 
@@ -238,7 +238,7 @@ class Decoder:
                 self._explain(messages, error)
                 raise
             rows = [self._row(message, unreadable) for message in messages]
-        if self._values is not None and self._values.gives_lists:
+        if self._values is not None and self._values.returns_lists:
             pairs = zip(messages, rows, strict=True)
             messages = [message for message, records in pairs for _ in records or ()]
             rows = [row for records in rows for row in records or ()]

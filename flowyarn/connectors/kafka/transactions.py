@@ -169,14 +169,14 @@ class TransactionClient:
             OutputError: If the transaction was aborted and its records are lost, or if an ACL is
                 missing.
         """
-        answer = self._send_with_retry(lambda: self._coordinators.end(transaction))
-        if answer == DONE:
+        response = self._send_with_retry(lambda: self._coordinators.end(transaction))
+        if response == DONE:
             return
-        if answer not in _NOT_OPEN:
-            raise _request_error(answer, transaction.id)
+        if response not in _NOT_OPEN:
+            raise _request_error(response, transaction.id)
         state = self.describe(transaction.id)
         if state is None or (state.generation == transaction.generation and not state.committed):
-            raise _lost_transaction_error(transaction, answer, state)
+            raise _lost_transaction_error(transaction, response, state)
         logger.info("Transaction was already committed id=%s", transaction.id)
 
     def describe(self, transactional_id: str) -> TransactionState | None:
@@ -211,9 +211,9 @@ class TransactionClient:
         return count
 
     def _clear(self, name: str, timeout_ms: int) -> None:
-        answer = self._send_with_retry(lambda: self._coordinators.take(name, timeout_ms))
-        if answer != DONE:
-            raise _request_error(answer, name)
+        response = self._send_with_retry(lambda: self._coordinators.take(name, timeout_ms))
+        if response != DONE:
+            raise _request_error(response, name)
 
     def close(self) -> None:
         """Close the connections."""
@@ -223,12 +223,12 @@ class TransactionClient:
         """Send a request, retrying on transient errors, and return Kafka's error code."""
 
         def ask() -> int:
-            answer = request()
-            if answer in _COORDINATOR_ERRORS:
+            response = request()
+            if response in _COORDINATOR_ERRORS:
                 self._coordinators.close()
-            if answer == _BUSY or answer in _COORDINATOR_ERRORS:
-                raise Unavailable(f"Kafka returned error code {answer}")
-            return answer
+            if response == _BUSY or response in _COORDINATOR_ERRORS:
+                raise Unavailable(f"Kafka returned error code {response}")
+            return response
 
         return self._with_retry(ask)
 
@@ -237,18 +237,18 @@ class TransactionClient:
         return retry(call, Unavailable, backoff, sleep=self._sleep, now=self._now)
 
 
-def _request_error(answer: int, name: str) -> OutputError:
-    if answer == _NOT_AUTHORIZED:
+def _request_error(response: int, name: str) -> OutputError:
+    if response == _NOT_AUTHORIZED:
         return OutputError(
             f"not authorized to end Kafka transaction {name}",
             hint="grant the user the ACL WRITE on the TransactionalIds that begin with the "
             "sink's transactional id prefix",
         )
-    return OutputError(f"cannot end transaction {name}: Kafka returned error code {answer}")
+    return OutputError(f"cannot end transaction {name}: Kafka returned error code {response}")
 
 
 def _lost_transaction_error(
-    transaction: Transaction, answer: int, state: TransactionState | None
+    transaction: Transaction, response: int, state: TransactionState | None
 ) -> OutputError:
     state_description = (
         "the transactional id is unknown"
@@ -258,7 +258,7 @@ def _lost_transaction_error(
     return LostTransactionError(
         f"{transaction.records} records for {', '.join(transaction.topics)} are lost: Kafka "
         f"aborted transaction {transaction.id}",
-        detail=f"Kafka returned error code {answer}; {state_description}",
+        detail=f"Kafka returned error code {response}; {state_description}",
         hint="the job was down for longer than transaction.timeout.ms, or another job uses the "
         "same transactional id prefix; restore an earlier checkpoint to write the records "
         "again, or call ignore_lost_transactions() on the sink's builder to continue "

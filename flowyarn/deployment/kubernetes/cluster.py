@@ -320,7 +320,7 @@ class KubernetesCluster:
                     raise ClusterError(
                         f"the JobManager of {self.id} failed to start", detail=reason
                     )
-                line.say(waiting_reason(pod))
+                line.print_line(waiting_reason(pod))
             if not pods:
                 self._check_deployment()
             time.sleep(_POLL_S)

@@ -24,7 +24,7 @@ def shared_store(configuration: Mapping[str, str]) -> FileStore | None:
     directory = Configuration(configuration).get(options.KUBERNETES_UPLOAD_TARGET)
     if directory is None:
         return None
-    return ArchiveStore(filesystem(directory), directory, StatusLine().say)
+    return ArchiveStore(filesystem(directory), directory, StatusLine().print_line)
 
 
 class KubernetesSessionExecutor(RemoteExecutor):

@@ -44,7 +44,7 @@ def run_application(
         path = Path(directory, "program.zip")
         hadoop = HadoopConfiguration.load(configuration=configuration)
         base = flowyarn_directory(Configuration(configuration), hadoop)
-        store = ArchiveStore(filesystem(base), base, StatusLine().say)
+        store = ArchiveStore(filesystem(base), base, StatusLine().print_line)
         context = {**context, **upload_packages(context, store)}
         program_spec = package_program(program, arguments, context, imports, path)
         cluster = descriptor.deploy(

@@ -126,7 +126,7 @@ class YarnClusterDescriptor:
         """
         with tempfile.TemporaryDirectory(prefix="flowyarn-yarn-") as directory:
             shipped = shipped_files(self._configuration, Path(directory))
-            self._line.say("preparing the environment")
+            self._line.print_line("preparing the environment")
             environment = self._prepared.environment.result()
             request = self._request(payload, environment, shipped, Path(directory))
             self._warn_about_token_expiry()
@@ -136,7 +136,7 @@ class YarnClusterDescriptor:
                     "warning: high availability on YARN needs no ZooKeeper; "
                     "high-availability.zookeeper.* is not used"
                 )
-            self._line.say("submitting the application")
+            self._line.print_line("submitting the application")
             # Ctrl-C may interrupt up to here: nothing has to be undone yet.
             self._prepared.driver.started()
             # Defer interrupts during submission. Otherwise an application could be left running
@@ -192,7 +192,7 @@ class YarnClusterDescriptor:
             )
 
     def _report_interrupt(self) -> None:
-        self._line.say(
+        self._line.print_line(
             "interrupted: waiting for the application ID in order to kill the application"
         )
 

@@ -85,7 +85,7 @@ def _session(configuration: Mapping[str, str]) -> YarnCluster:
 
 
 def _archives(cluster: YarnCluster) -> FileStore:
-    return ArchiveStore(filesystem(cluster.base), cluster.base, StatusLine().say)
+    return ArchiveStore(filesystem(cluster.base), cluster.base, StatusLine().print_line)
 
 
 class YarnPerJobExecutor:
@@ -107,7 +107,7 @@ class YarnPerJobExecutor:
         preparation = prepared(values)
         try:
             base = preparation.base
-            store = ArchiveStore(filesystem(base), base, preparation.line.say)
+            store = ArchiveStore(filesystem(base), base, preparation.line.print_line)
             built = build_job(pipeline, embedded=False, store=store)
             _check_size(built, pipeline)
             _resume_lost_job(built, base, preparation.resource_manager)

@@ -162,7 +162,7 @@ class Preparation:
         """Show a progress message, or raise `ClusterError` if the deployment was aborted."""
         if self._aborted:
             raise ClusterError("the deployment was aborted")
-        self.line.say(text)
+        self.line.print_line(text)
 
     def _begin(self, work: Callable[[], T], name: str) -> Future[T]:
         """Run `work` on a daemon thread and return a future for its result."""

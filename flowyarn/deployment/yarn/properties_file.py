@@ -110,7 +110,7 @@ def write_properties(path: Path, session: LastSession) -> None:
         ) from error
 
 
-def forget(path: Path, application_id: str) -> None:
+def discard(path: Path, application_id: str) -> None:
     """Delete the properties file if it still refers to `application_id`."""
     with suppress(ClusterError, OSError):
         properties = read_properties(path)

@@ -134,8 +134,8 @@ class ResourceManager:
         Raises:
             ClusterUnreachableError: If no ResourceManager responds.
         """
-        answer = self.get(f"/apps/{quote(application_id)}", missing=True)
-        return None if answer is None else _report(answer["app"])
+        response = self.get(f"/apps/{quote(application_id)}", missing=True)
+        return None if response is None else _report(response["app"])
 
     def has_ended(self, application_id: str) -> bool:
         """Return whether an application has ended or YARN no longer has a record of it."""
@@ -151,13 +151,13 @@ class ResourceManager:
             query["user"] = user
         if tag:
             query["applicationTags"] = tag
-        answer = self.get(f"/apps?{urlencode(query)}")
-        return [_report(app) for app in (answer.get("apps") or {}).get("app") or ()]
+        response = self.get(f"/apps?{urlencode(query)}")
+        return [_report(app) for app in (response.get("apps") or {}).get("app") or ()]
 
     def attempts(self, application_id: str) -> list[dict[str, Any]]:
         """Return an application's attempts as YARN's `appAttempt` objects."""
-        answer = self.get(f"/apps/{quote(application_id)}/appattempts", missing=True) or {}
-        return list((answer.get("appAttempts") or {}).get("appAttempt") or ())
+        response = self.get(f"/apps/{quote(application_id)}/appattempts", missing=True) or {}
+        return list((response.get("appAttempts") or {}).get("appAttempt") or ())
 
     def containers(self, application_id: str) -> list[dict[str, Any]]:
         """Return the containers of all attempts of an application as YARN's `container` objects."""
@@ -167,8 +167,8 @@ class ResourceManager:
                 f"/apps/{quote(application_id)}/appattempts/"
                 f"{quote(str(attempt['appAttemptId']))}/containers"
             )
-            answer = self.get(path, missing=True) or {}
-            containers += answer.get("container") or ()
+            response = self.get(path, missing=True) or {}
+            containers += response.get("container") or ()
         return containers
 
     def metrics(self) -> dict[str, Any]:
@@ -310,13 +310,13 @@ class ResourceManager:
             problems = []
             for url in list(self._urls):
                 try:
-                    answer = _send_request(f"{url}/ws/v1/cluster{path}", missing, method, body)
+                    response = _send_request(f"{url}/ws/v1/cluster{path}", missing, method, body)
                 except _NotActiveError as error:
                     problems.append(f"{url}: {error}")
                     continue
                 self._urls.remove(url)
                 self._urls.insert(0, url)
-                return answer
+                return response
             # Wait only if a standby can take over. A single ResourceManager that does not respond
             # is down or has a different address.
             if len(self._urls) == 1 or waited_s >= FAILOVER_TIMEOUT_S:

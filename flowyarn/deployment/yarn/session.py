@@ -51,7 +51,7 @@ def run_attached(cluster: YarnCluster, announce: Callable[[], None]) -> int:
         except _Interrupted:
             pass
     line = StatusLine()
-    line.say("stopping the session")
+    line.print_line("stopping the session")
     try:
         stop_cluster(cluster)
     finally:

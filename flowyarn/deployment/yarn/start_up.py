@@ -98,7 +98,7 @@ class StartUp:
         return ""
 
     def _show_status(self, status: str) -> None:
-        self._line.say(f"{self._cluster.application_id}: {status}")
+        self._line.print_line(f"{self._cluster.application_id}: {status}")
 
     def _timeout_error(self, status: str, report: ApplicationReport | None) -> FlowyarnError:
         name = report.queue if report is not None else ""

@@ -39,7 +39,7 @@ from flowyarn.hadoop.security.sasl import (
     DigestMd5Mechanism,
     GssapiMechanism,
     SaslChannel,
-    SaslRefusedError,
+    SaslRejectedError,
     required_protection,
 )
 from flowyarn.hadoop.security.tokens import container_credentials
@@ -372,7 +372,7 @@ class Metastore:
                 # The server closes idle connections, so test the connection before reusing it.
                 self._call_with_retry("getStatus", result=I32)
                 return thrift.call(self._ensure_channel(), call, *arguments, result=result)
-            except thrift.RefusedError as error:
+            except thrift.RemoteError as error:
                 declared = {absent: NoSuchObjectError, exists: AlreadyExistsError}
                 declared.pop(0, None)  # 0 marks an undeclared exception
                 error_class = declared.get(error.number, MetastoreError)
@@ -380,7 +380,7 @@ class Metastore:
                     str(error).removeprefix("java.lang.RuntimeException: ") or "no reason given"
                 )
                 raise error_class(f"the Hive Metastore rejected {call}: {reason}") from error
-            except (SaslRefusedError, GssError) as error:
+            except (SaslRejectedError, GssError) as error:
                 self.close()
                 raise AuthenticationError(
                     "authentication with the Hive Metastore failed", detail=str(error)
@@ -417,7 +417,7 @@ class Metastore:
                 self._connection.settimeout(_RESPONSE_TIMEOUT_S)
                 self._channel = self._authenticate(_Socket(self._connection), host)
                 return self._channel
-            except SaslRefusedError:  # every server would reject it; `invoke` closes the socket
+            except SaslRejectedError:  # every server would reject it; `invoke` closes the socket
                 raise
             except OSError as error:
                 # A proxy in front of a dead server accepts the connection, and then closes it.

@@ -27,7 +27,7 @@ class UnknownMethodError(Exception):
     """The server does not implement the method, because it runs a different version."""
 
 
-class RefusedError(Exception):
+class RemoteError(Exception):
     """The server responded to a call with an exception.
 
     Attributes:
@@ -210,7 +210,7 @@ def _read_result(protocol: TBinaryProtocol, result: Codec | None) -> Any:
         error = _Error.read(protocol)
         if error.kind == TApplicationException.UNKNOWN_METHOD:
             raise UnknownMethodError(error.message)
-        raise RefusedError(0, error.message or "")
+        raise RemoteError(0, error.message or "")
     if message_type != TMessageType.REPLY:
         raise ThriftError(f"expected a reply, got message type {message_type}")
     value, remote_error = None, None
@@ -219,7 +219,7 @@ def _read_result(protocol: TBinaryProtocol, result: Codec | None) -> Any:
         if code == TType.STOP:
             break
         if number:
-            remote_error = RefusedError(number, _Error.read(protocol).message or "")
+            remote_error = RemoteError(number, _Error.read(protocol).message or "")
         elif result is None:
             protocol.skip(code)
         elif code == result.code:

@@ -121,7 +121,7 @@ class NewPartitions(Struct):
     table: str = numbered(2, TEXT)
     partitions: list[Partition] = numbered(3, list_of(struct_of(Partition)))
     if_not_exists: bool = numbered(4, BOOL)
-    wants_answer: bool = numbered(5, BOOL)
+    need_result: bool = numbered(5, BOOL)
 
 
 @dataclass

@@ -111,7 +111,7 @@ class NameNode:
             if response.state != pb.Sasl.CHALLENGE or mechanism.done:
                 break
             response = self._negotiate(
-                pb.Sasl(state=pb.Sasl.RESPONSE, token=mechanism.answer(response.token))
+                pb.Sasl(state=pb.Sasl.RESPONSE, token=mechanism.respond(response.token))
             )
         if not mechanism.done or response.state != pb.Sasl.SUCCESS:
             raise ConnectionError("the server has not authenticated itself")

@@ -48,7 +48,7 @@ _MESSAGE_BYTES_MAX: Final = 65_536
 _PIECE_BYTES: Final = 60_000
 
 
-class SaslRefusedError(ConnectionError):
+class SaslRejectedError(ConnectionError):
     """The server has rejected the client, or has failed to authenticate itself."""
 
 
@@ -89,7 +89,7 @@ class Mechanism(ABC):
         """Select the strongest of the offered layers, which are a bit mask."""
         self.layer = next((layer for layer in _LAYERS.values() if offered & layer), 0)
         if self.layer < _PROTECTIONS[protection]:
-            raise SaslRefusedError(
+            raise SaslRejectedError(
                 f"the server does not offer the protection {protection!r}, which "
                 "hadoop.rpc.protection requires"
             )
@@ -99,7 +99,7 @@ class Mechanism(ABC):
         """Return the client's initial response."""
 
     @abstractmethod
-    def answer(self, challenge: bytes) -> bytes:
+    def respond(self, challenge: bytes) -> bytes:
         """Return the response to a server challenge."""
 
     @abstractmethod
@@ -136,7 +136,7 @@ class GssapiMechanism(Mechanism):
     def first(self) -> bytes:
         return self._context.step()
 
-    def answer(self, challenge: bytes) -> bytes:
+    def respond(self, challenge: bytes) -> bytes:
         if not self._context.established:
             return self._context.step(challenge)
         # The first byte is a bit mask of the server's security layers. The next three bytes are its
@@ -169,16 +169,16 @@ class DigestMd5Mechanism(Mechanism):
     def first(self) -> bytes:
         return b""
 
-    def answer(self, challenge: bytes) -> bytes:
+    def respond(self, challenge: bytes) -> bytes:
         pairs = re.findall(rb'([\w-]+)=("[^"]*"|[^,]*)', challenge)
         directives = {key: value.strip(b'"') for key, value in pairs}
         if self._server_proof is not None:
             if not hmac.compare_digest(directives.get(b"rspauth", b""), self._server_proof):
-                raise SaslRefusedError("the server does not know the token's password")
+                raise SaslRejectedError("the server does not know the token's password")
             self.done = True
             return b""
         if b"nonce" not in directives or b"realm" not in directives:
-            raise SaslRefusedError("the server's challenge has no nonce or no realm")
+            raise SaslRejectedError("the server's challenge has no nonce or no realm")
         offered = {name.strip() for name in directives.get(b"qop", b"auth").split(b",")}
         self._select_layer(sum(_LAYERS.get(name, 0) for name in offered), self._protection)
         quality = next(name for name, layer in _LAYERS.items() if layer == self.layer)
@@ -243,7 +243,7 @@ class DigestMd5Mechanism(Mechanism):
         text, signature = signed[:-10], signed[-10:]
         is_signed = hmac.compare_digest(signature, self._signature(1, number + text))
         if data[-4:] != number or not is_signed:
-            raise SaslRefusedError("a message failed the integrity check")
+            raise SaslRejectedError("a message failed the integrity check")
         return text
 
     def _signature(self, direction: int, data: bytes) -> bytes:
@@ -287,21 +287,21 @@ class SaslChannel:
         for _ in range(HANDSHAKE_STEPS_MAX):
             status, size = struct.unpack(">BI", self._take(5))
             if status not in (_OK, _BAD, _ERROR, _COMPLETE) or size > _HANDSHAKE_BYTES_MAX:
-                raise SaslRefusedError("the server's response is not a SASL message")
+                raise SaslRejectedError("the server's response is not a SASL message")
             data = self._take(size)
             if status in (_BAD, _ERROR):
-                raise SaslRefusedError(data.decode(errors="replace"))
+                raise SaslRejectedError(data.decode(errors="replace"))
             if status == _COMPLETE:
                 if data and not mechanism.done:
-                    mechanism.answer(data)
+                    mechanism.respond(data)
                 if not mechanism.done:
                     break
                 return
             if mechanism.done:
                 break
-            answer = mechanism.answer(data)
-            self._send_handshake(_COMPLETE if mechanism.done else _OK, answer)
-        raise SaslRefusedError("the server has not authenticated itself")
+            response = mechanism.respond(data)
+            self._send_handshake(_COMPLETE if mechanism.done else _OK, response)
+        raise SaslRejectedError("the server has not authenticated itself")
 
     def _send_handshake(self, status: int, data: bytes) -> None:
         self._inner.send(struct.pack(">BI", status, len(data)) + data)

@@ -214,7 +214,7 @@ def join(kind: str, left: Relation, right: Relation, condition: Expression | Non
     return Join(kind, left, right, tuple(keys), conjunction(rest), windowed, interval)
 
 
-def beside(left: Relation, right: Relation) -> Relation:
+def combined_relation(left: Relation, right: Relation) -> Relation:
     """Return the cross join of two relations, against which a join condition is bound."""
     return Join("INNER", left, right, ())
 

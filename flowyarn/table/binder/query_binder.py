@@ -8,7 +8,14 @@ from itertools import chain, product
 from typing import Final
 
 from flowyarn.records.data_types import DataTypes, RowField
-from flowyarn.table.binder.builder import beside, filtered, identity, join, project, unsorted
+from flowyarn.table.binder.builder import (
+    combined_relation,
+    filtered,
+    identity,
+    join,
+    project,
+    unsorted,
+)
 from flowyarn.table.binder.expression_binder import ExpressionBinder, adapted
 from flowyarn.table.binder.grouping import GROUP_WINDOWS, GroupBinder, Grouping
 from flowyarn.table.binder.lateral import LateralBinder
@@ -319,14 +326,14 @@ class QueryBinder(LateralBinder):
             # The conditions of a subquery may also refer to columns of the outer row.
             other, inner = self.source(select.relation)
             names = InnerScope(scope, inner, width)
-            binder = self._binder(beside(relation, other), names)
+            binder = self._binder(combined_relation(relation, other), names)
             if select.where is not None:
                 parts = [binder.condition(part, "WHERE") for part in conditions(select.where)]
             items = items_of(select, inner, self._text) if isinstance(node, InQuery) else []
             columns = [binder.bind(item.expression) for item in items]
         else:
             other = self.query(node.query)
-            binder = self._binder(beside(relation, other), scope)
+            binder = self._binder(combined_relation(relation, other), scope)
             columns = [shifted(reference, width) for reference in other.references()]
         if isinstance(node, InQuery):
             parts += self._equal(node, columns, relation, scope, binder, kind == "ANTI")

@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 from flowyarn.common.units import parse_duration
 from flowyarn.records.data_types import RowField
 from flowyarn.table.binder.builder import (
-    beside,
+    combined_relation,
     filtered,
     identity,
     join,
@@ -232,7 +232,7 @@ class SourceBinder:
         shared = node.using
         if node.natural:
             shared = tuple([entry for entry in left_scope.names if entry in right_scope.names])
-        both = beside(left, right)
+        both = combined_relation(left, right)
         condition = None
         if node.condition is not None:
             condition = self._binder(both, scope).condition(node.condition, "ON")

@@ -99,7 +99,7 @@ class GoldenGate(_ChangeFormat):
 class _ChangelogDeserializer(JsonRowDeserializationSchema):
     """A schema that deserializes each CDC message into a list of rows with row kinds."""
 
-    gives_lists = True
+    returns_lists = True
 
     def __init__(
         self,

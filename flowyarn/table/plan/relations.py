@@ -149,13 +149,13 @@ class TableScan(Relation):
     """A scan of a table's physical columns and the requested metadata columns.
 
     Attributes:
-        gives_changes: Whether rows can be updated or retracted.
+        emits_changes: Whether rows can be updated or retracted.
         watermarks: The watermarks that the connector generates.
     """
 
     name: str
     table: TableDescriptor
-    gives_changes: bool = False
+    emits_changes: bool = False
     watermarks: Watermarks | None = None
 
     @property
@@ -165,7 +165,7 @@ class TableScan(Relation):
     @cached_property
     def traits(self) -> Traits:
         """Traits based on the primary key. Without one, changes are identified by the whole row."""
-        is_updating = self.gives_changes
+        is_updating = self.emits_changes
         key = columns_of(*map(self.names.index, self.table.schema.primary_key))
         if not self.table.schema.primary_key:
             key = columns_of(*range(len(self.fields))) if is_updating else OF_NONE

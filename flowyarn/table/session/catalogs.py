@@ -245,10 +245,10 @@ class Catalogs:
                 f"table or view {name!r} already exists",
                 hint=f"DROP it first, or use IF NOT EXISTS: {'.'.join(path)}",
             )
-        self.forget(path)
+        self.discard(path)
         self.entries[path] = entry
 
-    def forget(self, path: Path) -> None:
+    def discard(self, path: Path) -> None:
         """Remove a table or view and invalidate the cached relations."""
         self.entries.pop(path, None)
         self._read = {key: cached for key, cached in self._read.items() if key[0] != path}

@@ -306,7 +306,7 @@ class StatementExecutor:
             owner.rename(*old, *new)
             return TableResult()
         self._catalogs.put(node.new_path, result, replaces=False)
-        self._catalogs.forget(self._catalogs.path(node.path))
+        self._catalogs.discard(self._catalogs.path(node.path))
         return TableResult()
 
     @_run.register
@@ -379,7 +379,7 @@ class StatementExecutor:
             databases[:] = [database for database in databases if database != name]
         for path in list(self._catalogs.entries):
             if path[: len(prefix)] == prefix:
-                self._catalogs.forget(path)
+                self._catalogs.discard(path)
         return existed
 
     @_run.register

@@ -130,9 +130,9 @@ class TableSession:
     @contextmanager
     def own_job(self) -> Iterator[None]:
         """Build a separate job. The program's other streams stay pending until `execute()`."""
-        other_operators, self.env._steps = self.env._steps, []
+        other_operators, self.env._transformations = self.env._transformations, []
         uids, self._uids = self._uids, Counter()
-        job_operators: list[Any] = self.env._steps
+        job_operators: list[Any] = self.env._transformations
         reached: set[int] = set()
         submit = self.env._pipeline
 
@@ -155,7 +155,7 @@ class TableSession:
                 configuration.remove_config("parallelism.default")
             del self.env._pipeline
             self._uids = uids
-            self.env._steps = [step for step in other_operators if step.id not in reached]
+            self.env._transformations = [step for step in other_operators if step.id not in reached]
 
     def collect(self, relation: Relation) -> TableResult:
         """Start a query and return a result that provides its rows."""
@@ -215,7 +215,7 @@ class TableSession:
                 blackhole = TableDescriptor("blackhole", Schema.new_builder().build())
                 connectors.write(self.translation().rows(relation), blackhole, "nowhere")
             plan: str = self.env.get_execution_plan()
-            self.env._steps.clear()
+            self.env._transformations.clear()
         return plan
 
 

@@ -81,7 +81,7 @@ def _requested_column(expression: Expression) -> _RequestedColumn:
             hint='use col("a"), col("a").alias("b") or col("ts").rowtime; compute other columns '
             "with select(...)",
         )
-    return _RequestedColumn(node.parts[0], expression.given_name, time)
+    return _RequestedColumn(node.parts[0], expression.explicit_name, time)
 
 
 def _column(

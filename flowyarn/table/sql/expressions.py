@@ -212,10 +212,10 @@ class ExpressionParser(TokenReader):
                 self.need("]")
             elif self.take("."):
                 if self.take("*"):
-                    self.refuse("expanding a row with .*", position)
+                    self.reject("expanding a row with .*", position)
                 value = FieldOf(value, self.name(any_word=True), position=position)
             elif self.at("AT", "TIME", "ZONE"):
-                self.refuse(
+                self.reject(
                     "AT TIME ZONE",
                     hint="use CONVERT_TZ(text, from, to) to convert between time zones",
                 )
@@ -403,7 +403,7 @@ class ExpressionParser(TokenReader):
         order_by = tuple(self.several(self.sort_item)) if self.take("ORDER", "BY") else ()
         self.need(")")
         if self.take("WITHIN", "GROUP"):
-            self.refuse("WITHIN GROUP")
+            self.reject("WITHIN GROUP")
         condition = None
         if self.take("FILTER"):
             self.need("(")

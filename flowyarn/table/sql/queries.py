@@ -133,7 +133,7 @@ class QueryParser(ExpressionParser):
         having = self.expression() if self.take("HAVING") else None
         windows = self.several(self._named_window) if self.take("WINDOW") else []
         if self.at("QUALIFY"):
-            self.refuse("QUALIFY", hint="filter on ROW_NUMBER() in an outer query")
+            self.reject("QUALIFY", hint="filter on ROW_NUMBER() in an outer query")
         return Select(
             tuple(items),
             relation,
@@ -160,7 +160,7 @@ class QueryParser(ExpressionParser):
             elif name in _STRATEGIES:
                 inner.in_brackets(lambda: inner.several(inner.path))
             else:
-                self.refuse(f"the hint {name}", token.position)
+                self.reject(f"the hint {name}", token.position)
             inner.take(",")
         return hints
 
@@ -288,7 +288,7 @@ class QueryParser(ExpressionParser):
             else:
                 relation = self._table(path, position)
         if self.at("TABLESAMPLE"):
-            self.refuse("TABLESAMPLE")
+            self.reject("TABLESAMPLE")
         if self.take("MATCH_RECOGNIZE"):
             relation = self.in_brackets(lambda: self._matches(relation, position))
         alias = self._alias(with_columns=True)
@@ -304,14 +304,14 @@ class QueryParser(ExpressionParser):
         self.need("MEASURES")
         measures = self.several(self._measure)
         if self.at("ALL", "ROWS"):
-            self.refuse("ALL ROWS PER MATCH", hint="use ONE ROW PER MATCH")
+            self.reject("ALL ROWS PER MATCH", hint="use ONE ROW PER MATCH")
         self.take("ONE", "ROW", "PER", "MATCH")
         skip, skip_to = self._skip() if self.take("AFTER", "MATCH", "SKIP") else ("TO NEXT ROW", "")
         self.need("PATTERN")
         steps = self.in_brackets(self._steps)
         within = self.expression() if self.take("WITHIN") else None
         if self.at("SUBSET"):
-            self.refuse("SUBSET")
+            self.reject("SUBSET")
         define = self.several(self._definition) if self.take("DEFINE") else []
         return MatchRecognize(
             table,
@@ -328,7 +328,7 @@ class QueryParser(ExpressionParser):
 
     def _measure(self) -> SelectItem:
         if self.at("RUNNING"):
-            self.refuse(
+            self.reject(
                 "RUNNING in MEASURES", hint="with ONE ROW PER MATCH, all measures are FINAL"
             )
         self.take("FINAL")
@@ -357,7 +357,7 @@ class QueryParser(ExpressionParser):
         """Parse a pattern variable with its quantifier."""
         position = self.token.position
         if self.token.keyword in ("(", "|", "{", "PERMUTE"):
-            self.refuse(
+            self.reject(
                 f"{self.token.text!r} in a pattern",
                 hint="a pattern must be a sequence of variables, each optionally followed by *, "
                 "+, ? or {n,m}",
@@ -410,10 +410,10 @@ class QueryParser(ExpressionParser):
         token = self.advance()
         inner = QueryParser(SqlText(token.text))
         if not inner.take("OPTIONS"):
-            self.refuse(f"the hint {token.text.strip()}", token.position)
+            self.reject(f"the hint {token.text.strip()}", token.position)
         options = inner.options()
         if inner.token.kind is not TokenKind.END:
-            self.refuse(f"the hint {token.text.strip()}", token.position)
+            self.reject(f"the hint {token.text.strip()}", token.position)
         return options
 
 

@@ -139,7 +139,7 @@ class TokenReader:
             hint = f"{token.keyword} is a reserved word; to use it as a name, write `{token.text}`"
         raise self.source.error(f"expected {expected}, got {actual}", token.position, hint)
 
-    def refuse(
+    def reject(
         self, feature: str, position: int | None = None, hint: str | None = None
     ) -> NoReturn:
         """Raise a `SqlError` for valid SQL that is not supported."""
@@ -285,7 +285,7 @@ class TokenReader:
         if name == "ROW":
             return self._row_type()
         if name in ("RAW", "INTERVAL", "STRUCTURED", "VARIANT"):
-            self.refuse(f"the type {name}", start.position)
+            self.reject(f"the type {name}", start.position)
         raise self.source.error(f"unknown type {name}", start.position)
 
     def _with_zone(self, name: str, size: int) -> DataType | None:
@@ -295,7 +295,7 @@ class TokenReader:
         if self.take("WITH", "LOCAL", "TIME", "ZONE"):
             return DataTypes.TIMESTAMP_LTZ(size)
         if self.at("WITH", "TIME", "ZONE"):
-            self.refuse("WITH TIME ZONE", hint="use TIMESTAMP_LTZ to represent a point in time")
+            self.reject("WITH TIME ZONE", hint="use TIMESTAMP_LTZ to represent a point in time")
         self.take("WITHOUT", "TIME", "ZONE")
         return None
 

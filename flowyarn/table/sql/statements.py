@@ -124,7 +124,7 @@ class StatementParser(QueryParser):
         if self.take("RESET"):
             return Reset(None if self._at_end() else self._option_key(), position=position)
         if self.token.keyword in _UNSUPPORTED:
-            self.refuse(self.token.keyword)
+            self.reject(self.token.keyword)
         self.fail("a statement (SELECT, INSERT, CREATE, ...)")
 
     def _at_end(self) -> bool:
@@ -153,7 +153,7 @@ class StatementParser(QueryParser):
 
     def _create(self, position: int) -> Node:
         if self.at("OR", "REPLACE") or self.at("OR", "ALTER"):
-            self.refuse(f"CREATE OR {self.ahead().keyword}")
+            self.reject(f"CREATE OR {self.ahead().keyword}")
         temporary = self.take("TEMPORARY")
         temporary = self.take("SYSTEM") or temporary
         kind = self.need_one(("TABLE", "VIEW", "FUNCTION", "CATALOG", "DATABASE"))
@@ -173,7 +173,7 @@ class StatementParser(QueryParser):
             target = self.string()
             language = self.name(any_word=True).upper() if self.take("LANGUAGE") else "JAVA"
             if self.at("USING"):
-                self.refuse("CREATE FUNCTION ... USING")
+                self.reject("CREATE FUNCTION ... USING")
             return CreateFunction(path, target, language, if_not_exists, position=position)
         if self.take("COMMENT"):
             self.string()
@@ -196,7 +196,7 @@ class StatementParser(QueryParser):
         if self.take("COMMENT"):
             table = replace(table, comment=self.string())
         if self.at("DISTRIBUTED"):
-            self.refuse("DISTRIBUTED")
+            self.reject("DISTRIBUTED")
         if self.take("PARTITIONED", "BY"):
             table = replace(table, partitioned_by=self.names())
         if self.take("WITH"):
@@ -244,7 +244,7 @@ class StatementParser(QueryParser):
         if self.take("PRIMARY", "KEY"):
             return self._with_key(table, self.names(), position)
         if self.at("UNIQUE"):
-            self.refuse("UNIQUE")
+            self.reject("UNIQUE")
         column = self._column()
         table = replace(table, columns=(*table.columns, column))
         if self.take("PRIMARY", "KEY"):
@@ -287,7 +287,7 @@ class StatementParser(QueryParser):
     def _alter(self, position: int) -> Node:
         kind = self.take_one(("TABLE", "VIEW"))
         if kind is None:
-            self.refuse(f"ALTER {self.token.keyword}", position)
+            self.reject(f"ALTER {self.token.keyword}", position)
         if_exists = self.take("IF", "EXISTS")
         path = self.path()
         if self.take("RENAME", "TO"):
@@ -296,7 +296,7 @@ class StatementParser(QueryParser):
             return replace(self._view(path, position), replaces=True)
         action = self.need_one(("ADD", "DROP", "MODIFY", "RENAME", "RESET", "SET"))
         if self.at("PARTITION"):
-            self.refuse(
+            self.reject(
                 f"{action} PARTITION",
                 hint="partitions are directories that are created when files are written",
             )

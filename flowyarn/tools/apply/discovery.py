@@ -83,7 +83,7 @@ def recorded_jobs(
             )
 
 
-def mark(graph: JobGraph, directory_name: str, spec: JobSpec, version: Version) -> None:
+def tag_job(graph: JobGraph, directory_name: str, spec: JobSpec, version: Version) -> None:
     """Tag a job graph with its manifest entry and version."""
     tag = {"directory": directory_name, "name": spec.name, "version": asdict(version)}
     graph.configuration[APPLIED] = json.dumps(tag)

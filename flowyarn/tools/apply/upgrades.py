@@ -133,8 +133,8 @@ class Upgrades:
 
     def _submission(self, job_id: str) -> Submission:
         """Download the job graph and blobs that a running job was submitted with."""
-        answer = self._rest.post(f"/jobs/{job_id}/job-file")
-        return Submission(*read_job(io.BytesIO(answer.body)))
+        response = self._rest.post(f"/jobs/{job_id}/job-file")
+        return Submission(*read_job(io.BytesIO(response.body)))
 
     def _submit(self, job: Submission, restore_path: str | None) -> str:
         """Submit a job under a new ID and return the ID."""

@@ -89,7 +89,7 @@ def large_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make sources and `flat_map` emit large chunks, so that per-chunk work is negligible too.
 
     Counting calls slows a task down. Allow equally large chunks to queue for it, and disable
-    processing records one at a time (`taskmanager.caution`).
+    processing records one at a time (`SingleRecordBudget`).
     """
     monkeypatch.setattr(number_seq, "BLOCK_ROWS", 100_000)
     monkeypatch.setattr(function_operator, "CHUNK_ROWS_MAX", 100_000)

@@ -127,7 +127,7 @@ class Job:
 @pytest.fixture
 def start(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[StreamExecutionEnvironment], Job]]:
     """A function that starts a job with a REST server and lowered diagnosis thresholds."""
-    monkeypatch.setattr(diagnosis, "STANDS_STILL_MS", LONG_MS)
+    monkeypatch.setattr(diagnosis, "STALL_MS", LONG_MS)
     monkeypatch.setattr(diagnosis, "WAITS_MS", LONG_MS)
     ends: list[Callable[[], object]] = []
 
@@ -317,8 +317,8 @@ def test_diagnosis_reports_lagging_kafka_source(
         time.sleep(0.005)
         return click
 
-    monkeypatch.setattr(diagnosis, "BEHIND_MS", LONG_MS)
-    monkeypatch.setattr(diagnosis, "BEHIND_S", 1)
+    monkeypatch.setattr(diagnosis, "LAG_MS", LONG_MS)
+    monkeypatch.setattr(diagnosis, "LAG_S", 1)
     topic = kafka.new_topic()
     clicks = KafkaSource.builder().set_bootstrap_servers(kafka.address).set_topics(topic)
     clicks.set_starting_offsets(KafkaOffsetsInitializer.earliest())

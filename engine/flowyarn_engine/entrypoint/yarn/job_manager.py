@@ -76,7 +76,7 @@ from flowyarn_engine.jobmanager.settings import worker_settings
 from flowyarn_engine.jobmanager.storage.failed_call_store import archive_of
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_registry import JobRegistry
-from flowyarn_engine.rest.archive_responses import answers
+from flowyarn_engine.rest.archive_responses import archived_responses
 from flowyarn_engine.rest.listener import RestServer
 from flowyarn_engine.rest.server import SKEIN_ROUTE, create_app, create_proxied_app
 from flowyarn_engine.rpc.auth import read_secret, rest_token
@@ -264,7 +264,7 @@ class _Attempt:
                 adopted=survivors,
             ),
             archivist=Archivist(
-                partial(answers, configuration=configuration, logs=_logs(container)),
+                partial(archived_responses, configuration=configuration, logs=_logs(container)),
                 configuration.get(options.ARCHIVE_DIRECTORY),
             ),
         )

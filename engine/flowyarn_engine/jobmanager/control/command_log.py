@@ -11,7 +11,7 @@ from flowyarn_engine.jobmanager.control import dispatcher as dispatching
 from flowyarn_engine.jobmanager.jobmaster import job_messages as jm
 from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 from flowyarn_engine.jobmanager.resourcemanager import workers as working
-from flowyarn_engine.jobmanager.resourcemanager.resource_manager import TaskManagersWanted
+from flowyarn_engine.jobmanager.resourcemanager.resource_manager import TaskManagersRequired
 
 logger = logging.getLogger(__name__)
 
@@ -30,7 +30,7 @@ def log_command(command: cp.Command, job: Callable[[str], JobMaster | None]) -> 
         case cp.TaskManagerLost():
             level = logging.INFO if command.expected else logging.WARNING
             logger.log(level, "TaskManager lost reason=%s", command.reason.message)
-        case TaskManagersWanted() if command.slots:
+        case TaskManagersRequired() if command.slots:
             logger.info("slots missing count=%d", command.slots)
         case working.RequestWorker():
             logger.info("TaskManager requested id=%s", command.worker_id)

@@ -11,7 +11,7 @@ from flowyarn_engine.checkpoint.messages import Savepoint
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager.control import dispatcher as dispatching
 from flowyarn_engine.jobmanager.jobmaster import job_messages as jobs
-from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageAnswer
+from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageResponse
 from flowyarn_engine.jobmanager.resourcemanager import resource_manager as resources
 from flowyarn_engine.jobmanager.resourcemanager import workers as working
 from flowyarn_engine.jobmanager.resourcemanager.workers import WorkerSettings
@@ -50,7 +50,7 @@ class SuspendJob(Struct, frozen=True):
     at_ms: int
 
 
-class WantSavepoint(Struct, frozen=True):
+class RequestSavepoint(Struct, frozen=True):
     """A savepoint or an immediate checkpoint was requested for a running job."""
 
     job_id: str
@@ -122,7 +122,7 @@ class StorageResult(Struct, frozen=True):
     """An operation on a job's checkpoint storage finished."""
 
     job_id: str
-    answer: StorageAnswer
+    response: StorageResponse
     at_ms: int
 
 
@@ -139,7 +139,7 @@ Event = (
     | SubmitJob
     | CancelJob
     | SuspendJob
-    | WantSavepoint
+    | RequestSavepoint
     | ExpectSlots
     | ClientAlive
     | Received
@@ -201,9 +201,9 @@ Command = (
     | working.RequestWorker
     | working.ReleaseWorker
     | dispatching.Accept
-    | dispatching.Refuse
-    | dispatching.Forget
-    | resources.TaskManagersWanted
+    | dispatching.RejectJob
+    | dispatching.DiscardJob
+    | resources.TaskManagersRequired
     | jobs.StatusChanged
     | jobs.JobEnded
     | jobs.StartCoordinators

@@ -33,6 +33,7 @@ from flowyarn_engine.jobmanager.control.control_messages import (
     Event,
     ExpectSlots,
     Received,
+    RequestSavepoint,
     Send,
     Settings,
     StorageResult,
@@ -40,7 +41,6 @@ from flowyarn_engine.jobmanager.control.control_messages import (
     SuspendJob,
     TaskManagerLost,
     TimerFired,
-    WantSavepoint,
 )
 from flowyarn_engine.jobmanager.control.dispatcher import Dispatcher
 from flowyarn_engine.jobmanager.jobmaster import job_messages as jobs
@@ -86,7 +86,7 @@ __all__ = [
     "SuspendJob",
     "TaskManagerLost",
     "TimerFired",
-    "WantSavepoint",
+    "RequestSavepoint",
 ]
 
 #: The key of the heartbeat timer, which runs for the lifetime of the JobManager.
@@ -160,8 +160,8 @@ class ControlPlane:
                 self._to_job(event.job_id, jobs.Cancel(event.at_ms))
             case SuspendJob():
                 self._to_job(event.job_id, jobs.Suspend(event.reason, event.at_ms))
-            case WantSavepoint():
-                request = jobs.SavepointWanted(event.savepoint, event.at_ms, self.free_slots())
+            case RequestSavepoint():
+                request = jobs.SavepointRequested(event.savepoint, event.at_ms, self.free_slots())
                 self._to_job(event.job_id, request)
             case ExpectSlots():
                 self._to_resources(resources.SlotsExpected(event.job_id, event.slots))
@@ -181,7 +181,7 @@ class ControlPlane:
                 notification = jobs.CoordinatorNotification(event.message, event.at_ms)
                 self._to_job(event.job_id, notification)
             case StorageResult():
-                self._to_job(event.job_id, jobs.StorageResult(event.answer, event.at_ms))
+                self._to_job(event.job_id, jobs.StorageResult(event.response, event.at_ms))
             case CoordinatorsEnded():
                 ended = jobs.CoordinatorsEnded(event.reason, event.at_ms)
                 self._to_job(event.job_id, ended)
@@ -261,11 +261,11 @@ class ControlPlane:
     def _register(self, connection: int, info: pb.TaskManagerInfo) -> None:
         if info.resource_id in self._connection_of:
             if conflict := self._duplicate_id_reason(info):
-                self._refuse(connection, conflict)
+                self._reject(connection, conflict)
                 return
             self._lost(info.resource_id, "it connected again")
         if self.workers is not None and not self.workers.knows(info.resource_id):
-            self._refuse(
+            self._reject(
                 connection, "the TaskManager was never asked for or has already been released"
             )
             return
@@ -276,7 +276,7 @@ class ControlPlane:
                 f"{limit} (slotmanager.number-of-slots.max); this TaskManager would raise the "
                 f"total to {slots}"
             )
-            self._refuse(connection, reason)
+            self._reject(connection, reason)
             return
         self._connection_of[info.resource_id] = connection
         self._resource_on[connection] = info.resource_id
@@ -289,7 +289,7 @@ class ControlPlane:
         self._to_workers(working.WorkerRegistered(info.resource_id))
         self._to_resources(resources.TaskManagerRegistered(info))
 
-    def _refuse(self, connection: int, reason: str) -> None:
+    def _reject(self, connection: int, reason: str) -> None:
         refused = pb.ToTaskManager(refused=pb.Refused(reason=reason))
         self._out.append(Send(connection, refused))
         self._out.append(Disconnect(connection, reason))

@@ -53,20 +53,20 @@ class Accept(Struct, frozen=True):
     recovered: Recovered | None = None
 
 
-class Refuse(Struct, frozen=True):
+class RejectJob(Struct, frozen=True):
     """Report the reason for a job's rejection to the submitter."""
 
     job_id: str
     reason: pb.Failure
 
 
-class Forget(Struct, frozen=True):
+class DiscardJob(Struct, frozen=True):
     """Discard the data retained for an ended job that has been evicted."""
 
     job_id: str
 
 
-DispatcherCommand = Accept | Refuse | Forget
+DispatcherCommand = Accept | RejectJob | DiscardJob
 
 
 class Dispatcher:
@@ -100,7 +100,7 @@ class Dispatcher:
                 continue
             self._ended.remove(ended)
             del self._masters[ended.job_id]
-            commands.append(Forget(ended.job_id))
+            commands.append(DiscardJob(ended.job_id))
         return commands
 
     def _is_last_applied(self, job_id: str) -> bool:
@@ -148,7 +148,7 @@ class Dispatcher:
             ClusterError: If the job would be rejected.
         """
         decision = self.judge(graph)
-        if isinstance(decision, Refuse):
+        if isinstance(decision, RejectJob):
             raise ClusterError(decision.reason.message)
 
     def _duplicate_entry_error(self, graph: graph_pb.JobGraph) -> str | None:
@@ -164,7 +164,7 @@ class Dispatcher:
 
     def judge(
         self, graph: graph_pb.JobGraph, recovered: Recovered | None = None
-    ) -> Accept | Refuse:
+    ) -> Accept | RejectJob:
         """Decide whether to accept or reject a job."""
         problem = _problem(graph)
         if problem is None and graph.job_id in self._masters:
@@ -174,7 +174,7 @@ class Dispatcher:
         if problem is None:
             return Accept(graph, recovered)
         message = f"job {graph.job_id or '(without an id)'} was rejected: {problem}"
-        return Refuse(graph.job_id, failure("ClusterError", message))
+        return RejectJob(graph.job_id, failure("ClusterError", message))
 
 
 def _start_ms(master: JobMaster) -> int:

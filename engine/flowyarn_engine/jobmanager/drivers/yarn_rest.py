@@ -151,7 +151,7 @@ def _capacity_reason(
     scheduler: dict[str, Any],
     metrics: dict[str, Any],
     nodes: dict[str, Any],
-    asked_mib: int,
+    requested_mib: int,
 ) -> str:
     queue_info = _find_queue(scheduler.get("schedulerInfo", {}), queue)
     name = queue.rpartition(".")[2]
@@ -163,14 +163,17 @@ def _capacity_reason(
             limit = total * float(queue_info.get("absoluteMaxCapacity", 100.0)) / 100
         used = queue_info.get("resourcesUsed", queue_info.get("usedResources", {})).get("memory", 0)
         queue_free = max(0, int(limit) - int(used))
-        if queue_free < asked_mib:
-            return f"queue {name} is full: requested {asked_mib} MiB, {min(queue_free, free)} free"
-    if free < asked_mib:
-        return f"the cluster is full: requested {asked_mib} MiB, {free} free"
+        if queue_free < requested_mib:
+            return (
+                f"queue {name} is full: requested {requested_mib} MiB, {min(queue_free, free)} free"
+            )
+    if free < requested_mib:
+        return f"the cluster is full: requested {requested_mib} MiB, {free} free"
     max_free = max((int(node.get("availMemoryMB", 0)) for node in nodes.get("node", [])), default=0)
-    if max_free < asked_mib:
+    if max_free < requested_mib:
         return (
-            f"no node has enough memory: requested {asked_mib} MiB, at most {max_free} free per "
+            f"no node has enough memory: requested {requested_mib} MiB, at most {max_free} free "
+            "per "
             "node"
         )
     return ""

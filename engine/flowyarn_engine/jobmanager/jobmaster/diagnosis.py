@@ -26,7 +26,7 @@ from flowyarn.records.batch import MAX_WATERMARK
 _MINUTE: Final = 60_000
 
 #: A source is reported if its watermark stalls for this long while other watermarks advance.
-STANDS_STILL_MS: Final = 1 * _MINUTE
+STALL_MS: Final = 1 * _MINUTE
 #: A bottleneck is reported after it has caused backpressure for this long. Most backlogs have
 #: cleared by then.
 WAITS_MS: Final = 5 * _MINUTE
@@ -40,8 +40,8 @@ ERRORS_MIN: Final = 3
 ERRORS_MS: Final = 10 * _MINUTE
 #: A source is reported as falling behind if its backlog has been above its minimum for BEHIND_MS
 #: and has grown by more than BEHIND_S seconds of input. Shorter peaks clear without intervention.
-BEHIND_MS: Final = 15 * _MINUTE
-BEHIND_S: Final = 60
+LAG_MS: Final = 15 * _MINUTE
+LAG_S: Final = 60
 #: The state size is sampled every SIZE_EVERY_MS. Unbounded growth is reported if SIZES consecutive
 #: samples increase, by a total factor of GROWN, to at least GROWN_BYTES. The samples span a day, so
 #: every daily window has closed once.
@@ -283,7 +283,7 @@ def diagnose(job: JobStats) -> tuple[Finding, ...]:
     if not stalls:
         timestamps = [*_seconds(job), *_future_timestamp(job)]
         findings += timestamps or [*_event_time(job), *_late(job)]
-        findings += [*_bottleneck(job)] or [*_falls_behind(job)]
+        findings += [*_bottleneck(job)] or [*_growing_lag(job)]
         findings += _checkpoint(job, job.runs_since_ms)
     return (*findings, *_state(job))
 
@@ -467,8 +467,8 @@ def _event_time(job: JobStats) -> Iterator[Finding]:
         source, subtask = parts[-1][0]
         stalled_ms = job.now_ms - subtask.watermark_since_ms
         others = [candidate for level in parts for _, candidate in level[1:]]
-        if any(job.now_ms - candidate.watermark_since_ms < STANDS_STILL_MS for candidate in others):
-            is_stalled = stalled_ms >= STANDS_STILL_MS
+        if any(job.now_ms - candidate.watermark_since_ms < STALL_MS for candidate in others):
+            is_stalled = stalled_ms >= STALL_MS
         else:
             is_stalled = stalled_ms >= WAITS_MS and not _is_silent(job, subtask)
         if is_stalled and subtask.pressed < BACKPRESSURED and source.id not in reported:
@@ -521,7 +521,7 @@ def _event_time_of(part: _Part) -> tuple[int, int]:
 
 
 def _is_silent(job: JobStats, subtask: SubtaskStats) -> bool:
-    return job.now_ms - subtask.records_since_ms >= STANDS_STILL_MS
+    return job.now_ms - subtask.records_since_ms >= STALL_MS
 
 
 def _held_back(job: JobStats, source: VertexStats, subtask: SubtaskStats) -> Finding:
@@ -598,7 +598,7 @@ def _skew(vertex: VertexStats, busiest: SubtaskStats) -> tuple[str, str]:
     return uneven, "add `.rebalance()` before this operator"
 
 
-def _falls_behind(job: JobStats) -> Iterator[Finding]:
+def _growing_lag(job: JobStats) -> Iterator[Finding]:
     """Report a source whose backlog has been above its minimum for BEHIND_MS.
 
     The excess must be more than BEHIND_S seconds of input. The finding is cleared when the backlog
@@ -608,11 +608,11 @@ def _falls_behind(job: JobStats) -> Iterator[Finding]:
         lagging = [
             subtask
             for subtask in vertex.subtasks
-            if subtask.pending is not None and job.now_ms - subtask.least_pending_ms >= BEHIND_MS
+            if subtask.pending is not None and job.now_ms - subtask.least_pending_ms >= LAG_MS
         ]
         pending = sum(subtask.pending or 0.0 for subtask in lagging)
         increase = pending - sum(subtask.least_pending for subtask in lagging)
-        if not lagging or increase <= BEHIND_S * sum(subtask.records for subtask in lagging):
+        if not lagging or increase <= LAG_S * sum(subtask.records for subtask in lagging):
             continue
         since_ms = min(subtask.least_pending_ms for subtask in lagging)
         span = _span(job.now_ms - since_ms)

@@ -227,7 +227,7 @@ class JobCheckpoints:
             return 0
         return state.metadata.checkpoint_id
 
-    def forget(self, subtasks: Iterable[ExecutionVertex]) -> None:
+    def discard(self, subtasks: Iterable[ExecutionVertex]) -> None:
         """Clear the end-of-input status of subtasks that are restarting."""
         self._ended.difference_update(subtask.current.attempt.id for subtask in subtasks)
 

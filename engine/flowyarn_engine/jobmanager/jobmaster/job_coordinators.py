@@ -15,9 +15,9 @@ from flowyarn_engine.jobmanager.jobmaster.job_messages import (
     StopCoordinators,
 )
 from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
-    StorageAnswer,
     StorageOpened,
-    StorageRefused,
+    StorageRejected,
+    StorageResponse,
 )
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer
@@ -125,24 +125,24 @@ class LastCommits:
         timer = StartTimer((CHECKPOINT_TIMER, self._job_id), STORAGE_MS_MAX)
         return [timer] if alive else [timer, checkpoints.open()]
 
-    def handle_storage_result(self, answer: StorageAnswer) -> list[JobCommand]:
+    def handle_storage_result(self, response: StorageResponse) -> list[JobCommand]:
         """Handle a storage result for the run that has ended."""
         checkpoints = self._checkpoints
         if checkpoints is None or checkpoints.publishing or not self._coordinators.alive:
             return []
         self._waits = False
-        return [*checkpoints.commit()] if isinstance(answer, Published) else []
+        return [*checkpoints.commit()] if isinstance(response, Published) else []
 
     def opened(
-        self, answer: StorageOpened | StorageRefused, specs: Iterable[pb.CoordinatorSpec]
+        self, response: StorageOpened | StorageRejected, specs: Iterable[pb.CoordinatorSpec]
     ) -> list[JobCommand]:
         """Handle the result of loading the previous run's state from the storage."""
         commands: list[JobCommand] = []
         if self._checkpoints is None or not self._waits:
             return commands
         self._waits = False
-        if isinstance(answer, StorageOpened):
-            last = self._checkpoints.last_coordinators(answer, specs)
+        if isinstance(response, StorageOpened):
+            last = self._checkpoints.last_coordinators(response, specs)
             commands += self._coordinators.start(last)
         else:
             self._coordinators.unfinished = True

@@ -60,7 +60,7 @@ from flowyarn_engine.jobmanager.jobmaster.job_messages import (
     Recovered,
     RestartDue,
     SavepointAnswered,
-    SavepointWanted,
+    SavepointRequested,
     SlotArrived,
     SlotMessageReceived,
     SlotsLost,
@@ -82,7 +82,7 @@ from flowyarn_engine.jobmanager.jobmaster.restart_strategy import (
     TaskFailed,
 )
 from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState, move
-from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageOpened, StorageRefused
+from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageOpened, StorageRejected
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey, failure
 
@@ -226,7 +226,7 @@ class JobMaster:
                 self._on_coordinator_notification(event)
             case StorageResult():
                 self._on_storage_result(event)
-            case SavepointWanted():
+            case SavepointRequested():
                 self._on_savepoint_request(event)
             case CheckpointDue() if self.status in _ENDING:
                 self._commands += self._last_commits.give_up()
@@ -407,7 +407,7 @@ class JobMaster:
             self._restart(at_ms)
 
     def _end(self, status: JobStatus, at_ms: int) -> None:
-        self._answer_rescaling("the job has ended")
+        self._respond_to_rescaling("the job has ended")
         self._commands += self._coordinators.end()
         self._enter(status, at_ms)
         self._commands += self._slots.release()
@@ -454,7 +454,7 @@ class JobMaster:
         if report.state is ExecutionState.RUNNING:
             self._commands += self._operator_events.notify_ready(subtask)
             if self.checkpoints and self.executions.all_in(ExecutionState.RUNNING):
-                self._answer_rescaling()
+                self._respond_to_rescaling()
                 self._checkpoint(self.checkpoints.started(event.at_ms), event.at_ms)
         elif report.state in (ExecutionState.FAILED, ExecutionState.CANCELED):
             self._commands += self._operator_events.notify_failed(subtask)
@@ -479,14 +479,14 @@ class JobMaster:
         """
         if self._slots.owns(allocation_id):
             go_on = pb.ForSlot(allocation_id=allocation_id, message=pb.ToSlot(go_on=pb.GoOn()))
-            answer = pb.ToTaskManager(for_slot=go_on)
-            self._commands.append(ToTaskManager(resource_id, answer, if_leader=True))
+            response = pb.ToTaskManager(for_slot=go_on)
+            self._commands.append(ToTaskManager(resource_id, response, if_leader=True))
 
     def _operator_event(self, received: SlotMessageReceived) -> None:
         event = received.message.operator_event
         if self.status is JobStatus.RESTARTING and self._region is None:
             return  # the whole job is restarting, so its new tasks will resend the event
-        if self._operator_events.wants_checkpoint(event) and self.checkpoints is not None:
+        if self._operator_events.requests_checkpoint(event) and self.checkpoints is not None:
             self._checkpoint(
                 self.checkpoints.handle(CheckpointRequested(received.at_ms)), received.at_ms
             )
@@ -556,7 +556,7 @@ class JobMaster:
         self._commands.append(StartTimer(self._restart_timer(), delay_ms))
         self._stop_checkpoints("the job is restarting", record.at_ms)
         if self.checkpoints is not None:
-            self.checkpoints.forget(self.executions.subtasks() if region is None else region)
+            self.checkpoints.discard(self.executions.subtasks() if region is None else region)
         if region is None:
             self._commands += self._coordinators.end()
         self._commands += self._slots.cancel_tasks(record.at_ms, region)
@@ -617,30 +617,30 @@ class JobMaster:
     # ------------------------------------------------------------------ checkpoints
 
     def _on_storage_result(self, event: StorageResult) -> None:
-        checkpoints, answer = self.checkpoints, event.answer
+        checkpoints, response = self.checkpoints, event.response
         assert checkpoints is not None, "a storage result requires a job with checkpoints"
-        if not isinstance(answer, StorageOpened | StorageRefused):
-            self._checkpoint(checkpoints.handle(answer), event.at_ms)
+        if not isinstance(response, StorageOpened | StorageRejected):
+            self._checkpoint(checkpoints.handle(response), event.at_ms)
             if self.status in _ENDING:
-                self._commands += self._last_commits.handle_storage_result(answer)
+                self._commands += self._last_commits.handle_storage_result(response)
                 self._settle(event.at_ms)
-        elif not checkpoints.is_current(answer.run):
+        elif not checkpoints.is_current(response.run):
             return
         elif self.status in _ENDING:
             specs = self._operator_events.coordinators()
-            self._commands += self._last_commits.opened(answer, specs)
+            self._commands += self._last_commits.opened(response, specs)
             self._settle(event.at_ms)
         elif self.status is not JobStatus.RUNNING:
             return
-        elif isinstance(answer, StorageRefused):
-            self._fail(record_of(answer.reason, event.at_ms, None))
+        elif isinstance(response, StorageRejected):
+            self._fail(record_of(response.reason, event.at_ms, None))
         else:
-            self._opened(checkpoints, answer, event.at_ms)
+            self._opened(checkpoints, response, event.at_ms)
 
-    def _opened(self, checkpoints: JobCheckpoints, answer: StorageOpened, at_ms: int) -> None:
+    def _opened(self, checkpoints: JobCheckpoints, response: StorageOpened, at_ms: int) -> None:
         """Continue starting a run after the storage has loaded its initial state."""
         try:
-            checkpoints.opened(answer, at_ms)
+            checkpoints.opened(response, at_ms)
         except StateError as error:
             detail, hint = error.detail or "", error.hint or ""
             reason = failure("StateError", error.message, detail=detail, hint=hint)
@@ -663,7 +663,7 @@ class JobMaster:
             match outcome:
                 case SavepointEnded(savepoint) if savepoint is self._rescaling.pending_request:
                     if outcome.failure:
-                        self._answer_rescaling(outcome.failure)
+                        self._respond_to_rescaling(outcome.failure)
                 case SavepointEnded():
                     self._commands.append(SavepointAnswered(self.job_id, outcome))
                 case EndJob(savepoint=savepoint) if (
@@ -688,14 +688,14 @@ class JobMaster:
         if self.checkpoints is not None:
             self._checkpoint(self.checkpoints.stopped(reason, at_ms), at_ms)
 
-    def _on_savepoint_request(self, event: SavepointWanted) -> None:
+    def _on_savepoint_request(self, event: SavepointRequested) -> None:
         savepoint = event.savepoint
         rejection = "" if self.checkpoints is not None else "the job does not use checkpoints"
         if savepoint.parallelism and not rejection:
-            rejection = self._rescaling.ask(savepoint, event.free_slots)
+            rejection = self._rescaling.request(savepoint, event.free_slots)
         if rejection:
-            answer = SavepointEnded(savepoint, rejection)
-            self._commands.append(SavepointAnswered(self.job_id, answer))
+            response = SavepointEnded(savepoint, rejection)
+            self._commands.append(SavepointAnswered(self.job_id, response))
         elif savepoint.parallelism and self.waits_for_slots:
             self._rescaling.next = rescaled(self.graph, savepoint.parallelism)
             self._change_parallelism(savepoint, event.at_ms)
@@ -724,14 +724,14 @@ class JobMaster:
     def _revert_rescaling(self, record: FailureRecord) -> None:
         """Restart with the previous parallelism after the job failed to start with the new one."""
         self._rescaling.roll_back()
-        self._answer_rescaling(
+        self._respond_to_rescaling(
             f"{record.failure.message}; the job continues with its previous parallelism"
         )
         self._begin_restart(record, 0)
         self._settle(record.at_ms)
 
-    def _answer_rescaling(self, failure_message: str = "") -> None:
+    def _respond_to_rescaling(self, failure_message: str = "") -> None:
         """Reply to the pending rescaling request, if any."""
-        answer = self._rescaling.ended(failure_message)
-        if answer is not None:
-            self._commands.append(SavepointAnswered(self.job_id, answer))
+        response = self._rescaling.ended(failure_message)
+        if response is not None:
+            self._commands.append(SavepointAnswered(self.job_id, response))

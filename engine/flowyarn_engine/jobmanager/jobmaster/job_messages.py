@@ -9,7 +9,7 @@ from msgspec import Struct
 from flowyarn.common.job_status import JobStatus
 from flowyarn_engine.checkpoint.messages import Savepoint, SavepointEnded
 from flowyarn_engine.jobmanager.jobmaster.slot_pool import ReleaseSlots, RenewSlots, RequestSlots
-from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageAction, StorageAnswer
+from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageAction, StorageResponse
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer
 
@@ -88,11 +88,11 @@ class CoordinatorNotification(Struct, frozen=True):
 class StorageResult(Struct, frozen=True):
     """The result of an operation on the job's checkpoint storage."""
 
-    answer: StorageAnswer
+    response: StorageResponse
     at_ms: int
 
 
-class SavepointWanted(Struct, frozen=True):
+class SavepointRequested(Struct, frozen=True):
     """A request for a savepoint, an immediate checkpoint, or rescaling after a checkpoint.
 
     The request is answered by exactly one `SavepointAnswered`.
@@ -151,7 +151,7 @@ JobEvent = (
     | SlotMessageReceived
     | CoordinatorNotification
     | StorageResult
-    | SavepointWanted
+    | SavepointRequested
     | CheckpointDue
     | CoordinatorEvent
     | CoordinatorsEnded
@@ -231,7 +231,7 @@ class SavepointAnswered(Struct, frozen=True):
     """The result of a savepoint request."""
 
     job_id: str
-    answer: SavepointEnded
+    response: SavepointEnded
 
 
 class Collected(Struct, frozen=True):

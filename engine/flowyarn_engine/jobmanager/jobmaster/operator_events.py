@@ -21,7 +21,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 
 #: The event that a collect sink sends when it accepts no more records until the next checkpoint
 #: completes.
-WANTS_CHECKPOINT = b"full"
+REQUESTS_CHECKPOINT = b"full"
 
 
 def collected(
@@ -136,9 +136,9 @@ class OperatorEvents:
             return [*self.notify_ready(subtask), self._to_coordinators(operator_event=event)]
         return []
 
-    def wants_checkpoint(self, event: pb.OperatorEvent) -> bool:
+    def requests_checkpoint(self, event: pb.OperatorEvent) -> bool:
         """Return whether the event reports that a collect sink awaits the next checkpoint."""
-        return event.operator_id in self._collecting and event.payload == WANTS_CHECKPOINT
+        return event.operator_id in self._collecting and event.payload == REQUESTS_CHECKPOINT
 
     def to_task(self, event: pb.OperatorEvent) -> list[ToTaskManager]:
         """Route an event from a coordinator or a collect sink's client to its subtask."""

@@ -36,7 +36,7 @@ class Rescaling:
         self.next: Shape | None = None
         self._graph = graph
 
-    def ask(self, request: Savepoint, free_slots: int | None) -> str:
+    def request(self, request: Savepoint, free_slots: int | None) -> str:
         """Accept a rescaling request and return "", or return the reason for rejecting it.
 
         Args:

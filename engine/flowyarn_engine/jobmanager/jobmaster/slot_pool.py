@@ -142,7 +142,7 @@ class SlotPool:
             case SlotGone():
                 if self.owns(event.allocation_id):
                     self._awaited |= {self.key(event.allocation_id)} & self._required
-                self._forget(event.allocation_id)
+                self._discard(event.allocation_id)
                 return []
             case SlotsNotNeeded():
                 self._required, self._awaited = set(), set()
@@ -210,7 +210,7 @@ class SlotPool:
         self._required = set()
         return [SlotsComplete()]
 
-    def _forget(self, allocation_id: str) -> None:
+    def _discard(self, allocation_id: str) -> None:
         slot = self._by_allocation.pop(allocation_id, None)
         if slot is not None:
             slot.enter(SlotState.GONE)
@@ -219,5 +219,5 @@ class SlotPool:
     def _release(self, slots: Iterable[PooledSlot]) -> list[PoolCommand]:
         ids = tuple(slot.allocation_id for slot in slots)
         for allocation_id in ids:
-            self._forget(allocation_id)
+            self._discard(allocation_id)
         return [ReleaseSlots(ids)] if ids else []

@@ -23,7 +23,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 
 
 class OpenStorage(Struct, frozen=True):
-    """Look up the state to restore. The response is `StorageOpened` or `StorageRefused`.
+    """Look up the state to restore. The response is `StorageOpened` or `StorageRejected`.
 
     Attributes:
         run: Identifies the run of the job, and is echoed in the response.
@@ -112,13 +112,13 @@ class StorageOpened(Struct, frozen=True):
     next_id: int
 
 
-class StorageRefused(Struct, frozen=True):
+class StorageRejected(Struct, frozen=True):
     """The storage reports that the job cannot start or resume."""
 
     run: int
     reason: pb.Failure
 
 
-StorageAnswer = (
-    StorageOpened | StorageRefused | DirectoryCreated | Declined | Published | NotPublished
+StorageResponse = (
+    StorageOpened | StorageRejected | DirectoryCreated | Declined | Published | NotPublished
 )

@@ -66,7 +66,7 @@ class Archive(Struct, frozen=True):
         """The ID of the archived job."""
         return str(self.overview["jid"])
 
-    def answer(self, path: str) -> Any:
+    def respond(self, path: str) -> Any:
         """Return the archived REST response for `path`, or None if there is none."""
         for entry in json.loads(zlib.decompress(self.packed))["archive"]:
             if entry["path"] == path:

@@ -84,21 +84,21 @@ class Archivist:
     """Archives jobs on a dedicated thread.
 
     Args:
-        answers: Returns all REST responses for a completed job, keyed by path.
+        render: Returns all REST responses for a completed job, keyed by path.
         directory: The directory that history servers read (`jobmanager.archive.fs.dir`), or None to
             write no archives.
     """
 
     def __init__(
-        self, answers: Callable[[JobView], Mapping[str, Any]], directory: str | None = None
+        self, render: Callable[[JobView], Mapping[str, Any]], directory: str | None = None
     ) -> None:
-        self._answers = answers
+        self._render = render
         self._directory = directory
         self._thread = ThreadPoolExecutor(1, "flowyarn-archive")
 
     def archive(self, job: JobView) -> str:
         """Return the archive of a job as JSON."""
-        return archive.serialize(self._answers(job))
+        return archive.serialize(self._render(job))
 
     def publish(self, job: JobView) -> None:
         """Write a job's archive in the background if an archive directory is configured."""

@@ -26,7 +26,7 @@ class CompletedJobs:
         packed = zlib.compress(pickle.dumps(view, pickle.HIGHEST_PROTOCOL), 1)
         self._jobs[view.id] = (_without_tasks(summary), packed)
 
-    def forget(self, job_id: str) -> None:
+    def discard(self, job_id: str) -> None:
         """Remove a job from the store."""
         self._jobs.pop(job_id, None)
 

@@ -137,7 +137,7 @@ class FailRequests(Struct, frozen=True):
     reason: pb.Failure
 
 
-class TaskManagersWanted(Struct, frozen=True):
+class TaskManagersRequired(Struct, frozen=True):
     """Report the number of missing slots."""
 
     slots: int
@@ -172,7 +172,7 @@ ResourceCommand = (
     | OfferSlot
     | SlotsGone
     | FailRequests
-    | TaskManagersWanted
+    | TaskManagersRequired
     | TaskManagerIdle
     | TaskManagerUsed
     | StartTimer
@@ -413,7 +413,7 @@ class ResourceManager:
         missing = self.missing_slots()
         if missing != self._reported_missing_slots:
             self._reported_missing_slots = missing
-            commands.append(TaskManagersWanted(missing))
+            commands.append(TaskManagersRequired(missing))
         return commands
 
     def _places(self) -> Iterator[RegisteredTaskManager]:

@@ -35,7 +35,7 @@ NODE_FAILURES_MAX = 3
 NODE_WINDOW_MS = 600_000
 #: The maximum number of consecutive workers that are released because they were allocated on an
 #: avoided node. The next worker is accepted, because there may be no other node.
-NODE_REFUSALS_MAX = 3
+NODE_REJECTIONS_MAX = 3
 #: An adopted worker is replaced if it has not registered after this long (ms).
 ADOPTION_TIMEOUT_MS = 30_000
 
@@ -219,7 +219,7 @@ class Workers:
         self._missing = 0
         self._failures = _Failures()
         self._paused_until_ms: int | None = None
-        self._node_refusals = 0
+        self._node_rejections = 0
         self._framework_reason = ""
 
     def begin(self) -> list[WorkerCommand]:
@@ -340,9 +340,9 @@ class Workers:
         return RequestWorker(worker.id)
 
     def _release(self, worker: Worker, reason: str) -> list[WorkerCommand]:
-        return [*self._forget(worker), ReleaseWorker(worker.id, reason)]
+        return [*self._discard(worker), ReleaseWorker(worker.id, reason)]
 
-    def _forget(self, worker: Worker) -> list[WorkerCommand]:
+    def _discard(self, worker: Worker) -> list[WorkerCommand]:
         del self.workers[worker.id]
         if worker.state is WorkerState.ALLOCATED:
             return [StopTimer((REGISTRATION_TIMER, worker.id))]
@@ -352,10 +352,10 @@ class Workers:
         worker.host = host
         if worker.state is not WorkerState.REQUESTED:
             return []
-        if self._failures.bad_node(host, at_ms) and self._node_refusals < NODE_REFUSALS_MAX:
-            self._node_refusals += 1
+        if self._failures.bad_node(host, at_ms) and self._node_rejections < NODE_REJECTIONS_MAX:
+            self._node_rejections += 1
             return self._release(worker, f"several TaskManagers failed on {host}")
-        self._node_refusals = 0
+        self._node_rejections = 0
         worker.enter(WorkerState.ALLOCATED)
         timeout_ms = self.settings.registration_timeout_ms
         return [StartTimer((REGISTRATION_TIMER, worker.id), timeout_ms)]
@@ -370,8 +370,8 @@ class Workers:
 
     def _ended(self, worker: Worker, reason: str, at_ms: int) -> list[WorkerCommand]:
         if worker.state is WorkerState.REGISTERED:
-            return self._forget(worker)
-        return self._forget(worker) + self._start_failed(worker, reason, at_ms)
+            return self._discard(worker)
+        return self._discard(worker) + self._start_failed(worker, reason, at_ms)
 
     def _start_failed(self, worker: Worker, reason: str, at_ms: int) -> list[WorkerCommand]:
         location = f"{worker.id} on {worker.host}" if worker.host else worker.id

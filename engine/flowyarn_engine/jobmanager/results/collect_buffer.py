@@ -15,7 +15,7 @@ from msgspec import Struct
 from flowyarn_engine.rpc import control_pb2 as pb
 
 #: The approximate maximum total size of the chunks in one response. A chunk is about 256 KiB.
-ANSWER_BYTES_MAX = 4 << 20
+RESPONSE_BYTES_MAX = 4 << 20
 
 
 class Fetched(Struct, frozen=True):
@@ -57,7 +57,7 @@ class CollectBuffer:
     def fetch(self, position: int) -> Fetched:
         """Drop the chunks before `position` and return the following chunks.
 
-        The response is limited to `ANSWER_BYTES_MAX`, but contains at least one chunk if any is
+        The response is limited to `RESPONSE_BYTES_MAX`, but contains at least one chunk if any is
         available.
         """
         acknowledge = []
@@ -76,7 +76,7 @@ class CollectBuffer:
         chunks: list[bytes] = []
         size = 0
         for event in self._chunks:
-            if chunks and size + len(event.payload) > ANSWER_BYTES_MAX:
+            if chunks and size + len(event.payload) > RESPONSE_BYTES_MAX:
                 break
             chunks.append(event.payload)
             size += len(event.payload)

@@ -51,9 +51,9 @@ class ResultDelivery:
         self._results.add(job_id, event)
         self._changed(job_id)
 
-    def forget(self, job_id: str) -> None:
+    def discard(self, job_id: str) -> None:
         """Discard the results of a job that clients will no longer query."""
-        self._results.forget(job_id)
+        self._results.discard(job_id)
 
     async def collect(
         self, job_id: str, operator_id: str, position: int, wait_s: float = 0.0
@@ -96,7 +96,7 @@ class ResultDelivery:
         """
         began_ms = self._monotonic_ms()
         while not self._results.all_fetched(job_id):
-            last_ms = max(began_ms, self._results.asked_ms(job_id))
+            last_ms = max(began_ms, self._results.requested_ms(job_id))
             left_s = retry_timeout_s - (self._monotonic_ms() - last_ms) / 1000
             if left_s <= 0:
                 logger.warning("the client has not fetched the result job=%s", job_id)

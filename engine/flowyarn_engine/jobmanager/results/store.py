@@ -11,7 +11,7 @@ class Results:
 
     def __init__(self) -> None:
         self._buffers: dict[str, dict[str, CollectBuffer]] = {}
-        self._asked_ms: dict[str, float] = {}
+        self._requested_ms: dict[str, float] = {}
         self._results_fetched: set[str] = set()
 
     def add(self, job_id: str, event: pb.OperatorEvent) -> None:
@@ -26,7 +26,7 @@ class Results:
 
         Return None if the sink has not sent any chunk yet.
         """
-        self._asked_ms[job_id] = at_ms
+        self._requested_ms[job_id] = at_ms
         buffer = self._buffers.get(job_id, {}).get(operator_id)
         if buffer is None:
             return None
@@ -35,20 +35,20 @@ class Results:
 
     def result_fetched(self, job_id: str, at_ms: float) -> None:
         """Record that a client has fetched a job's final result."""
-        self._asked_ms[job_id] = at_ms
+        self._requested_ms[job_id] = at_ms
         self._results_fetched.add(job_id)
 
-    def asked_ms(self, job_id: str) -> float:
+    def requested_ms(self, job_id: str) -> float:
         """Return the time of the latest client request for a job, or 0 if there was none."""
-        return self._asked_ms.get(job_id, 0.0)
+        return self._requested_ms.get(job_id, 0.0)
 
     def all_fetched(self, job_id: str) -> bool:
         """Return whether a client has fetched a job's final result and all collected records."""
         buffers = self._buffers.get(job_id, {}).values()
         return job_id in self._results_fetched and all(buffer.fetched for buffer in buffers)
 
-    def forget(self, job_id: str) -> None:
+    def discard(self, job_id: str) -> None:
         """Discard the results of a job that clients will no longer query."""
         self._buffers.pop(job_id, None)
-        self._asked_ms.pop(job_id, None)
+        self._requested_ms.pop(job_id, None)
         self._results_fetched.discard(job_id)

@@ -48,9 +48,9 @@ from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
     PublishMetadata,
     RestoredState,
     StorageAction,
-    StorageAnswer,
     StorageOpened,
-    StorageRefused,
+    StorageRejected,
+    StorageResponse,
 )
 from flowyarn_engine.jobmanager.storage.failed_call_store import store_with_checkpoints
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
@@ -74,7 +74,7 @@ class JobStorage:
     Args:
         job_id: The ID of the job.
         settings: The job's checkpoint settings, including the directory.
-        answer: Receives the results of actions. Called on the storage thread.
+        respond: Receives the results of actions. Called on the storage thread.
         now_ms: Returns the current time.
         persistence: The persistence layer that has stored the job and created its directories, or
             None if the job does not outlive the JobManager.
@@ -84,13 +84,13 @@ class JobStorage:
         self,
         job_id: str,
         settings: JobCheckpointSettings,
-        answer: Callable[[StorageAnswer], None],
+        respond: Callable[[StorageResponse], None],
         now_ms: Callable[[], int],
         persistence: JobPersistence | None = None,
     ) -> None:
         self._job_id = job_id
         self._settings = settings
-        self._answer = answer
+        self._respond = respond
         self._now_ms = now_ms
         self._persistence = persistence
         self._store: CheckpointStore | None = None
@@ -103,7 +103,7 @@ class JobStorage:
         )
         self._thread.start()
 
-    def carry_out(self, action: StorageAction) -> None:
+    def execute(self, action: StorageAction) -> None:
         """Enqueue an action to run after all earlier actions. Does not block."""
         if isinstance(action, CloseStorage):
             self._closing.set()
@@ -159,7 +159,7 @@ class JobStorage:
     def _open(self, action: OpenStorage) -> None:
         while not self._closing.is_set():
             try:
-                answer = self._begin(action)
+                response = self._begin(action)
             except (ConfigurationError, StateError, NotLeaderError) as error:
                 if self._persistence is None or self._persistence.still_leads():
                     self._reject(action, error)
@@ -174,14 +174,14 @@ class JobStorage:
                 logger.warning("cannot read checkpoints, retrying job=%s: %s", self._job_id, error)
                 self._closing.wait(RETRY_S)
             else:
-                self._answer(answer)
+                self._respond(response)
                 return
 
     def _reject(self, action: OpenStorage, error: FlowyarnError) -> None:
         reason = failure(
             type(error).__name__, error.message, detail=error.detail or "", hint=error.hint or ""
         )
-        self._answer(StorageRefused(action.run, reason))
+        self._respond(StorageRejected(action.run, reason))
 
     def _begin(self, action: OpenStorage) -> StorageOpened:
         settings = self._settings
@@ -244,9 +244,9 @@ class JobStorage:
             if action.savepoint and action.savepoint.directory:
                 _savepoint_directory(action.savepoint.directory).make(self._settings.mode)
         except FlowyarnError as error:
-            self._answer(Declined(action.checkpoint_id, str(error), self._now_ms()))
+            self._respond(Declined(action.checkpoint_id, str(error), self._now_ms()))
         else:
-            self._answer(DirectoryCreated(action.checkpoint_id))
+            self._respond(DirectoryCreated(action.checkpoint_id))
 
     def _publish(self, action: PublishMetadata) -> None:
         checkpoint_id = action.checkpoint_id
@@ -259,9 +259,9 @@ class JobStorage:
             reason = str(error)
             complete = self._settled(checkpoint_id)
         if complete:
-            self._answer(Published(checkpoint_id, self._now_ms()))
+            self._respond(Published(checkpoint_id, self._now_ms()))
         else:
-            self._answer(NotPublished(checkpoint_id, reason, self._now_ms()))
+            self._respond(NotPublished(checkpoint_id, reason, self._now_ms()))
 
     def _write_savepoint(self, action: PublishMetadata) -> None:
         """Copy the checkpoint to the requested savepoint directory, if any.

@@ -164,9 +164,9 @@ class JobPersistence:
         """
         return job_id in self._ending
 
-    def forget(self, job_id: str) -> None:
+    def discard(self, job_id: str) -> None:
         """Remove a terminated job that clients will no longer query."""
-        self._submit(self._try, lambda: self._store.forget(job_id))
+        self._submit(self._try, lambda: self._store.discard(job_id))
 
     async def close(self, grace_s: float) -> None:
         """Finish the pending operations, retrying for at most `grace_s`, and accept no new ones."""

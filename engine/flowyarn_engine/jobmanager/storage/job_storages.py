@@ -15,7 +15,7 @@ from flowyarn_engine.jobmanager.jobmaster.job_messages import JobEnd
 from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
     CloseStorage,
     StorageAction,
-    StorageAnswer,
+    StorageResponse,
 )
 from flowyarn_engine.jobmanager.storage.checkpoint_storage import JobStorage
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
@@ -37,7 +37,7 @@ class JobStorages:
     def __init__(
         self,
         settings: Callable[[str], JobCheckpointSettings],
-        answered: Callable[[str, StorageAnswer], None],
+        answered: Callable[[str, StorageResponse], None],
         now_ms: Callable[[], int],
         persistence: JobPersistence | None,
     ) -> None:
@@ -55,11 +55,11 @@ class JobStorages:
         closing is therefore deferred until `job_settled` is called.
         """
         if not isinstance(action, CloseStorage):
-            self._carry_out(job_id, action)
+            self._execute(job_id, action)
         elif self._persistence is not None:
             self._closing[job_id] = action
         elif job_id in self._storages:  # a job without a storage never had a checkpoint
-            self._carry_out(job_id, action)
+            self._execute(job_id, action)
 
     def retains(self, job_id: str) -> bool:
         """Return whether the checkpoints of a terminated, persisted job will be retained."""
@@ -72,7 +72,7 @@ class JobStorages:
         """
         closing = self._closing.pop(job_id, None)
         if closing is not None:
-            self._carry_out(job_id, closing)
+            self._execute(job_id, closing)
 
     def clean_up(
         self, graph: graph_pb.JobGraph, settings: JobCheckpointSettings | None, end: JobEnd
@@ -82,9 +82,9 @@ class JobStorages:
             storage = JobStorage(
                 graph.job_id, settings, lambda answer: None, self._now_ms, self._persistence
             )
-            storage.carry_out(close_storage(graph, end.status, end.retained))
+            storage.execute(close_storage(graph, end.status, end.retained))
 
-    def forget(self, job_id: str) -> None:
+    def discard(self, job_id: str) -> None:
         """Drop the storage of a terminated job that clients will no longer query."""
         self._storages.pop(job_id, None)
 
@@ -96,15 +96,15 @@ class JobStorages:
                 return
             await asyncio.sleep(POLL_S)
 
-    def _carry_out(self, job_id: str, action: StorageAction) -> None:
+    def _execute(self, job_id: str, action: StorageAction) -> None:
         if job_id not in self._storages:
             loop = asyncio.get_running_loop()
 
-            def answer(answer: StorageAnswer) -> None:
+            def respond(response: StorageResponse) -> None:
                 with contextlib.suppress(RuntimeError):  # the event loop is already closed
-                    loop.call_soon_threadsafe(self._answered, job_id, answer)
+                    loop.call_soon_threadsafe(self._answered, job_id, response)
 
             self._storages[job_id] = JobStorage(
-                job_id, self._settings(job_id), answer, self._now_ms, self._persistence
+                job_id, self._settings(job_id), respond, self._now_ms, self._persistence
             )
-        self._storages[job_id].carry_out(action)
+        self._storages[job_id].execute(action)

@@ -170,7 +170,7 @@ class JobStore:
             self._add(f"{_END}-{job_id}", json.dumps(document).encode(), self._path(job_id, _END))
         self._remove(self._path(job_id, _BLOBS))
 
-    def forget(self, job_id: str) -> None:
+    def discard(self, job_id: str) -> None:
         """Remove a job. Idempotent."""
         self._remove(self._path(job_id))
 

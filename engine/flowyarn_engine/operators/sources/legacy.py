@@ -114,7 +114,7 @@ class Handoff(SourceFunction.SourceContext):
         self._rows: list[Any] = []
         self._times: array[int] | None = None
         # Watermarks and idle statuses, each with the number of preceding records.
-        self._marks: list[tuple[int, _Mark]] = []
+        self._watermarks: list[tuple[int, _Mark]] = []
         self._idle = False
         self._closed = False
         self.done = False
@@ -154,7 +154,7 @@ class Handoff(SourceFunction.SourceContext):
         with self.lock, self._mutex:
             if not self._idle:
                 self._idle = True
-                self._marks.append((len(self._rows), ("idle", 1)))
+                self._watermarks.append((len(self._rows), ("idle", 1)))
                 self._wake()
 
     def get_checkpoint_lock(self) -> _CheckpointLock:
@@ -174,16 +174,16 @@ class Handoff(SourceFunction.SourceContext):
             if len(rows) == 1:
                 self._wake()
 
-    def _mark(self, mark: _Mark) -> None:
+    def _mark(self, watermark: _Mark) -> None:
         with self.lock, self._mutex:
             self._active()
-            self._marks.append((len(self._rows), mark))
+            self._watermarks.append((len(self._rows), watermark))
             self._wake()
 
     def _active(self) -> None:
         if self._idle:
             self._idle = False
-            self._marks.append((len(self._rows), ("idle", 0)))
+            self._watermarks.append((len(self._rows), ("idle", 0)))
 
     def _wait_for_task(self) -> None:
         """After a lock release, block while a snapshot is pending or the handoff is full."""
@@ -217,8 +217,8 @@ class Handoff(SourceFunction.SourceContext):
     def take(self) -> tuple[list[Any], array[int] | None, list[tuple[int, _Mark]]]:
         """Remove and return the buffered rows, their timestamps, and the markers between them."""
         with self._mutex:
-            buffered = self._rows, self._times, self._marks
-            self._rows, self._times, self._marks = [], None, []
+            buffered = self._rows, self._times, self._watermarks
+            self._rows, self._times, self._watermarks = [], None, []
             self._room.notify_all()
         return buffered
 
@@ -386,9 +386,9 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
                 cancel()
 
     def _emit_all(self) -> None:
-        rows, times, marks = self._handoff.take()
+        rows, times, watermarks = self._handoff.take()
         start = 0
-        for offset, (kind, value) in marks:
+        for offset, (kind, value) in watermarks:
             self._emit(rows, times, start, offset)
             start = offset
             if kind == "watermark":

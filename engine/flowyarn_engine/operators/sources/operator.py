@@ -58,8 +58,8 @@ class _ReaderContext:
             read = output.fields_read()
             self.fields_read = None if read is None else read | timestamp_fields
         vectorized = [operator.takes_columns or operator.tries_columns for operator in chained]
-        self.columns_wanted = any(vectorized)
-        self.rows_wanted = not all(vectorized)
+        self.prefers_columns = any(vectorized)
+        self.prefers_rows = not all(vectorized)
         self.source_id = f"{context.task.job_id}-{context.operator_id[:8]}"
         self.subtask_index = context.task.subtask_index
         self.parallelism = context.task.parallelism

@@ -346,7 +346,7 @@ class AlignedWindows(Windows):
             if window is not None:
                 yield from self._fire_window(window, out)
             if self._panes is not None:
-                self._panes.forget(self._placement.number(start))
+                self._panes.discard(self._placement.number(start))
             if self._is_expired(start, now_ms):
                 self._drop(start)
             elif window is not None:
@@ -383,7 +383,7 @@ class AlignedWindows(Windows):
                     self._operator.clear(window.window, chain.from_iterable(chunks))
                 window.drop()
                 if self._dense is not None:
-                    self._dense.forget(window.dense)
+                    self._dense.discard(window.dense)
 
     # ---------------------------------------------------------------------------------- state
 

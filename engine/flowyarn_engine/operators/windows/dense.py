@@ -289,7 +289,7 @@ class DenseWindows:
         positions = None if isinstance(chosen, slice) else chosen
         return window.add(columns, positions, numbers[chosen], parts)
 
-    def forget(self, window: object) -> None:
+    def discard(self, window: object) -> None:
         """Handle the end of a window by resetting the key IDs if most are stale."""
         keys = self.keys
         if not isinstance(window, DenseWindow) or keys is None or window.keys is not keys:

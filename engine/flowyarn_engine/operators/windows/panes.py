@@ -77,7 +77,7 @@ class Panes:
             merged[key] = accumulator if before is None else merge(before, accumulator)
         return merged
 
-    def forget(self, pane: int) -> None:
+    def discard(self, pane: int) -> None:
         """Evict `pane` and all earlier panes, which no window needs anymore."""
         expired = [
             (level, number) for level, number in self._blocks if (number + 1 << level) <= pane + 1

@@ -16,19 +16,19 @@ CHUNK_BYTES_MAX: Final = 1 << 20
 NON_LOG_FILES: Final = {"launch_container.sh", "directory.info"}
 
 
-def answer_log_request(request: pb.LogRequest, log_dir: str) -> pb.LogChunk:
+def handle_log_request(request: pb.LogRequest, log_dir: str) -> pb.LogChunk:
     """Return the response to a log request. Files outside the log directory are never read.
 
     An unreadable file is reported as missing, for example if it belongs to another user, has just
     been rotated, or has an invalid name.
     """
     try:
-        return _answer(request, log_dir)
+        return _respond(request, log_dir)
     except (OSError, ValueError):
         return pb.LogChunk(request_id=request.request_id, missing=not request.list)
 
 
-def _answer(request: pb.LogRequest, log_dir: str) -> pb.LogChunk:
+def _respond(request: pb.LogRequest, log_dir: str) -> pb.LogChunk:
     chunk = pb.LogChunk(request_id=request.request_id)
     if request.threads:
         chunk.data = json.dumps(thread_infos()).encode()

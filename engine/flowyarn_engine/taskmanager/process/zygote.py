@@ -127,7 +127,7 @@ class Zygote:
             return False
         request = json.loads(data)
         if "fork" in request:
-            self._send(self._answer_fork(request["fork"], request["kind"], descriptors))
+            self._send(self._handle_fork(request["fork"], request["kind"], descriptors))
         elif "remove" in request:
             left = [directory for directory in self._directories if os.path.exists(directory)]
             self._directories = [*left, request["remove"]]
@@ -153,7 +153,7 @@ class Zygote:
         os.close(null)
         self._send({"rests": self._pid})
 
-    def _answer_fork(self, number: int, kind: str, descriptors: list[int]) -> dict[str, Any]:
+    def _handle_fork(self, number: int, kind: str, descriptors: list[int]) -> dict[str, Any]:
         """Fork a child and return the reply. A failed fork must not affect running slots."""
         try:
             if len(descriptors) < _FDS_MAX:

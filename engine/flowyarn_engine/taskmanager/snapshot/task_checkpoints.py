@@ -72,7 +72,7 @@ class TaskCheckpoints:
         #: The writer of the snapshot that has not been acknowledged yet.
         self._writer: StateWriter | None = None
         self._snapshot = TaskSnapshot()
-        self._answer = pb.CheckpointAcknowledged()
+        self._respond = pb.CheckpointAcknowledged()
         #: Monotonic times in ms of the first barrier, the snapshot start and the snapshot end.
         self._first_barrier_ms = self._snapshot_start_ms = self._snapshot_end_ms = 0.0
 
@@ -90,7 +90,7 @@ class TaskCheckpoints:
 
     def on_barrier(self, channel: int, barrier: Barrier) -> None:
         """Handle a barrier that arrived on an input channel."""
-        if barrier.checkpoint_id > max(self.passed, self._answer.checkpoint_id):
+        if barrier.checkpoint_id > max(self.passed, self._respond.checkpoint_id):
             self._begin(barrier)
         arrived = aligner.BarrierArrived(channel, barrier.checkpoint_id)
         self._align(arrived, barrier)
@@ -99,11 +99,11 @@ class TaskCheckpoints:
         """Start tracking a checkpoint at its first barrier, discarding any older checkpoint."""
         self._drop()
         self._first_barrier_ms = self._clock.monotonic_ms()
-        self._answer = pb.CheckpointAcknowledged(
+        self._respond = pb.CheckpointAcknowledged(
             checkpoint_id=barrier.checkpoint_id, attempt_id=self._task.info.attempt_id
         )
         delay_ms = self._clock.now_ms() - barrier.timestamp_ms
-        self._answer.statistics.start_delay_ms = max(0, delay_ms)
+        self._respond.statistics.start_delay_ms = max(0, delay_ms)
 
     def _align(self, event: aligner.Event, barrier: Barrier | None = None) -> None:
         gate = self._task.gate
@@ -127,7 +127,7 @@ class TaskCheckpoints:
 
     def _take_snapshot(self, barrier: Barrier) -> None:
         self._snapshot_start_ms = self._clock.monotonic_ms()
-        self._answer.statistics.alignment_ms = round(
+        self._respond.statistics.alignment_ms = round(
             self._snapshot_start_ms - self._first_barrier_ms
         )
         self._task.begin_snapshot(barrier)
@@ -161,7 +161,7 @@ class TaskCheckpoints:
         if error is not None:
             self._decline(error)
             return True
-        self._answer.statistics.sync_ms = round(self._snapshot_end_ms - self._snapshot_start_ms)
+        self._respond.statistics.sync_ms = round(self._snapshot_end_ms - self._snapshot_start_ms)
         watermark = None if task.watermark == NO_TIMESTAMP else task.watermark
         self._snapshot = TaskSnapshot(
             operators={
@@ -216,12 +216,12 @@ class TaskCheckpoints:
         for operator_id, metadata in self._snapshot.operators.items():
             metadata.sections.extend(writer.messages(operator_id))
             metadata.committables.extend(writer.committables[operator_id])
-        statistics = self._answer.statistics
+        statistics = self._respond.statistics
         statistics.state_bytes = writer.state_bytes
         statistics.reused_bytes = writer.reused_bytes
         statistics.async_ms = round(self._clock.monotonic_ms() - self._snapshot_end_ms)
-        self._answer.snapshot = self._snapshot.SerializeToString()
-        self._send(pb.FromSlot(checkpoint_acknowledged=self._answer))
+        self._respond.snapshot = self._snapshot.SerializeToString()
+        self._send(pb.FromSlot(checkpoint_acknowledged=self._respond))
 
     def _decline(self, error: Exception) -> None:
         """Decline the checkpoint with the given error. The task keeps running."""
@@ -230,7 +230,9 @@ class TaskCheckpoints:
         operator = task.chain.clear_failure()
         reason = failure_of(error, task=task.info.name_with_subtasks, operator=operator)
         declined = pb.CheckpointDeclined(
-            checkpoint_id=self._answer.checkpoint_id, attempt_id=task.info.attempt_id, reason=reason
+            checkpoint_id=self._respond.checkpoint_id,
+            attempt_id=task.info.attempt_id,
+            reason=reason,
         )
         self._send(pb.FromSlot(checkpoint_declined=declined))
 
@@ -259,7 +261,7 @@ class TaskCheckpoints:
             self._align(aligner.Aborted(checkpoint_id))
             self._task.abort_snapshot(checkpoint_id)
             self._pass(checkpoint_id)
-            if self._answer.checkpoint_id <= checkpoint_id:
+            if self._respond.checkpoint_id <= checkpoint_id:
                 self._drop()
         if not self._task.restored_ended:
             self._task.chain.notify_checkpoint(checkpoint_id, completed)

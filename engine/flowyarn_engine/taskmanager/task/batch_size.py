@@ -54,12 +54,12 @@ class _Closing:
 _schedule = _Schedule()
 
 
-def _forget_parent() -> None:
+def _clear_parent() -> None:
     global _schedule
     _schedule = _Schedule()
 
 
-os.register_at_fork(after_in_child=_forget_parent)
+os.register_at_fork(after_in_child=_clear_parent)
 
 
 class Stopwatch(NamedTuple):

@@ -473,10 +473,10 @@ class TaskLoop:
 
     def _end(self, entry: _Entry, state: pb.ExecutionState) -> None:
         self._report(entry, state)
-        self._forget(entry)
+        self._discard(entry)
 
     def _release(self, entry: _Entry) -> None:
-        self._forget(entry)
+        self._discard(entry)
         current.task = entry.info
         if entry.task is not None:
             if entry.task.chain.completes:
@@ -490,13 +490,13 @@ class TaskLoop:
                     "%s: close() raised an exception", entry.info.name_with_subtasks, exc_info=error
                 )
 
-    def _forget(self, entry: _Entry) -> None:
+    def _discard(self, entry: _Entry) -> None:
         attempt_id = entry.info.attempt_id
         if entry.checkpoints is not None:
             entry.checkpoints.close()
         self._entries.pop(attempt_id, None)
         self._guards.pop(attempt_id, None)
-        self._timers.forget(attempt_id)
+        self._timers.discard(attempt_id)
         if entry in self._running:
             self._running.remove(entry)
 

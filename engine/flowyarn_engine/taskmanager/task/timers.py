@@ -41,7 +41,7 @@ class TimerQueue:
             due_timers.append(timer)
         return due_timers
 
-    def forget(self, attempt_id: str) -> None:
+    def discard(self, attempt_id: str) -> None:
         """Drop every timer of a task that has ended."""
         self._heap = [timer for timer in self._heap if timer.attempt_id != attempt_id]
         self._registered = set(self._heap)

@@ -33,7 +33,7 @@ from flowyarn.errors import InputLostError
 CHUNK_ROWS: Final = 8096
 #: The approximate maximum number of chunks per table if no chunk size is configured.
 _CHUNKS_MAX: Final = 1000
-#: The time budget for one call of `cut`, in seconds.
+#: The time budget for one call of `split_into_chunks`, in seconds.
 _CUT_S: Final = 1.0
 
 
@@ -68,7 +68,7 @@ class MySqlDatabase(Database):
     def prepare(self, startup: Startup) -> Start:
         return Preparation(self.server, self.selection).start(startup)
 
-    def cut(self, table: Table, low: Key | None) -> tuple[Sequence[Key], bool]:
+    def split_into_chunks(self, table: Table, low: Key | None) -> tuple[Sequence[Key], bool]:
         names = ", ".join([quoted(table.columns[position]) for position in table.key])
         keys = Table(
             table.schema,
@@ -98,31 +98,31 @@ class MySqlDatabase(Database):
         order = ", ".join([quoted(table.columns[position]) for position in table.key])
         with self.server.session() as connection:
             catalog = Catalog(connection)
-            mark = open_snapshot(self.server, catalog, table, low, high)
+            snapshot_marker = open_snapshot(self.server, catalog, table, low, high)
             has_rows = False
             for rows in select_rows(catalog, table, condition, values, self.fetch_rows, order):
                 has_rows = True
-                yield CopiedRows(rows, mark)
+                yield CopiedRows(rows, snapshot_marker)
             if not has_rows:
-                yield CopiedRows([], mark)
+                yield CopiedRows([], snapshot_marker)
 
     def open_log(self, tables: Sequence[Table], position: Position) -> MySqlLog:
         return MySqlLog(self.server, tables, position, self.ignores_truncate)
 
-    def has_seen(self, mark: SnapshotMarker, commit: Commit) -> bool:
-        return _is_before(commit.order, mark.seen)
+    def has_seen(self, snapshot_marker: SnapshotMarker, commit: Commit) -> bool:
+        return _is_before(commit.order, snapshot_marker.seen)
 
-    def is_behind(self, mark: SnapshotMarker, position: Position) -> bool:
-        return bool(position.file) and not _is_before(position.place, mark.seen)
+    def is_behind(self, snapshot_marker: SnapshotMarker, position: Position) -> bool:
+        return bool(position.file) and not _is_before(position.place, snapshot_marker.seen)
 
 
-def _is_before(place: BinlogOffset, mark: BinlogOffset) -> bool:
-    if place[0] != mark[0]:
+def _is_before(place: BinlogOffset, snapshot_marker: BinlogOffset) -> bool:
+    if place[0] != snapshot_marker[0]:
         raise InputLostError(
             "the server was replaced while its tables were being copied",
             hint="start the job without restoring a checkpoint to copy the tables again",
         )
-    return place < mark
+    return place < snapshot_marker
 
 
 def _chunk_rows(catalog: Catalog, table: Table) -> int:

@@ -34,7 +34,7 @@ from flowyarn.connectors.cdc.selection import Selection
 if TYPE_CHECKING:
     from psycopg import Connection
 
-#: The time budget of one call to `cut`, in seconds.
+#: The time budget of one call to `split_into_chunks`, in seconds.
 _SPLIT_BUDGET_S: Final = 1.0
 #: The maximum number of chunks per table if no chunk size is configured. Each chunk needs a
 #: snapshot marker until the WAL reader has passed it.
@@ -106,7 +106,7 @@ class PostgresDatabase(Database):
         # The option `debezium.slot.drop.on.stop` asks to drop a slot that the job has adopted.
         return start._replace(owner=ON_REQUEST) if self.ends_with_job and not start.owner else start
 
-    def cut(self, table: Table, low: Key | None) -> tuple[Sequence[Key], bool]:
+    def split_into_chunks(self, table: Table, low: Key | None) -> tuple[Sequence[Key], bool]:
         key = _key(table)
         bounds: list[Key] = []
         end_s = time.monotonic() + _SPLIT_BUDGET_S
@@ -154,15 +154,15 @@ class PostgresDatabase(Database):
             self.released.set()
         self.slot.release(self.server, self.source_id if start is None else start.owner)
 
-    def has_seen(self, mark: SnapshotMarker, commit: Commit) -> bool:
-        low, high, running, _ = mark.seen
+    def has_seen(self, snapshot_marker: SnapshotMarker, commit: Commit) -> bool:
+        low, high, running, _ = snapshot_marker.seen
         # The WAL has only the lower 32 bits of a transaction ID. Use the full ID closest to the
         # snapshot.
         xid = high + ((commit.order - high + 0x80000000) & 0xFFFFFFFF) - 0x80000000
         return bool(xid < low or (xid < high and xid not in running))
 
-    def is_behind(self, mark: SnapshotMarker, position: Position) -> bool:
-        return bool(position.lsn >= mark.seen.lsn)
+    def is_behind(self, snapshot_marker: SnapshotMarker, position: Position) -> bool:
+        return bool(position.lsn >= snapshot_marker.seen.lsn)
 
 
 def _current_snapshot(connection: Connection[Any]) -> TransactionSnapshot:

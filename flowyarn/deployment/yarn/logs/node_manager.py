@@ -121,10 +121,10 @@ class NodeManager:
                 yield from self._body(response, offset - start, length - start)
                 return
 
-    def _body(self, answer: Response, skip: int, size: int) -> Iterator[bytes]:
+    def _body(self, response: Response, skip: int, size: int) -> Iterator[bytes]:
         """Yield the file content after the first `skip` bytes, without the response's trailer."""
         while size > 0:
-            data = answer.read(min(size, _READ_BYTES))
+            data = response.read(min(size, _READ_BYTES))
             if not data:
                 raise OSError("the response was truncated")
             size -= len(data)
@@ -173,14 +173,14 @@ class NodeManager:
         return ClusterError(f"the NodeManager at {self.address} rejected the request", detail=text)
 
 
-def _length(answer: Response) -> int:
+def _length(response: Response) -> int:
     """Consume the header that precedes the file content, and return the file's length.
 
     An empty file has no header.
     """
     length = 0
     for _ in range(_HEADER_LINES_MAX):
-        line = answer.readline()
+        line = response.readline()
         if line.startswith(b"LogLength:"):
             length = int(line.partition(b":")[2])
         elif line.startswith(b"LogContents:") or not line:

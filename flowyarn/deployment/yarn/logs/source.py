@@ -84,7 +84,7 @@ class YarnLogs:
         self._by_command: list[LogFile] | None = None
         self._reported: set[str] = set()
 
-    def look(self) -> LogListing:
+    def poll(self) -> LogListing:
         """Return the log files that are currently available.
 
         Raises:
@@ -109,7 +109,7 @@ class YarnLogs:
             self._rest_logs = self._rest_logs or RestLogs(
                 self._rest(), self._report, self._process_filter
             )
-            return self._rest_logs.look()
+            return self._rest_logs.poll()
         self._containers.refresh()
         return LogListing(self._on_nodes(), ended=False)
 

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from flowyarn.errors import AuthenticationError, ClusterError, FlowyarnError
-from flowyarn_engine.network.handshake import Handshake, Identity, Refused
+from flowyarn_engine.network.handshake import Handshake, HandshakeRejected, Identity
 
 A = Identity("slot-a", "tm-1", "job", "epoch-1")
 B = Identity("slot-b", "tm-2", "job", "epoch-1")
@@ -67,7 +67,7 @@ def test_handshake_fails_with_wrong_secret() -> None:
 def test_server_rejects_invalid_client_proof() -> None:
     client, server = pair()
     client.receive(server.receive(client.receive(b"")))
-    with pytest.raises(Refused, match="did not prove") as refused:
+    with pytest.raises(HandshakeRejected, match="did not prove") as refused:
         server.receive(os.urandom(32))
     assert b"did not prove" in refused.value.reply and server.peer is None
 
@@ -81,7 +81,7 @@ def test_replayed_proof_is_rejected() -> None:
     assert server.peer == A
     again = pair()[1]
     again.receive(hello)
-    with pytest.raises(Refused, match="did not prove"):
+    with pytest.raises(HandshakeRejected, match="did not prove"):
         again.receive(proof)
 
 
@@ -102,7 +102,7 @@ def test_version_mismatch_is_reported_to_both_peers(
     versions: tuple[int, int, int], named: str
 ) -> None:
     client, server = pair(versions=versions)
-    with pytest.raises(Refused, match=named) as refused:
+    with pytest.raises(HandshakeRejected, match=named) as refused:
         server.receive(client.receive(b""))
     with pytest.raises(ClusterError, match=f"refused the connection.*{named}"):
         client.receive(refused.value.reply)
@@ -126,7 +126,9 @@ def test_rejection_from_unauthenticated_peer_is_escaped_and_truncated() -> None:
 def test_slots_of_other_jobs_or_leader_epochs_are_rejected(server: Identity, named: str) -> None:
     client, refusing = pair(server=server)
     reply = client.receive(refusing.receive(client.receive(b"")))
-    with pytest.raises(Refused, match=f"slot slot-a .task manager tm-1. {named}") as refused:
+    with pytest.raises(
+        HandshakeRejected, match=f"slot slot-a .task manager tm-1. {named}"
+    ) as refused:
         refusing.receive(reply)
     with pytest.raises(ClusterError, match=named):
         client.receive(refused.value.reply)

@@ -54,7 +54,7 @@ def test_distinct_creates_keyed_reduce(data):
 
 def test_write_as_csv_sets_delimiters(data):
     data.write_as_csv("/x", "\n", " ")
-    (sink,) = data.stream._env._steps
+    (sink,) = data.stream._env._transformations
     assert isinstance(sink.spec, SinkSpec)
     assert (sink.spec.sink.field_delimiter, sink.spec.sink.row_delimiter) == (" ", "\n")
 

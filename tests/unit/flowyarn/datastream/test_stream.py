@@ -365,7 +365,7 @@ class TestSinks:
     def test_print_creates_print_sink(self, env, stream):
         stream.print("id")
         stream.print_to_err()
-        out, err = env._steps
+        out, err = env._transformations
         assert out.spec == specs.PrintSpec(sink_identifier="id")
         assert err.spec == specs.PrintSpec(to_error=True)
         assert out.is_sink
@@ -387,7 +387,7 @@ class TestSinks:
     def test_write_as_text_and_csv_create_file_sinks(self, env, stream, tmp_path):
         stream.write_as_text(str(tmp_path / "t"))
         stream.write_as_csv(str(tmp_path / "c"), field_delimiter=";")
-        text, csv = (one.spec.sink for one in env._steps)
+        text, csv = (one.spec.sink for one in env._transformations)
         assert text.path == str(tmp_path / "t")
         assert csv.field_delimiter == ";"
 

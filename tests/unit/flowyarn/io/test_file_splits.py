@@ -9,7 +9,7 @@ from flowyarn.io.file_source import (
     FileSplitAssignerProvider,
     StreamFormat,
 )
-from flowyarn.io.file_splits import cut, split_bytes
+from flowyarn.io.file_splits import split_bytes, split_file
 from flowyarn.io.filesystems import FileInfo
 
 
@@ -19,7 +19,7 @@ def builder(path):
 
 @pytest.mark.parametrize("size", [1, 9, 10, 14, 15, 16, 100, 101])
 def test_splits_cover_the_file(size):
-    splits = cut(FileInfo("x", size), 10)
+    splits = split_file(FileInfo("x", size), 10)
     assert splits[0].start == 0 and splits[-1].end == size
     assert all(a.end == b.start for a, b in zip(splits, splits[1:], strict=False))
     assert all(5 <= split.end - split.start <= 15 for split in splits) or size < 5

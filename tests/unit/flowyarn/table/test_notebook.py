@@ -15,7 +15,7 @@ from flowyarn.common.types import Row, RowKind
 from flowyarn.errors import JobCancelledError
 from flowyarn.records.data_types import DataTypes, RowField
 from flowyarn.table import EnvironmentSettings, TableEnvironment, TableResult
-from flowyarn.table.notebook import RETAINED_ROWS_MAX, ROWS_MAX, Contents, look
+from flowyarn.table.notebook import RETAINED_ROWS_MAX, ROWS_MAX, Contents, preview
 
 FIELDS = [RowField("word", DataTypes.STRING()), RowField("count", DataTypes.BIGINT())]
 
@@ -93,7 +93,7 @@ def test_interrupting_cell_cancels_query(monkeypatch: pytest.MonkeyPatch) -> Non
 
     monkeypatch.setattr("flowyarn.table.notebook._Reader.ended", interrupted)
     with pytest.raises(KeyboardInterrupt):
-        look(result)
+        preview(result)
     client = result.get_job_client()
     assert client is not None
     with pytest.raises(JobCancelledError):
@@ -102,7 +102,7 @@ def test_interrupting_cell_cancels_query(monkeypatch: pytest.MonkeyPatch) -> Non
 
 def test_streaming_preview_waits_until_job_is_running(monkeypatch: pytest.MonkeyPatch) -> None:
     """A table must not appear empty while its containers are starting or its job is failing."""
-    monkeypatch.setattr("flowyarn.table.notebook.LOOK_S", 0)
+    monkeypatch.setattr("flowyarn.table.notebook.PREVIEW_S", 0)
     asked = iter(["CREATED", "DEPLOYING", "RUNNING"])
 
     class Client:
@@ -119,6 +119,6 @@ def test_streaming_preview_waits_until_job_is_running(monkeypatch: pytest.Monkey
         threading.Event().wait()
 
     client: Any = Client()
-    html = look(TableResult(FIELDS, rows(), client, with_kinds=True))
+    html = preview(TableResult(FIELDS, rows(), client, with_kinds=True))
     assert "<td>a</td>" in html and next(asked, None) is None
     assert "the job failed and is being restarted: a disk is full" in html

@@ -9,11 +9,11 @@ from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.graph.job_file import APPLIED
 from flowyarn_engine.jobmanager.control.dispatcher import (
     Accept,
+    DiscardJob,
     Dispatcher,
     Ended,
     Expire,
-    Forget,
-    Refuse,
+    RejectJob,
     Submit,
 )
 from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
@@ -35,7 +35,7 @@ def test_duplicate_submission_is_rejected() -> None:
     assert dispatcher.handle(Submit(job)) == [Accept(job)]
     dispatcher.add(JobMaster(job, "e1", NoRestart(), 0))
     [refusal] = dispatcher.handle(Submit(job))
-    assert isinstance(refusal, Refuse)
+    assert isinstance(refusal, RejectJob)
     assert "already been submitted" in refusal.reason.message
 
 
@@ -61,7 +61,7 @@ def spoil(change: Callable[[graph_pb.JobGraph], None]) -> graph_pb.JobGraph:
 )
 def test_invalid_job_graph_is_rejected(job: graph_pb.JobGraph, why: str) -> None:
     [refusal] = Dispatcher(10, 1_000).handle(Submit(job))
-    assert isinstance(refusal, Refuse)
+    assert isinstance(refusal, RejectJob)
     assert why in refusal.reason.message
 
 
@@ -69,7 +69,7 @@ def test_completed_jobs_are_evicted_beyond_capacity() -> None:
     dispatcher = Dispatcher(2, 1_000)
     assert ended(dispatcher, "1" * 32, 1) == []
     assert ended(dispatcher, "2" * 32, 2) == []
-    assert ended(dispatcher, "3" * 32, 3) == [Forget("1" * 32)]
+    assert ended(dispatcher, "3" * 32, 3) == [DiscardJob("1" * 32)]
     assert dispatcher.job("1" * 32) is None
     assert [master.job_id[0] for master in dispatcher.jobs()] == ["2", "3"]
 
@@ -78,7 +78,7 @@ def test_completed_jobs_expire() -> None:
     dispatcher = Dispatcher(10, 1_000)
     ended(dispatcher, "1" * 32, 5)
     assert dispatcher.handle(Expire(1_004)) == []
-    assert dispatcher.handle(Expire(1_005)) == [Forget("1" * 32)]
+    assert dispatcher.handle(Expire(1_005)) == [DiscardJob("1" * 32)]
 
 
 def applied(job_id: str, name: str) -> graph_pb.JobGraph:
@@ -97,7 +97,7 @@ def test_last_job_of_a_manifest_entry_is_retained() -> None:
         dispatcher.add(master)
         master.handle(Cancel(at_ms))
         forgotten = dispatcher.handle(Ended(master.job_id, at_ms))
-    assert forgotten == [Forget("0" * 32)]
+    assert forgotten == [DiscardJob("0" * 32)]
     assert dispatcher.handle(Expire(99_999)) == []
     assert len(list(dispatcher.jobs())) == 2
 
@@ -107,6 +107,6 @@ def test_manifest_entry_has_at_most_one_running_job() -> None:
     dispatcher = Dispatcher(2, 1_000)
     dispatcher.add(JobMaster(applied("1" * 32, "a"), "e1", NoRestart(), 0))
     [refusal] = dispatcher.handle(Submit(applied("2" * 32, "a")))
-    assert isinstance(refusal, Refuse)
+    assert isinstance(refusal, RejectJob)
     assert f"job {'1' * 32} is already running for this entry" in refusal.reason.message
     assert isinstance(dispatcher.handle(Submit(applied("3" * 32, "b")))[0], Accept)

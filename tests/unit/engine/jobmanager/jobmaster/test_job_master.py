@@ -32,9 +32,9 @@ from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
     PublishMetadata,
     RestoredState,
     StorageAction,
-    StorageAnswer,
     StorageOpened,
-    StorageRefused,
+    StorageRejected,
+    StorageResponse,
 )
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer
@@ -189,12 +189,12 @@ class JobDriver:
                     cancel=first == "cancel",
                     parallelism=int(more or 0),
                 )
-                return jm.SavepointWanted(savepoint, self.now, free_slots=1)
+                return jm.SavepointRequested(savepoint, self.now, free_slots=1)
         if first in ("has", "cannot", "ended"):
             return self.task_message(word, first, [int(one) for one in more.split(",") if one])
         return self.report(line)
 
-    def stored(self, word: str, more: str) -> StorageAnswer:
+    def stored(self, word: str, more: str) -> StorageResponse:
         assert self.master is not None and self.master.checkpoints is not None
         run = self.runs
         match word:
@@ -204,7 +204,7 @@ class JobDriver:
                     state = RestoredState(self.published[int(more)], f"/chk-{more}", False)
                 return StorageOpened(run, state, int(more or 0) + 1)
             case "refused":
-                return StorageRefused(run, self.parse_failure(more))
+                return StorageRejected(run, self.parse_failure(more))
             case "made":
                 return DirectoryCreated(int(more))
             case "published":
@@ -323,7 +323,7 @@ class JobDriver:
             case jm.Collected():
                 return f"Collected {command.event.payload.decode()}".rstrip()
             case jm.SavepointAnswered():
-                return f"answer: {command.answer.failure or 'done'}"
+                return f"answer: {command.response.failure or 'done'}"
             case jm.StopCoordinators():
                 soon = " soon" * command.cancelled + ", keep files" * command.keeps_checkpoints
                 return f"coordinators: drain{soon}" if command.drain else "coordinators: stop"

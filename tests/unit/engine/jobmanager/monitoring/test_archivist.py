@@ -49,8 +49,8 @@ def test_published_archives_are_discovered_and_read_once(tmp_path: Path) -> None
     (directory / ("c" * 32)).write_text("something else")
     found = archived_jobs(str(directory), {})
     assert sorted(found) == [A, B]
-    assert found[A].answer(f"/jobs/{A}") == {"name": "prices"}
-    assert found[A].answer("/jobs/another") is None
+    assert found[A].respond(f"/jobs/{A}") == {"name": "prices"}
+    assert found[A].respond("/jobs/another") is None
     (directory / A).write_text("")
     (directory / B).unlink()
     assert archived_jobs(str(directory), found) == {A: found[A]}

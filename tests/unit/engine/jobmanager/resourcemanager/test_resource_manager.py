@@ -74,7 +74,7 @@ class ResourceDriver:
                 return f"{command.job_id}: gone {gone} ({command.reason.message})"
             case rm.FailRequests():
                 return f"{command.job_id}: {command.reason.message}\n  {command.reason.detail}"
-            case rm.TaskManagersWanted():
+            case rm.TaskManagersRequired():
                 return f"wanted: {command.slots} slots"
             case rm.TaskManagerIdle():
                 return f"{command.resource_id}: idle"

@@ -35,7 +35,7 @@ def test_received_chunks_are_acknowledged_to_the_sender_and_dropped() -> None:
 def test_fetch_respects_the_size_limit_but_returns_at_least_one_chunk(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(collect_buffer, "ANSWER_BYTES_MAX", 3)
+    monkeypatch.setattr(collect_buffer, "RESPONSE_BYTES_MAX", 3)
     buffer = filled(b"long one", b"a", b"bc", b"d")
     assert buffer.fetch(0).chunks == [b"long one"]
     assert buffer.fetch(1).chunks == [b"a", b"bc"]

@@ -30,9 +30,9 @@ from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
     OpenStorage,
     PublishMetadata,
     StorageAction,
-    StorageAnswer,
     StorageOpened,
-    StorageRefused,
+    StorageRejected,
+    StorageResponse,
 )
 from flowyarn_engine.jobmanager.storage.checkpoint_storage import JobStorage
 from tests.unit.engine.jobmanager.jobmaster.test_job_master import SETTINGS
@@ -42,11 +42,11 @@ class Storage:
     """A synchronous wrapper around `JobStorage` that runs one action at a time."""
 
     def __init__(self, settings: JobCheckpointSettings) -> None:
-        self.answers: queue.Queue[StorageAnswer] = queue.Queue()
+        self.answers: queue.Queue[StorageResponse] = queue.Queue()
         self.storage = JobStorage("job", settings, self.answers.put, lambda: 5)
 
-    def ask(self, action: StorageAction) -> StorageAnswer:
-        self.storage.carry_out(action)
+    def ask(self, action: StorageAction) -> StorageResponse:
+        self.storage.execute(action)
         return self.answers.get(timeout=DEADLINE_S)
 
     def take(self, checkpoint_id: int) -> None:
@@ -56,7 +56,7 @@ class Storage:
         assert self.ask(PublishMetadata(checkpoint_id, content)) == Published(checkpoint_id, 5)
 
     def close(self, keep: bool = False, committed: bool = True) -> None:
-        self.storage.carry_out(CloseStorage(keep, committed))
+        self.storage.execute(CloseStorage(keep, committed))
         self.storage.join(DEADLINE_S)
 
 
@@ -85,7 +85,7 @@ def test_job_resumes_from_its_latest_completed_checkpoint(
     storage.ask(OpenStorage(1, first=True))
     storage.take(1)
     storage.take(2)
-    storage.storage.carry_out(MarkCommitted(2))
+    storage.storage.execute(MarkCommitted(2))
     storage.ask(MakeDirectory(3, None))
     opened = storage.ask(OpenStorage(2, first=False))
     assert isinstance(opened, StorageOpened) and opened.state is not None
@@ -101,7 +101,7 @@ def test_sweep_deletes_old_checkpoints_and_close_deletes_all(
     storage.ask(OpenStorage(1, first=True))
     storage.take(1)
     storage.take(2)
-    storage.storage.carry_out(Sweep(2))
+    storage.storage.execute(Sweep(2))
     storage.take(3)
     names = sorted(path.name for path in (tmp_path / "all" / "job").iterdir())
     assert names == ["chk-2", "chk-3", "leader-1", "shared"]
@@ -115,7 +115,7 @@ def test_checkpoint_with_uncommitted_results_is_retained_on_close(
     storage = open_storage()
     storage.ask(OpenStorage(1, first=True))
     storage.take(1)
-    storage.storage.carry_out(MarkCommitted(1))
+    storage.storage.execute(MarkCommitted(1))
     storage.take(2)
     storage.close(committed=False)
     assert [path.name for path in (tmp_path / "all" / "job").iterdir()] == ["chk-2"]
@@ -127,7 +127,7 @@ def test_close_deletes_everything_if_all_results_are_committed(
     storage = open_storage()
     storage.ask(OpenStorage(1, first=True))
     storage.take(1)
-    storage.storage.carry_out(MarkCommitted(1))
+    storage.storage.execute(MarkCommitted(1))
     storage.close(committed=False)
     assert list((tmp_path / "all").iterdir()) == []
 
@@ -159,7 +159,7 @@ def test_savepoint_outlives_its_job_and_can_be_moved_and_restored(
     (tmp_path / "all" / "job" / "chk-3" / "a.state").write_bytes(b"state")
     content = CheckpointMetadata(checkpoint_id=3)
     assert storage.ask(PublishMetadata(3, content, savepoint)) == Published(3, 5)
-    storage.storage.carry_out(MarkCommitted(3))
+    storage.storage.execute(MarkCommitted(3))
     storage.close()
     moved = directory.rename(tmp_path / "moved")
     assert (moved / "a.state").read_bytes() == b"state"
@@ -177,10 +177,10 @@ def test_incomplete_savepoint_or_its_parent_directory_is_rejected(
     content.operators.add().subtasks.add().sections.add(file="a.state")
     (directory / "_metadata").write_bytes(metadata.write(content))
     refused = open_storage(savepoint=str(directory)).ask(OpenStorage(1, first=True))
-    assert isinstance(refused, StorageRefused)
+    assert isinstance(refused, StorageRejected)
     assert refused.reason.detail == "missing files: a.state"
     refused = open_storage(savepoint=str(directory.parent)).ask(OpenStorage(1, first=True))
-    assert isinstance(refused, StorageRefused)
+    assert isinstance(refused, StorageRejected)
     assert refused.reason.hint == "the directory contains savepoints: savepoint-1"
 
 
@@ -198,7 +198,7 @@ def test_unwritable_savepoint_is_declined_and_cleaned_up(
     content = CheckpointMetadata(checkpoint_id=2)
     refused = storage.ask(PublishMetadata(2, content, savepoint))
     assert isinstance(refused, NotPublished) and "mine/_metadata" in refused.reason
-    storage.storage.carry_out(DiscardSavepoint(savepoint.directory))
+    storage.storage.execute(DiscardSavepoint(savepoint.directory))
     storage.take(3)
     assert not (tmp_path / "mine").exists()
 
@@ -207,7 +207,7 @@ def test_path_without_a_checkpoint_is_rejected(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     refused = open_storage(savepoint=str(tmp_path)).ask(OpenStorage(1, first=True))
-    assert isinstance(refused, StorageRefused)
+    assert isinstance(refused, StorageRejected)
     assert refused.reason.message == f"{tmp_path} is not a checkpoint or savepoint"
 
 
@@ -216,7 +216,7 @@ def test_directory_creation_error_names_the_directory(
 ) -> None:
     (tmp_path / "all").write_text("a file")
     refused = open_storage().ask(OpenStorage(1, first=True))
-    assert isinstance(refused, StorageRefused)
+    assert isinstance(refused, StorageRejected)
     assert str(tmp_path / "all") in refused.reason.message
     assert "execution.checkpointing.dir" in refused.reason.hint
 
@@ -226,7 +226,7 @@ def test_missing_temporary_directory_is_named_in_the_error(
 ) -> None:
     missing = str(tmp_path / "missing" / "mine")
     refused = open_storage(parent=missing).ask(OpenStorage(1, first=True))
-    assert isinstance(refused, StorageRefused)
+    assert isinstance(refused, StorageRejected)
     assert str(tmp_path / "missing") in refused.reason.message
 
 
@@ -237,7 +237,7 @@ def test_deleted_checkpoint_directory_is_reported(
     storage.ask(OpenStorage(1, first=True))
     shutil.rmtree(tmp_path / "all")
     refused = storage.ask(OpenStorage(2, first=False))
-    assert isinstance(refused, StorageRefused)
+    assert isinstance(refused, StorageRejected)
     assert refused.reason.message == f"the job's checkpoints are gone from {tmp_path}/all/job"
 
 

@@ -24,7 +24,7 @@ from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_store import JobStore
 from flowyarn_engine.rest import job_responses
-from flowyarn_engine.rest.archive_responses import answers
+from flowyarn_engine.rest.archive_responses import archived_responses
 from flowyarn_engine.rpc.commands import failure
 from flowyarn_engine.rpc.control_pb2 import StartSlot
 from flowyarn_engine.rpc.link import BlobSource
@@ -51,7 +51,7 @@ async def next_leader(
         epoch=str(kept.epoch),
         persistence=kept,
         coordinators=coordinators,
-        archivist=Archivist(partial(answers, configuration=configuration)),
+        archivist=Archivist(partial(archived_responses, configuration=configuration)),
     )
     job_manager.start()
     await job_manager.recover(begins_empty=begins_empty)
@@ -81,7 +81,7 @@ def test_job_result_is_available_to_the_next_leader(tmp_path: Path) -> None:
         assert before.root_failure and after.root_failure
         assert after.root_failure.failure.message == before.root_failure.failure.message
         assert job.restarts == before.restarts == 0
-        told = second.archives[JOB].answer(f"/jobs/{JOB}/exceptions")
+        told = second.archives[JOB].respond(f"/jobs/{JOB}/exceptions")
         assert told == job_responses.exceptions(before, 16)
         assert not second.ends.outlives_us(JOB)
         await leave(second)

@@ -57,7 +57,7 @@ def test_job_result_is_retained_until_job_is_removed(tmp_path: Path) -> None:
     store.ended(JOB, end)
     assert leader(tmp_path).read(JOB).end == end
     assert not (tmp_path / "jobs" / JOB / "blobs.zip").exists()
-    leader(tmp_path).forget(JOB)
+    leader(tmp_path).discard(JOB)
     assert leader(tmp_path).job_ids() == []
 
 
@@ -71,7 +71,7 @@ def test_deposed_leader_cannot_modify_store(tmp_path: Path) -> None:
     with pytest.raises(NotLeaderError):
         first.ended(JOB, JobEnd(JobStatus.FINISHED, 1, 2))
     with pytest.raises(NotLeaderError):
-        first.forget(JOB)
+        first.discard(JOB)
     assert (second.job_ids(), second.read(JOB).end) == ([JOB], None)
 
 

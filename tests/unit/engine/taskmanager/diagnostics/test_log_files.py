@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from flowyarn_engine.rpc import control_pb2 as pb
-from flowyarn_engine.taskmanager.diagnostics.log_files import answer_log_request
+from flowyarn_engine.taskmanager.diagnostics.log_files import handle_log_request
 
 
 @pytest.fixture
@@ -21,7 +21,7 @@ def directory(tmp_path: Path) -> str:
 
 
 def test_files_are_listed_with_their_sizes(directory: str) -> None:
-    chunk = answer_log_request(pb.LogRequest(request_id="7", list=True), directory)
+    chunk = handle_log_request(pb.LogRequest(request_id="7", list=True), directory)
     assert chunk.request_id == "7"
     assert list(chunk.names) == ["tm.log", "tm.out"]
     assert list(chunk.sizes) == [10, 0]
@@ -36,7 +36,7 @@ def test_log_request_reads_byte_range(
     directory: str, offset: int, length: int, data: bytes
 ) -> None:
     request = pb.LogRequest(name="tm.log", offset=offset, length=length)
-    chunk = answer_log_request(request, directory)
+    chunk = handle_log_request(request, directory)
     assert (chunk.data, chunk.total, chunk.missing) == (data, 10, False)
 
 
@@ -55,14 +55,14 @@ def test_log_request_reads_byte_range(
     ],
 )
 def test_log_request_rejects_names_other_than_log_files(directory: str, name: str) -> None:
-    chunk = answer_log_request(pb.LogRequest(name=name), directory)
+    chunk = handle_log_request(pb.LogRequest(name=name), directory)
     assert chunk.missing
     assert chunk.data == b""
 
 
 def test_log_request_without_directory_finds_no_files() -> None:
-    assert answer_log_request(pb.LogRequest(name="tm.log"), "").missing
-    assert not answer_log_request(pb.LogRequest(list=True), "").names
+    assert handle_log_request(pb.LogRequest(name="tm.log"), "").missing
+    assert not handle_log_request(pb.LogRequest(list=True), "").names
 
 
 def test_file_removed_during_request_is_reported_missing(
@@ -74,4 +74,4 @@ def test_file_removed_during_request_is_reported_missing(
         raise FileNotFoundError(self)
 
     monkeypatch.setattr(Path, "open", rotated)
-    assert answer_log_request(pb.LogRequest(name="tm.log"), directory).missing
+    assert handle_log_request(pb.LogRequest(name="tm.log"), directory).missing

@@ -3,11 +3,11 @@ from __future__ import annotations
 import json
 
 from flowyarn_engine.rpc import control_pb2 as pb
-from flowyarn_engine.taskmanager.diagnostics.log_files import answer_log_request
+from flowyarn_engine.taskmanager.diagnostics.log_files import handle_log_request
 
 
 def test_thread_dump_reports_thread_stacks() -> None:
-    chunk = answer_log_request(pb.LogRequest(request_id="7", threads=True), "")
+    chunk = handle_log_request(pb.LogRequest(request_id="7", threads=True), "")
     assert chunk.request_id == "7"
     by_name = {one["threadName"]: one for one in json.loads(chunk.data)}
     stack = by_name["MainThread"]["stringifiedThreadInfo"]

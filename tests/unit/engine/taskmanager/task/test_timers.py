@@ -28,5 +28,5 @@ def test_timers_of_finished_task_are_removed() -> None:
     timers = TimerQueue()
     timers.register("task", "a", 10)
     timers.register("other", "a", 5)
-    timers.forget("task")
+    timers.discard("task")
     assert timers.due(100) == [Timer(5, "other", "a")]

@@ -128,7 +128,7 @@ def test_status_line_is_redrawn_only_on_terminal() -> None:
     for stream in (plain, terminal):
         line = StatusLine(stream)
         for text in ("1 of 12", "1 of 12", "10 of 12", "two"):
-            line.say(text)
+            line.print_line(text)
         line.clear()
     assert plain.getvalue() == "1 of 12\ntwo\n"  # Counter updates are not logged.
     assert terminal.getvalue() == "\r\x1b[K1 of 12\r\x1b[K10 of 12\r\x1b[Ktwo\r\x1b[K"

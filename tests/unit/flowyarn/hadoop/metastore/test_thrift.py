@@ -67,7 +67,7 @@ def test_call_is_encoded_in_binary_protocol() -> None:
 
 def test_error_replies_raise_exceptions() -> None:
     refusal = b"\x0c\0\x02" + _text(1, b"no such table") + b"\0"
-    with pytest.raises(thrift.RefusedError, match="no such table") as refused:
+    with pytest.raises(thrift.RemoteError, match="no such table") as refused:
         thrift.call(_Answering(2, refusal), "f", result=TEXT)
     assert refused.value.number == 2
     unknown = _text(1, b"Invalid method") + struct.pack(">bhi", 8, 2, 1)

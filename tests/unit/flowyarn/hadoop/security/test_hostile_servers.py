@@ -28,7 +28,7 @@ from flowyarn.hadoop.security.sasl import (
     DigestMd5Mechanism,
     GssapiMechanism,
     SaslChannel,
-    SaslRefusedError,
+    SaslRejectedError,
 )
 from flowyarn.hadoop.security.tokens import Token
 
@@ -97,13 +97,13 @@ def test_digest_accepts_a_server_that_knows_the_password() -> None:
     ids=lambda _: "",
 )
 def test_digest_rejects_a_server_without_proof(messages: list[Any]) -> None:
-    with pytest.raises(SaslRefusedError):
+    with pytest.raises(SaslRejectedError):
         SaslChannel(Server(messages), DigestMd5Mechanism(TOKEN))
 
 
 @pytest.mark.parametrize("protection", ["integrity", "privacy"])
 def test_digest_rejects_a_downgrade(protection: str) -> None:
-    with pytest.raises(SaslRefusedError, match="hadoop.rpc.protection"):
+    with pytest.raises(SaslRejectedError, match="hadoop.rpc.protection"):
         SaslChannel(Server(HONEST), DigestMd5Mechanism(TOKEN, protection))
 
 
@@ -147,7 +147,7 @@ def offer(layers: int) -> bytes:
 def test_gssapi_rejects_an_incomplete_or_weak_handshake(messages: Iterable[Any]) -> None:
     honest = [(OK, b"AP-REP"), (OK, offer(1 | 4)), (COMPLETE, b"")]
     SaslChannel(Server(honest), GssapiMechanism("hive", "host", None, "privacy"))
-    with pytest.raises(SaslRefusedError):
+    with pytest.raises(SaslRejectedError):
         SaslChannel(Server(messages), GssapiMechanism("hive", "host", None, "privacy"))
 
 

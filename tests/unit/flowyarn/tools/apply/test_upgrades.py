@@ -13,7 +13,7 @@ import pytest
 from flowyarn.client.job_client import RestJobClient
 from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import ClusterError
-from flowyarn.tools.apply.discovery import discover_jobs, mark
+from flowyarn.tools.apply.discovery import discover_jobs, tag_job
 from flowyarn.tools.apply.manifest import JobSpec
 from flowyarn.tools.apply.upgrades import Upgrades
 from flowyarn.tools.apply.versions import Version
@@ -69,7 +69,7 @@ class Cluster:
 
 def submission() -> Submission:
     graph = JobGraph(name="job")
-    mark(graph, "shop", SPEC, VERSION)
+    tag_job(graph, "shop", SPEC, VERSION)
     return Submission(graph, {})
 
 

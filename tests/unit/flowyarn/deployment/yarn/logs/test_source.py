@@ -36,10 +36,10 @@ def test_logs_of_hidden_application_are_fetched_from_job_manager(
     yarn.answers[f"/apps/{ID}"] = {"app": HIDDEN}
     said: list[str] = []
     logs = YarnLogs(hadoop, ID, said.append, rest=lambda: JobManager())  # type: ignore[arg-type,return-value]
-    (file,) = logs.look().files
+    (file,) = logs.poll().files
     assert (file.name, b"".join(file.read(0))) == ("jobmanager.log", b"text")
     yarn.answers[f"/apps/{ID}"] = {"app": {**HIDDEN, "state": "FINISHED"}}
-    assert logs.look().ended
+    assert logs.poll().ended
     assert said == [f"{ID} has ended; `flow logs` shows its last lines"]
 
 
@@ -48,8 +48,8 @@ def test_logs_of_ended_hidden_application_are_searched_on_hdfs(
 ) -> None:
     yarn.answers[f"/apps/{ID}"] = {"app": {**HIDDEN, "state": "FINISHED"}}
     logs = YarnLogs(hadoop, ID, print)
-    first = logs.look()
+    first = logs.poll()
     assert first.settling and not first.ended  # Log aggregation may still be pending.
     monkeypatch.setattr("flowyarn.deployment.yarn.logs.source.COLLECT_TIMEOUT_S", 0.0)
     with pytest.raises(ClusterError, match="the logs of .* are no longer available"):
-        logs.look()
+        logs.poll()

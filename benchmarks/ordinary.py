@@ -60,7 +60,7 @@ from flowyarn.datastream.window import (
 )
 
 try:  # `--against` also runs this file against older checkouts, which define the sink here.
-    from flowyarn.datastream.connectors.discard import DiscardingSink
+    from flowyarn.io.discard import DiscardingSink
 except ImportError:
     from flowyarn.io.discard import DiscardingSink
 

@@ -219,7 +219,7 @@ def operator_memory(keys: int) -> float:
     from flowyarn.common import Types
     from flowyarn.datastream.state import ValueStateDescriptor
     from flowyarn.system.clock import ManualClock
-    from flowyarn_engine.state.backends import create_keyed_backend
+    from flowyarn_engine.state.factory import create_keyed_backend
 
     backend = create_keyed_backend({}, 128, ManualClock())
     state: Any = backend.get_state(ValueStateDescriptor("count", Types.LONG()))

@@ -62,7 +62,7 @@ def add_calls(built: BuiltJob, directory: Path) -> None:
 def _by_operator(directory: Path, checkpoint_id: int) -> Iterator[tuple[str, tuple[str, ...]]]:
     """Return the dead-lettered calls that precede a checkpoint, grouped by operator ID."""
     calls_by_operator: dict[str, list[str]] = {}
-    for path in sorted((directory / "dead-letters").glob("[!.]*")):
+    for path in sorted((directory / "dead-lettered-calls").glob("[!.]*")):
         operator_id, _, after, _ = path.name.split("-")
         if int(after) < checkpoint_id:
             calls_by_operator.setdefault(operator_id, []).append(path.read_text())

@@ -93,7 +93,9 @@ def unpack(archive: bytes, directory: Path) -> Path:
 
 def calls_of(directory: Path) -> list[Path]:
     """Return the files of a job's failed calls and dead letters, newest first."""
-    files = [path for name in ("calls", "dead-letters") for path in directory.glob(f"{name}/*")]
+    files = [
+        path for name in ("calls", "dead-lettered-calls") for path in directory.glob(f"{name}/*")
+    ]
     calls = [path for path in files if not path.name.startswith(".")]
     return sorted(calls, key=_time_of, reverse=True)
 

@@ -181,15 +181,15 @@ def java_float(value: float, single: bool = False) -> str:
     text = _shortest_single(value) if single else repr(value)
     sign, digits, exponent = Decimal(text).as_tuple()
     assert isinstance(exponent, int)
-    figures = "".join(map(str, digits)).rstrip("0") or "0"
-    # The position of the decimal point: the value is 0.figures * 10**point.
+    significand = "".join(map(str, digits)).rstrip("0") or "0"
+    # The position of the decimal point: the value is 0.significand * 10**point.
     point = len(digits) + exponent
     minus = "-" if sign else ""
     if -3 < point <= 7:  # Java writes numbers from 0.001 up to 10**7 without an exponent
         if point <= 0:
-            return f"{minus}0.{'0' * -point}{figures}"
-        return f"{minus}{figures[:point].ljust(point, '0')}.{figures[point:] or '0'}"
-    return f"{minus}{figures[0]}.{figures[1:] or '0'}E{point - 1}"
+            return f"{minus}0.{'0' * -point}{significand}"
+        return f"{minus}{significand[:point].ljust(point, '0')}.{significand[point:] or '0'}"
+    return f"{minus}{significand[0]}.{significand[1:] or '0'}E{point - 1}"
 
 
 def _shortest_single(value: float) -> str:

@@ -97,7 +97,7 @@ class CalcSpec(OperatorSpec, frozen=True, kw_only=True):
     """The filter and projection of a query.
 
     Attributes:
-        calculation: A `flowyarn.table.runtime.evaluation.Calculation`.
+        calculation: A `flowyarn.table.runtime.evaluation.calculation.Calculation`.
         time_field: The index of the output column that contains the event time, without a time
             zone. Its value becomes the row's timestamp. If None, rows keep their timestamps.
     """
@@ -110,7 +110,7 @@ class CombineSpec(OperatorSpec, frozen=True, kw_only=True):
     """Pre-aggregates records with the same key before the shuffle (columnar batches only).
 
     Attributes:
-        combination: A `flowyarn.table.runtime.vectorized.local_aggregate.Combination`.
+        combination: A `flowyarn.table.runtime.vectorized.local_aggregate.LocalAggregate`.
     """
 
     combination: Any

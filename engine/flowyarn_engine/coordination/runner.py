@@ -394,23 +394,23 @@ def main(connection: socket.socket) -> int:
     hosts: dict[int, _JobThread] = {}
 
     def request() -> None:
-        question = pb.FromSlot(stood_still=pb.StoodStill())
+        question = pb.FromSlot(process_paused=pb.ProcessPaused())
         for number in hosts:  # the JobManager replies only for hosts whose job still runs here
             _send_from(number, control.send, question)
 
     # `request` must not wait for the reply, because this thread reads it.
-    standstill = watch(start.standstill_ms / 1000 or math.inf, request, is_writer=False)
+    pause_detector = watch(start.max_pause_ms / 1000 or math.inf, request, is_writer=False)
     while (message := control.receive()) is not None and message.HasField("for_host"):
         number, inner = message.for_host.host, message.for_host.message
         if inner.HasField("start"):
             hosts[number] = _JobThread(inner.start, partial(_send_from, number, control.send))
             hosts[number].start()
-        elif inner.HasField("go_on"):
-            standstill.resume()
+        elif inner.HasField("resume_process"):
+            pause_detector.resume()
         elif number in hosts:
             hosts[number].runner.deliver(inner)
         hosts = {number: host for number, host in hosts.items() if host.is_alive()}
-    standstill.end()
+    pause_detector.end()
     for host in hosts.values():
         host.runner.stop(drain=False)
     for host in hosts.values():

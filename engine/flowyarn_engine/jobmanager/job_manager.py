@@ -502,7 +502,7 @@ class JobManager:
                     job=master.job_information(),
                     epoch=self.epoch,
                     commits=bool(committing_sinks(master.graph)),
-                    standstill_ms=self._plane.settings.heartbeat_timeout_ms // 2,
+                    max_pause_ms=self._plane.settings.heartbeat_timeout_ms // 2,
                 )
                 self._coordinators.start(start, command.message)
             case jm.ToCoordinators():
@@ -537,8 +537,8 @@ class JobManager:
             self._persistence.if_leader(then)
 
     def _on_coordinator_message(self, job_id: str, message: pb.FromSlot) -> None:
-        if message.HasField("stood_still"):
-            resume = pb.ToSlot(go_on=pb.GoOn())
+        if message.HasField("process_paused"):
+            resume = pb.ToSlot(resume_process=pb.ResumeProcess())
             self._if_leader(partial(self._coordinators.send, job_id, resume))
         else:
             self._post(cp.CoordinatorNotification(job_id, message, self.now_ms()))

@@ -70,7 +70,7 @@ _REDIAL_MS: Final = 5
 _HANDSHAKE_READ_BYTES: Final = 4096
 
 #: The minimum time in seconds between two log lines about refused connections.
-REFUSALS_PAUSE_S: Final = 10.0
+REJECTION_LOG_INTERVAL_S: Final = 10.0
 
 
 class Transport:
@@ -521,4 +521,4 @@ class _RejectionLog:
             return
         others = f" ({self._suppressed} more since the last report)" if self._suppressed else ""
         _log.warning("Refused a data connection: %s%s", reason, others)
-        self._silent_until, self._suppressed = now + REFUSALS_PAUSE_S, 0
+        self._silent_until, self._suppressed = now + REJECTION_LOG_INTERVAL_S, 0

@@ -57,7 +57,7 @@ Endpoint = Callable[[Request], Awaitable[Response]]
 #: The key in the ASGI `state` under which the server stores a request's socket.
 CONNECTION: Final = "connection"
 #: The key in the ASGI `state` under which the `Authorizer` stores itself.
-_AUTHORIZER: Final = "door"
+_AUTHORIZER: Final = "authorizer"
 #: The default message for an unauthenticated client.
 UNAUTHORIZED_MESSAGE: Final = (
     "This is for the cluster's owner. Run `flow web` to print a browser URL. Other clients can "
@@ -83,7 +83,7 @@ class Authorizer:
         for_all: Whether every access level requires a token.
         view_logs: Whether the read-only token also grants access to logs.
         page_host: The host name that the owner's browser uses for this server.
-        refusal: The message for an unauthenticated client.
+        rejection_message: The message for an unauthenticated client.
     """
 
     def __init__(
@@ -93,7 +93,7 @@ class Authorizer:
         for_all: bool,
         view_logs: bool = False,
         page_host: str = "",
-        refusal: str = UNAUTHORIZED_MESSAGE,
+        rejection_message: str = UNAUTHORIZED_MESSAGE,
     ) -> None:
         self._tokens = (
             {}
@@ -106,7 +106,7 @@ class Authorizer:
             }
         )
         self._for_all = for_all
-        self._refusal = refusal
+        self._rejection_message = rejection_message
         self._page_host = page_host
 
     def guarded(self, endpoint: Endpoint, access: Access) -> Endpoint:
@@ -114,7 +114,7 @@ class Authorizer:
 
         async def checked(request: Request) -> Response:
             if not await self.admits(request, access):
-                raise RestError(401, self._refusal)
+                raise RestError(401, self._rejection_message)
             request.scope.setdefault("state", {})[_AUTHORIZER] = self
             return await endpoint(request)
 

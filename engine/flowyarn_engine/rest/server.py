@@ -262,7 +262,7 @@ def guarded_application(
         for_all=not is_loopback(bind_address) if token_for_all is None else token_for_all,
         view_logs=configuration.get(options.REST_VIEW_LOGS),
         page_host=page_host,
-        refusal=unauthorized_message,
+        rejection_message=unauthorized_message,
     )
     return _application(served, authorizer, [Middleware(SafeHeaders), guard], prefixes, pages)
 

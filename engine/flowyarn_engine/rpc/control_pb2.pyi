@@ -691,7 +691,7 @@ class ToTaskManager(_message.Message):
     def __init__(self, epoch: _Optional[str] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., registered: _Optional[_Union[Registered, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ..., allocate_slot: _Optional[_Union[AllocateSlot, _Mapping]] = ..., free_slot: _Optional[_Union[FreeSlot, _Mapping]] = ..., deploy_tasks: _Optional[_Union[DeployTasks, _Mapping]] = ..., cancel_tasks: _Optional[_Union[CancelTasks, _Mapping]] = ..., for_slot: _Optional[_Union[ForSlot, _Mapping]] = ..., heartbeat: _Optional[_Union[HeartbeatRequest, _Mapping]] = ..., log_request: _Optional[_Union[LogRequest, _Mapping]] = ..., shutdown: _Optional[_Union[Shutdown, _Mapping]] = ..., hadoop_tokens: _Optional[_Union[HadoopTokens, _Mapping]] = ..., slot_addresses: _Optional[_Union[SlotAddresses, _Mapping]] = ...) -> None: ...
 
 class StartSlot(_message.Message):
-    __slots__ = ("slot_id", "task_manager", "job", "blob_dir", "work_dir", "secret", "bind_host", "epoch", "in_process", "data_ports", "certificates", "sends_logs", "commits", "standstill_ms")
+    __slots__ = ("slot_id", "task_manager", "job", "blob_dir", "work_dir", "secret", "bind_host", "epoch", "in_process", "data_ports", "certificates", "sends_logs", "commits", "max_pause_ms")
     SLOT_ID_FIELD_NUMBER: _ClassVar[int]
     TASK_MANAGER_FIELD_NUMBER: _ClassVar[int]
     JOB_FIELD_NUMBER: _ClassVar[int]
@@ -705,7 +705,7 @@ class StartSlot(_message.Message):
     CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     SENDS_LOGS_FIELD_NUMBER: _ClassVar[int]
     COMMITS_FIELD_NUMBER: _ClassVar[int]
-    STANDSTILL_MS_FIELD_NUMBER: _ClassVar[int]
+    MAX_PAUSE_MS_FIELD_NUMBER: _ClassVar[int]
     slot_id: str
     task_manager: str
     job: JobInformation
@@ -719,8 +719,8 @@ class StartSlot(_message.Message):
     certificates: Certificates
     sends_logs: bool
     commits: bool
-    standstill_ms: int
-    def __init__(self, slot_id: _Optional[str] = ..., task_manager: _Optional[str] = ..., job: _Optional[_Union[JobInformation, _Mapping]] = ..., blob_dir: _Optional[str] = ..., work_dir: _Optional[str] = ..., secret: _Optional[bytes] = ..., bind_host: _Optional[str] = ..., epoch: _Optional[str] = ..., in_process: bool = ..., data_ports: _Optional[_Iterable[int]] = ..., certificates: _Optional[_Union[Certificates, _Mapping]] = ..., sends_logs: bool = ..., commits: bool = ..., standstill_ms: _Optional[int] = ...) -> None: ...
+    max_pause_ms: int
+    def __init__(self, slot_id: _Optional[str] = ..., task_manager: _Optional[str] = ..., job: _Optional[_Union[JobInformation, _Mapping]] = ..., blob_dir: _Optional[str] = ..., work_dir: _Optional[str] = ..., secret: _Optional[bytes] = ..., bind_host: _Optional[str] = ..., epoch: _Optional[str] = ..., in_process: bool = ..., data_ports: _Optional[_Iterable[int]] = ..., certificates: _Optional[_Union[Certificates, _Mapping]] = ..., sends_logs: bool = ..., commits: bool = ..., max_pause_ms: _Optional[int] = ...) -> None: ...
 
 class Certificates(_message.Message):
     __slots__ = ("authority", "certificate", "key", "server_name")
@@ -749,7 +749,7 @@ class SlotFailed(_message.Message):
     def __init__(self, reason: _Optional[_Union[Failure, _Mapping]] = ...) -> None: ...
 
 class ToSlot(_message.Message):
-    __slots__ = ("start", "deploy_tasks", "cancel_tasks", "trigger_checkpoint", "notify_checkpoint", "operator_event", "shutdown", "start_coordinators", "subtask_ready", "subtask_failed", "snapshot_coordinators", "commit", "close_tasks", "end_sources", "slot_addresses", "for_host", "go_on", "profile")
+    __slots__ = ("start", "deploy_tasks", "cancel_tasks", "trigger_checkpoint", "notify_checkpoint", "operator_event", "shutdown", "start_coordinators", "subtask_ready", "subtask_failed", "snapshot_coordinators", "commit", "close_tasks", "end_sources", "slot_addresses", "for_host", "resume_process", "profile")
     START_FIELD_NUMBER: _ClassVar[int]
     DEPLOY_TASKS_FIELD_NUMBER: _ClassVar[int]
     CANCEL_TASKS_FIELD_NUMBER: _ClassVar[int]
@@ -766,7 +766,7 @@ class ToSlot(_message.Message):
     END_SOURCES_FIELD_NUMBER: _ClassVar[int]
     SLOT_ADDRESSES_FIELD_NUMBER: _ClassVar[int]
     FOR_HOST_FIELD_NUMBER: _ClassVar[int]
-    GO_ON_FIELD_NUMBER: _ClassVar[int]
+    RESUME_PROCESS_FIELD_NUMBER: _ClassVar[int]
     PROFILE_FIELD_NUMBER: _ClassVar[int]
     start: StartSlot
     deploy_tasks: DeployTasks
@@ -784,9 +784,9 @@ class ToSlot(_message.Message):
     end_sources: EndSources
     slot_addresses: SlotAddresses
     for_host: ForHost
-    go_on: GoOn
+    resume_process: ResumeProcess
     profile: Profile
-    def __init__(self, start: _Optional[_Union[StartSlot, _Mapping]] = ..., deploy_tasks: _Optional[_Union[DeployTasks, _Mapping]] = ..., cancel_tasks: _Optional[_Union[CancelTasks, _Mapping]] = ..., trigger_checkpoint: _Optional[_Union[TriggerCheckpoint, _Mapping]] = ..., notify_checkpoint: _Optional[_Union[NotifyCheckpoint, _Mapping]] = ..., operator_event: _Optional[_Union[OperatorEvent, _Mapping]] = ..., shutdown: _Optional[_Union[Shutdown, _Mapping]] = ..., start_coordinators: _Optional[_Union[StartCoordinators, _Mapping]] = ..., subtask_ready: _Optional[_Union[SubtaskReady, _Mapping]] = ..., subtask_failed: _Optional[_Union[SubtaskFailed, _Mapping]] = ..., snapshot_coordinators: _Optional[_Union[SnapshotCoordinators, _Mapping]] = ..., commit: _Optional[_Union[Commit, _Mapping]] = ..., close_tasks: _Optional[_Union[CloseTasks, _Mapping]] = ..., end_sources: _Optional[_Union[EndSources, _Mapping]] = ..., slot_addresses: _Optional[_Union[SlotAddresses, _Mapping]] = ..., for_host: _Optional[_Union[ForHost, _Mapping]] = ..., go_on: _Optional[_Union[GoOn, _Mapping]] = ..., profile: _Optional[_Union[Profile, _Mapping]] = ...) -> None: ...
+    def __init__(self, start: _Optional[_Union[StartSlot, _Mapping]] = ..., deploy_tasks: _Optional[_Union[DeployTasks, _Mapping]] = ..., cancel_tasks: _Optional[_Union[CancelTasks, _Mapping]] = ..., trigger_checkpoint: _Optional[_Union[TriggerCheckpoint, _Mapping]] = ..., notify_checkpoint: _Optional[_Union[NotifyCheckpoint, _Mapping]] = ..., operator_event: _Optional[_Union[OperatorEvent, _Mapping]] = ..., shutdown: _Optional[_Union[Shutdown, _Mapping]] = ..., start_coordinators: _Optional[_Union[StartCoordinators, _Mapping]] = ..., subtask_ready: _Optional[_Union[SubtaskReady, _Mapping]] = ..., subtask_failed: _Optional[_Union[SubtaskFailed, _Mapping]] = ..., snapshot_coordinators: _Optional[_Union[SnapshotCoordinators, _Mapping]] = ..., commit: _Optional[_Union[Commit, _Mapping]] = ..., close_tasks: _Optional[_Union[CloseTasks, _Mapping]] = ..., end_sources: _Optional[_Union[EndSources, _Mapping]] = ..., slot_addresses: _Optional[_Union[SlotAddresses, _Mapping]] = ..., for_host: _Optional[_Union[ForHost, _Mapping]] = ..., resume_process: _Optional[_Union[ResumeProcess, _Mapping]] = ..., profile: _Optional[_Union[Profile, _Mapping]] = ...) -> None: ...
 
 class ForHost(_message.Message):
     __slots__ = ("host", "message")
@@ -883,7 +883,7 @@ class SubtaskFailed(_message.Message):
     def __init__(self, operator_id: _Optional[str] = ..., subtask_index: _Optional[int] = ..., attempt_number: _Optional[int] = ...) -> None: ...
 
 class FromSlot(_message.Message):
-    __slots__ = ("ready", "failed", "task_state", "operator_event", "metrics", "checkpoint_acknowledged", "checkpoint_declined", "coordinator_failed", "coordinators_ready", "coordinator_snapshot", "committed", "log_record", "data_ended", "from_host", "stood_still", "profiled", "failed_call", "blocked")
+    __slots__ = ("ready", "failed", "task_state", "operator_event", "metrics", "checkpoint_acknowledged", "checkpoint_declined", "coordinator_failed", "coordinators_ready", "coordinator_snapshot", "committed", "log_record", "data_ended", "from_host", "process_paused", "profiled", "failed_call", "blocked")
     READY_FIELD_NUMBER: _ClassVar[int]
     FAILED_FIELD_NUMBER: _ClassVar[int]
     TASK_STATE_FIELD_NUMBER: _ClassVar[int]
@@ -898,7 +898,7 @@ class FromSlot(_message.Message):
     LOG_RECORD_FIELD_NUMBER: _ClassVar[int]
     DATA_ENDED_FIELD_NUMBER: _ClassVar[int]
     FROM_HOST_FIELD_NUMBER: _ClassVar[int]
-    STOOD_STILL_FIELD_NUMBER: _ClassVar[int]
+    PROCESS_PAUSED_FIELD_NUMBER: _ClassVar[int]
     PROFILED_FIELD_NUMBER: _ClassVar[int]
     FAILED_CALL_FIELD_NUMBER: _ClassVar[int]
     BLOCKED_FIELD_NUMBER: _ClassVar[int]
@@ -916,11 +916,11 @@ class FromSlot(_message.Message):
     log_record: bytes
     data_ended: DataEnded
     from_host: FromHost
-    stood_still: StoodStill
+    process_paused: ProcessPaused
     profiled: Profiled
     failed_call: FailedCall
     blocked: Blocked
-    def __init__(self, ready: _Optional[_Union[SlotReady, _Mapping]] = ..., failed: _Optional[_Union[SlotFailed, _Mapping]] = ..., task_state: _Optional[_Union[TaskState, _Mapping]] = ..., operator_event: _Optional[_Union[OperatorEvent, _Mapping]] = ..., metrics: _Optional[_Union[SlotMetrics, _Mapping]] = ..., checkpoint_acknowledged: _Optional[_Union[CheckpointAcknowledged, _Mapping]] = ..., checkpoint_declined: _Optional[_Union[CheckpointDeclined, _Mapping]] = ..., coordinator_failed: _Optional[_Union[CoordinatorFailed, _Mapping]] = ..., coordinators_ready: _Optional[_Union[CoordinatorsReady, _Mapping]] = ..., coordinator_snapshot: _Optional[_Union[CoordinatorSnapshot, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., log_record: _Optional[bytes] = ..., data_ended: _Optional[_Union[DataEnded, _Mapping]] = ..., from_host: _Optional[_Union[FromHost, _Mapping]] = ..., stood_still: _Optional[_Union[StoodStill, _Mapping]] = ..., profiled: _Optional[_Union[Profiled, _Mapping]] = ..., failed_call: _Optional[_Union[FailedCall, _Mapping]] = ..., blocked: _Optional[_Union[Blocked, _Mapping]] = ...) -> None: ...
+    def __init__(self, ready: _Optional[_Union[SlotReady, _Mapping]] = ..., failed: _Optional[_Union[SlotFailed, _Mapping]] = ..., task_state: _Optional[_Union[TaskState, _Mapping]] = ..., operator_event: _Optional[_Union[OperatorEvent, _Mapping]] = ..., metrics: _Optional[_Union[SlotMetrics, _Mapping]] = ..., checkpoint_acknowledged: _Optional[_Union[CheckpointAcknowledged, _Mapping]] = ..., checkpoint_declined: _Optional[_Union[CheckpointDeclined, _Mapping]] = ..., coordinator_failed: _Optional[_Union[CoordinatorFailed, _Mapping]] = ..., coordinators_ready: _Optional[_Union[CoordinatorsReady, _Mapping]] = ..., coordinator_snapshot: _Optional[_Union[CoordinatorSnapshot, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., log_record: _Optional[bytes] = ..., data_ended: _Optional[_Union[DataEnded, _Mapping]] = ..., from_host: _Optional[_Union[FromHost, _Mapping]] = ..., process_paused: _Optional[_Union[ProcessPaused, _Mapping]] = ..., profiled: _Optional[_Union[Profiled, _Mapping]] = ..., failed_call: _Optional[_Union[FailedCall, _Mapping]] = ..., blocked: _Optional[_Union[Blocked, _Mapping]] = ...) -> None: ...
 
 class FailedCall(_message.Message):
     __slots__ = ("text", "dead_letter", "operator_id", "subtask_index", "number")
@@ -936,13 +936,13 @@ class FailedCall(_message.Message):
     number: int
     def __init__(self, text: _Optional[str] = ..., dead_letter: bool = ..., operator_id: _Optional[str] = ..., subtask_index: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
 
-class StoodStill(_message.Message):
+class ProcessPaused(_message.Message):
     __slots__ = ("allocation_id",)
     ALLOCATION_ID_FIELD_NUMBER: _ClassVar[int]
     allocation_id: str
     def __init__(self, allocation_id: _Optional[str] = ...) -> None: ...
 
-class GoOn(_message.Message):
+class ResumeProcess(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 

@@ -338,8 +338,8 @@ class TaskSlotTable:
                 self._statistics_due_ms = at_ms + STATISTICS_INTERVAL_MS
                 self._report(sequence=0)
         else:
-            if content == "stood_still":
-                message.stood_still.allocation_id = slot.allocation_id
+            if content == "process_paused":
+                message.process_paused.allocation_id = slot.allocation_id
             self._send_to_job_manager(
                 pb.ToJobManager(for_job=pb.ForJob(job_id=slot.job_id, message=message))
             )

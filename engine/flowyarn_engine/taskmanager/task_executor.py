@@ -95,7 +95,7 @@ class TaskExecutor:
         self._closed: asyncio.Future[None] | None = None
         #: After a stall of this many milliseconds, the JobManager may have declared this
         #: TaskManager dead and replaced its slots. 0 means unknown.
-        self._standstill_ms = 0
+        self._max_pause_ms = 0
         #: Set when the JobManager has accepted the registration.
         self.registered = asyncio.Event()
 
@@ -183,7 +183,7 @@ class TaskExecutor:
                 logger.info("Registered with the JobManager as %s", self.info.resource_id)
                 # The last heartbeat may have been sent up to one interval before a stall, so use
                 # only half of the timeout.
-                self._standstill_ms = message.registered.heartbeat_timeout_ms // 2
+                self._max_pause_ms = message.registered.heartbeat_timeout_ms // 2
                 self.registered.set()
             case "refused":
                 raise ClusterError(
@@ -248,7 +248,7 @@ class TaskExecutor:
             epoch=self._link.epoch,
             data_ports=self._settings.ports_of_slot(command.index),
             certificates=vars(self._certificates) if self._certificates else None,
-            standstill_ms=self._standstill_ms,
+            max_pause_ms=self._max_pause_ms,
         )
         cleanup = ExitStack()  # removes what the slot leaves behind
         on_exit = partial(self._ended, allocation_id, cleanup)

@@ -36,7 +36,7 @@ _MAIN_CONTAINERS: Final = (MAIN_CONTAINER, "flink-main-container")
 _SCRIPT: Final = """\
 mkdir -m 700 -p {work}/log && cd {work} && touch log/{role}.log
 tail -q -n +1 -F log/{role}.log >&2 2>/dev/null &
-exec python3 -m flowyarn_engine.entrypoint.kubernetes_{role} --configDir {configuration} \\
+exec python3 -m flowyarn_engine.entrypoint.kubernetes.{role} --configDir {configuration} \\
     > >(exec tee -a log/{role}.out)
 """
 

@@ -153,7 +153,7 @@ def test_missing_or_invalid_entry_point_is_reported(run: Commands) -> None:
     run.write("app/jobs.py", "def main(): pass\nclass Job: pass\n")
     run.flow("run", "app").assert_error("has no entry point", "contains: jobs", "Hint: ")
     run.flow("run", "-c", "nope:main", "app").assert_error(
-        "no module nope", "modules: jobs", "Hint: "
+        "no module named nope", "modules: jobs", "Hint: "
     )
     run.flow("run", "-c", "jobs:nope", "app").assert_error(
         "has no attribute nope", "it defines: Job, main", "Hint: "
@@ -164,8 +164,11 @@ def test_missing_or_invalid_entry_point_is_reported(run: Commands) -> None:
 @pytest.mark.parametrize(
     ("line", "parts"),
     [
-        ("run --paralelism 2 job.py", ["no option --paralelism", "did you mean --parallelism"]),
-        ("run -paralelism 2 job.py", ["no option -paralelism", "did you mean --parallelism"]),
+        (
+            "run --paralelism 2 job.py",
+            ["unknown option --paralelism", "did you mean --parallelism"],
+        ),
+        ("run -paralelism 2 job.py", ["unknown option -paralelism", "did you mean --parallelism"]),
         ("rnu job.py", ["unknown command 'rnu'", "did you mean `flow run`"]),
         ("run -p 0 job.py", ["'-p'", "Hint: "]),
         ("run -D key job.py", ["-D key", "Hint: use -D key=value"]),

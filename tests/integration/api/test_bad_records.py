@@ -1,6 +1,6 @@
 """Tests of invalid records, keys and timestamps, and of functions that fail on a record.
 
-Errors name the operator, key and record, and nothing is dropped silently. See `test_window.py` for
+Errors name the operator, key and record, and nothing is dropped silently. See `test_windows.py` for
 the counting of late records.
 """
 

@@ -1,8 +1,8 @@
 """Tests that transformations produce the same records on all execution targets.
 
 The targets are embedded at parallelism 1 and 2, and a standalone cluster of two TaskManagers with
-one slot each. See `test_same_values.py` for data types and `test_same_files.py` for sources and
-sinks.
+one slot each. See `test_value_equivalence.py` for data types and `test_file_equivalence.py` for
+sources and sinks.
 """
 
 from __future__ import annotations

@@ -112,7 +112,7 @@ def test_zygote_is_replaced_when_umask_changes() -> None:
 PROGRAM = """
     import os, signal, sys, time
     from flowyarn.datastream import StreamExecutionEnvironment
-    from flowyarn_engine.taskmanager import zygote_client
+    from flowyarn_engine.taskmanager.process import zygote_client
 
     def run():
         env = StreamExecutionEnvironment.get_execution_environment()

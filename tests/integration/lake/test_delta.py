@@ -302,7 +302,7 @@ def test_removed_starting_version_raises(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("columns", "keys", "options", "values", "message"),
     [
-        ("id INT", "", "'mode' = 'both'", "1", "mode is one of batch, streaming"),
+        ("id INT", "", "'mode' = 'both'", "1", "mode must be one of batch, streaming"),
         ("id INT", "", "'startingVersion' = '1'", "1", "no effect without 'mode' = 'streaming'"),
         ("id INT", "", "'timestampAsOf' = 'now'", "1", "'now' is not a valid timestamp"),
         ("id INT, x BYTES", "x", "", "1, x'00'", "cannot partition a Delta table by 'x'"),

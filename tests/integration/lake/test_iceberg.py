@@ -432,7 +432,7 @@ def test_updating_query_requires_upsert_mode_and_replaces_rows(catalog: CatalogL
         ("'streaming' = 'true', 'snapshot-id' = '1'", "snapshot-id has no effect with"),
         ("'monitor-interval' = '1 s'", "monitor-interval has no effect without"),
         ("'branch' = 'a', 'tag' = 'b'", "both select a snapshot"),
-        ("'starting-strategy' = 'x', 'streaming' = 'true'", "starting-strategy is one of"),
+        ("'starting-strategy' = 'x', 'streaming' = 'true'", "starting-strategy must be one of"),
         ("'upsert-enabled' = 'true'", "upsert-enabled needs a primary key"),
         ("'snapshotid' = '1'", "has no option 'snapshotid'"),
         ("'catalog-type' = 'nessie'", "catalog-type must be one of"),

@@ -312,5 +312,5 @@ def test_savepoint_with_unmatched_state_is_rejected_before_job_starts(tmp_path: 
     env = StreamExecutionEnvironment.get_execution_environment()
     env.configure(Configuration().set_string("execution.state-recovery.path", savepoint))
     env.from_collection([1]).map(str).uid("texts").print()
-    with pytest.raises(JobFailedError, match="state of numbers, .*counts, .*sums.* has not"):
+    with pytest.raises(JobFailedError, match="not in the program: numbers, .*counts, .*sums"):
         env.execute()

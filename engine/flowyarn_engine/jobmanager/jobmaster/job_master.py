@@ -214,8 +214,8 @@ class JobMaster:
                 self._slots_lost(event)
             case TaskReported():
                 self._task_reported(event)
-            case SlotMessageReceived() if event.message.HasField("stood_still"):
-                self._resume_slot(event.resource_id, event.message.stood_still.allocation_id)
+            case SlotMessageReceived() if event.message.HasField("process_paused"):
+                self._resume_slot(event.resource_id, event.message.process_paused.allocation_id)
             case SlotMessageReceived() if event.message.HasField("operator_event"):
                 self._operator_event(event)
             case SlotMessageReceived() if self.checkpoints is not None:
@@ -478,8 +478,10 @@ class JobMaster:
         A slot that is already considered lost receives no reply, and its TaskManager terminates it.
         """
         if self._slots.owns(allocation_id):
-            go_on = pb.ForSlot(allocation_id=allocation_id, message=pb.ToSlot(go_on=pb.GoOn()))
-            response = pb.ToTaskManager(for_slot=go_on)
+            resume_process = pb.ForSlot(
+                allocation_id=allocation_id, message=pb.ToSlot(resume_process=pb.ResumeProcess())
+            )
+            response = pb.ToTaskManager(for_slot=resume_process)
             self._commands.append(ToTaskManager(resource_id, response, if_leader=True))
 
     def _operator_event(self, received: SlotMessageReceived) -> None:

@@ -159,11 +159,11 @@ def archive_of(job_id: str) -> bytes | None:
 
 
 def with_dead_letters(archive: bytes | None, store: DeadLetterStore) -> bytes:
-    """Return a zip archive with the records of a store added under `dead-letters/`. Blocks."""
+    """Return a zip archive with a store's records added under `dead-lettered-calls/`. Blocks."""
     buffer = io.BytesIO(archive or b"")
     with zipfile.ZipFile(buffer, "a", zipfile.ZIP_DEFLATED, compresslevel=1) as files:
         for name, call in store.records():
-            files.writestr(f"dead-letters/{name}", call)
+            files.writestr(f"dead-lettered-calls/{name}", call)
     return buffer.getvalue()
 
 

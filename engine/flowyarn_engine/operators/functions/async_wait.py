@@ -62,7 +62,7 @@ class _Entry:
 
 def _run(loop: asyncio.AbstractEventLoop) -> None:
     # Rehearsals use this stack frame to detect that the thread runs user code
-    # (`taskmanager/effects.py`).
+    # (`flowyarn.system.read_only`).
     loop.run_forever()
 
 

@@ -3,7 +3,7 @@
 A *failed call* is plain data (`flowyarn.records.literals`). It contains the function's location in
 the operator, its arguments, the state and timers of the current key, and the time. The call is
 captured after the failure. Successful records therefore incur no overhead, and the state is as the
-function left it. `flowyarn.testing.failed_call` replays the call.
+function left it. `flowyarn.testing.failed_call_replay` replays the call.
 """
 
 from __future__ import annotations

@@ -142,16 +142,16 @@ def start_slot(
 def start_pause_detector(control: ControlSocket, start: pb.StartSlot) -> PauseDetector:
     """Start a detector that asks whether this slot is still needed after a process pause.
 
-    A `GoOn` reply lets the slot resume.
+    A `ResumeProcess` reply lets the slot resume.
     """
-    question = pb.FromSlot(stood_still=pb.StoodStill())
-    limit_s = start.standstill_ms / 1000 or math.inf
+    question = pb.FromSlot(process_paused=pb.ProcessPaused())
+    limit_s = start.max_pause_ms / 1000 or math.inf
     return watch(limit_s, lambda: control.send(question))
 
 
 def _read_control(control: ControlSocket, slot: Slot, pause_detector: PauseDetector) -> None:
     while (message := control.receive()) is not None:
-        if message.HasField("go_on"):
+        if message.HasField("resume_process"):
             pause_detector.resume()
             continue
         if message.HasField("shutdown"):

@@ -21,7 +21,7 @@ To the TaskManager:
     {"forked": id, "pid": pid}
     {"refused": id, "reason": text}       out of processes or file descriptors
     {"exited": pid, "status": status}     the os.waitpid status, sent as soon as a child exits
-    {"trouble": text}                     the zygote cannot serve requests and will exit
+    {"error": text}                       the zygote cannot serve requests and will exit
 
 When the TaskManager exits (EOF on the socket), the zygote kills every slot and exits. A slot dies
 with its zygote (PR_SET_PDEATHSIG), so killing either parent leaves no slot running.
@@ -289,7 +289,7 @@ def main() -> None:
         try:
             _load(version, directories)
         except ImportError as error:
-            control.send(json.dumps({"trouble": str(error)[:1000]}).encode())
+            control.send(json.dumps({"error": str(error)[:1000]}).encode())
             # Drain pending requests first. Closing a socket with unread data could lose the message
             # sent above.
             while socket.recv_fds(control, _PACKET_BYTES_MAX, _FDS_MAX)[0]:

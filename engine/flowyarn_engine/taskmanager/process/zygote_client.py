@@ -209,8 +209,8 @@ class ZygoteClient:
                 self._disconnect()
                 return
             message = json.loads(data)
-            if "trouble" in message:
-                self._startup_error = message["trouble"]
+            if "error" in message:
+                self._startup_error = message["error"]
                 self._disconnect()
                 return
             if "refused" in message:

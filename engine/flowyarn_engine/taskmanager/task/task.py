@@ -123,7 +123,7 @@ class Task:
         chain.piece_rows = self._pieces.rows(False)
         self._single_record_budget = single_record_budget or SingleRecordBudget()
         chain.single_record_mode = self.single_record_mode
-        self._outflow = FanOutLimiter(self.partitions)
+        self._fan_out = FanOutLimiter(self.partitions)
         self._ending = False
         self._finishing = False
         #: Batches that are being processed in pieces: (batch, next row, channel). There is at most
@@ -273,7 +273,7 @@ class Task:
 
     def _poll_source(self) -> Outcome:
         chain = self.chain
-        rows = self._outflow.rows(1 if self.single_record_mode else self._size.rows(False))
+        rows = self._fan_out.rows(1 if self.single_record_mode else self._size.rows(False))
         before = chain.records_of_source
         started = Stopwatch.now()
         status = chain.poll(rows)
@@ -281,7 +281,7 @@ class Task:
         if emitted:
             elapsed_s = started.elapsed_s()
             self._size.measured(emitted, elapsed_s)
-            self._outflow.measured(rows)
+            self._fan_out.measured(rows)
             self._update_budget(emitted, elapsed_s)
         if status == PollStatus.MORE:
             return Outcome.MORE
@@ -313,7 +313,7 @@ class Task:
         input_index = self.gate.input_index[channel]
         columnar = batch.has_columns and not batch.has_rows
         single_record = self.single_record_mode and not columnar
-        rows = self._outflow.rows(1 if single_record else self._size.rows(columnar))
+        rows = self._fan_out.rows(1 if single_record else self._size.rows(columnar))
         length = len(batch)
         if start == 0 and rows >= length:
             piece = batch
@@ -339,7 +339,7 @@ class Task:
             self.chain.process_batch(piece, input_index)
         elapsed_s = started.elapsed_s()
         self._size.measured(len(piece), elapsed_s)
-        self._outflow.measured(len(piece))
+        self._fan_out.measured(len(piece))
         self.gate.took(len(piece), elapsed_s)
         self._update_budget(len(piece), elapsed_s)
         if piece.has_columns:

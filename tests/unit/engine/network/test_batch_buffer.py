@@ -106,7 +106,7 @@ def test_buffered_watermark_precedes_next_batch() -> None:
     assert batch.watermarks == ((0, 50),) and mark is None
 
 
-@pytest.set_watermark.parametrize(
+@pytest.mark.parametrize(
     "row",
     [
         "x" * 1000,

@@ -178,8 +178,8 @@ class JobDriver:
             case "next":
                 return jm.CheckpointDue(self.now)
             case "woke":
-                asks = pb.StoodStill(allocation_id=self.slots[int(first) - 1])
-                return jm.SlotMessageReceived(more, pb.FromSlot(stood_still=asks), self.now)
+                asks = pb.ProcessPaused(allocation_id=self.slots[int(first) - 1])
+                return jm.SlotMessageReceived(more, pb.FromSlot(process_paused=asks), self.now)
             case "wish":
                 savepoint = Savepoint(
                     request_id=rest,
@@ -352,7 +352,7 @@ class JobDriver:
                 inner, slot = message.for_slot.message, self.slot(message.for_slot.allocation_id)
                 if inner.HasField("operator_event"):
                     return f"slot {slot}: event"
-                if inner.HasField("go_on"):
+                if inner.HasField("resume_process"):
                     return f"slot {slot}: resume"
                 return f"slot {slot}: {self.show_checkpoint(inner)}"
         return "?"

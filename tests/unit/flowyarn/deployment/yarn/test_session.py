@@ -29,7 +29,7 @@ def test_attached_session_tolerates_report_errors_and_prints_each_once(
                 raise answer
             return answer
 
-        def gone(self, report: Any) -> ClusterError:
+        def gone_error(self, report: Any) -> ClusterError:
             return ClusterError(f"{self.application_id} has ended ({report.final_status})")
 
     monkeypatch.setattr(session, "WATCH_S", 0)

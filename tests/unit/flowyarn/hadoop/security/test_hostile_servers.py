@@ -117,7 +117,7 @@ class Context:
         self.established = token == b"AP-REP"
         return b"AP-REQ"
 
-    def wrap(self, data: bytes, hidden: bool = False) -> bytes:
+    def wrap(self, data: bytes, encrypted: bool = False) -> bytes:
         return data
 
     unwrap = wrap

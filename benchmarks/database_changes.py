@@ -118,7 +118,7 @@ def main() -> None:
         execute("UPDATE bench SET price = price + 1")
         copy = per_cpu_second(read_snapshot(database, start.tables[0]), rows)
         log = per_cpu_second(read_log(database, start.tables, start.position), rows)
-        database.release()
+        database.release(start)
         print(f"{kind:<11} {copy:>9,.0f} rows copied, {log:>9,.0f} updates read per CPU-second")
 
 

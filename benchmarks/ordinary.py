@@ -59,10 +59,10 @@ from flowyarn.datastream.window import (
     TumblingProcessingTimeWindows,
 )
 
-try:  # `--against` also runs this file against older checkouts, which define the sink here.
+try:
     from flowyarn.io.discard import DiscardingSink
-except ImportError:
-    from flowyarn.io.discard import DiscardingSink
+except ImportError:  # `--against` also runs this file in older checkouts
+    from flowyarn.connectors.discard import DiscardingSink
 
 KEYS = 100
 

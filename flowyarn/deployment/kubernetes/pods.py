@@ -36,7 +36,7 @@ _MAIN_CONTAINERS: Final = (MAIN_CONTAINER, "flink-main-container")
 _SCRIPT: Final = """\
 mkdir -m 700 -p {work}/log && cd {work} && touch log/{role}.log
 tail -q -n +1 -F log/{role}.log >&2 2>/dev/null &
-exec python3 -m flowyarn_engine.entrypoint.kubernetes.{role} --configDir {configuration} \\
+exec python3 -m flowyarn_engine.entrypoint.kubernetes.{module} --configDir {configuration} \\
     > >(exec tee -a log/{role}.out)
 """
 
@@ -182,7 +182,10 @@ def _pod(role: _Role, cluster_id: str, configuration: Configuration) -> Object:
     container["image"] = image
     container["imagePullPolicy"] = get(options.KUBERNETES_PULL_POLICY)
     script = _SCRIPT.format(
-        role=role.name, configuration=CONFIGURATION_DIRECTORY, work=WORK_DIRECTORY
+        role=role.name,
+        module=role.name.replace("manager", "_manager"),
+        configuration=CONFIGURATION_DIRECTORY,
+        work=WORK_DIRECTORY,
     )
     container["command"] = ["bash", "-c", script]
     container["terminationMessagePolicy"] = "FallbackToLogsOnError"

@@ -76,8 +76,7 @@ class DebuggedJob:
             self.program = fetch(rest, job_id, temporary / "job")
 
     def own_record(self, since: str | None, **fields: Any) -> str:
-        """Return the fields of a `flowyarn.tools.debug.single_record.SingleRecordRequest` as a dict
-        literal.
+        """Return the fields of a `SingleRecordRequest` as a dict literal.
 
         Args:
             since: The savepoint or checkpoint to read state from. None selects the job's latest.

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import importlib.util
+import re
 from pathlib import Path
 
 import pytest
@@ -35,6 +37,15 @@ def test_pods_use_configured_memory_and_cpu() -> None:
         "requests": {"cpu": "0.5", "memory": "512Mi"},
         "limits": {"cpu": "2", "memory": "512Mi"},
     }
+
+
+def test_pods_start_modules_that_exist() -> None:
+    for pod in (
+        job_manager_pod("mine", configuration()),
+        task_manager_pod("mine", configuration()),
+    ):
+        (module,) = re.findall(r"python3 -m (\S+)", pod["spec"]["containers"][0]["command"][-1])
+        assert importlib.util.find_spec(module), module
 
 
 def test_task_manager_has_no_service_account_token_by_default() -> None:

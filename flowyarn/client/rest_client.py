@@ -274,11 +274,11 @@ class RestClient:
             authorization = {"Authorization": f"Bearer {route.token}"} if route.token else {}
             target = f"{urlsplit(self.url).path}/v1{path}"
             with route.client.request(method, target, body, {**headers, **authorization}) as reply:
+                # The server speaks HTTP, so a truncated response from now on means that it died.
+                self._resolved = True
                 return Response(reply.status, reply.headers, reply.read())
 
         response = self._first_verified(exchange)
-        # The server speaks HTTP, so a truncated response from now on means that it has died.
-        self._resolved = True
         if response.status >= 400:
             raise _error_from_response(method, path, response, self.url)
         return response

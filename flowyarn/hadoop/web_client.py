@@ -29,7 +29,8 @@ class HadoopWebClient:
     ) -> None:
         self._keytab = keytab
         self._headers = dict(headers)
-        self._cookies: dict[str, str] = {}
+        #: Maps each server to its cookies, as `name=value` strings by name.
+        self._cookies: dict[str, dict[str, str]] = {}
 
     def request(
         self,
@@ -69,8 +70,8 @@ class HadoopWebClient:
         headers = dict(self._headers)
         if body is not None:
             headers["Content-Type"] = "application/json"
-        if address.netloc in self._cookies:
-            headers["Cookie"] = self._cookies[address.netloc]
+        if cookies := self._cookies.get(address.netloc, {}):
+            headers["Cookie"] = "; ".join(cookies.values())
         with HttpClient(url, timeout_s) as client:
             response = client.request(method, path, body, headers)
             if _requests_kerberos(response):
@@ -80,8 +81,8 @@ class HadoopWebClient:
                     address.hostname or "", self._keytab
                 )
                 response = client.request(method, path, body, headers)
-        if cookies := response.headers.getlist("Set-Cookie"):
-            self._cookies[address.netloc] = "; ".join(text.partition(";")[0] for text in cookies)
+        pairs = [text.partition(";")[0] for text in response.headers.getlist("Set-Cookie")]
+        self._cookies[address.netloc] = cookies | {pair.partition("=")[0]: pair for pair in pairs}
         return response
 
 

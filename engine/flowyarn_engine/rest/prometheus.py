@@ -57,12 +57,12 @@ class MetricsPage:
             self._families[full_name].values[series] = value
 
     async def text(self) -> AsyncIterator[str]:
-        """Yield the page one metric family at a time, so that other asyncio tasks can run."""
+        """Yield the page one metric family at a time."""
         from prometheus_client import generate_latest
 
         for family in self._families.values():
-            yield generate_latest(family).decode()
-            await asyncio.sleep(0)
+            # Formatting takes about 10 µs per sample, too long for the JobManager's event loop.
+            yield (await asyncio.to_thread(generate_latest, family)).decode()
 
 
 class _Family:

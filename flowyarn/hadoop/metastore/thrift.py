@@ -160,10 +160,26 @@ def _write_field(protocol: TBinaryProtocol, number: int, codec: Codec, value: An
 
 
 class _Protocol(TBinaryProtocol):  # type: ignore[misc]
-    """The binary protocol, tolerating invalid UTF-8 as Hive's own client does."""
+    """The binary protocol, which also tolerates invalid UTF-8 and checks element types."""
 
     def readString(self) -> str:
         return str(self.readBinary(), errors="replace")
+
+    def readContainerList(self, spec: Any) -> Any:
+        self._check_elements(spec[:1])
+        return super().readContainerList(spec)
+
+    def readContainerMap(self, spec: Any) -> Any:
+        self._check_elements(spec[0:3:2])
+        return super().readContainerMap(spec)
+
+    def _check_elements(self, expected: tuple[int, ...]) -> None:
+        """Peek at a container's header, whose element types the library would ignore."""
+        start = self.trans.position
+        actual, size = tuple(self.trans.readAll(len(expected))), self.readI32()
+        self.trans.position = start
+        if size and actual != expected:
+            raise ThriftError(f"expected elements of type {expected}, got {actual}")
 
 
 def call(channel: Channel, name: str, *arguments: tuple[Codec, Any], result: Codec | None) -> Any:

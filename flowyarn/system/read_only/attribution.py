@@ -46,6 +46,8 @@ _DECLARED_CALLERS: Final = (
     "flowyarn_engine.coordination",
     "flowyarn_engine.operators.sources.operator",
 )
+#: Utilities that plug-ins use as well. Like libraries, they act on behalf of their caller.
+_UTILITIES: Final = ("flowyarn.io.retry", "flowyarn.system.http")
 #: Modules of the standard library that start processes only to query the system.
 _HARMLESS: Final = ("ctypes.util", "platform", "uuid")
 _OWN_PACKAGES: Final = ("flowyarn", "flowyarn_engine")
@@ -99,6 +101,9 @@ def user_caller(frame: FrameType | None) -> Caller | None:
     is_import = False
     while frame is not None:
         module = _module_name(frame)
+        if module in _UTILITIES:
+            frame = frame.f_back
+            continue
         if module.partition(".")[0] in _OWN_PACKAGES and not module.startswith(__package__):
             if module.startswith(_DECLARED_CALLERS):
                 return None

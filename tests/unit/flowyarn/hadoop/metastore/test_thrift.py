@@ -82,3 +82,10 @@ def test_non_thrift_reply_raises_thrift_error() -> None:
 
     with pytest.raises(thrift.ThriftError):
         thrift.call(Web(2, b""), "f", result=TEXT)
+
+
+def test_list_with_unexpected_element_type_is_rejected() -> None:
+    integers = struct.pack(">bhbiii", 15, 0, 8, 2, 0, 0)
+    assert thrift.call(_Answering(2, integers), "f", result=list_of(I32)) == [0, 0]
+    with pytest.raises(thrift.ThriftError, match="expected elements of type"):
+        thrift.call(_Answering(2, integers), "f", result=list_of(TEXT))

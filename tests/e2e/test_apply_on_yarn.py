@@ -13,7 +13,7 @@ EXAMPLE = Path(__file__).parents[2] / "examples" / "jobs"
 
 
 @pytest.mark.timeout(1200)
-def test_apply_reconciles_session_with_manifest(user: User) -> None:
+def test_flow_apply_makes_the_jobs_of_a_session_match_jobs_yaml(user: User) -> None:
     shop = user.work / "shop"
     shutil.copytree(EXAMPLE, shop, ignore=shutil.ignore_patterns("__pycache__"))
     manifest, pages = shop / "jobs.yaml", shop / "pages.py"

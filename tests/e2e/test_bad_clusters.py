@@ -180,7 +180,7 @@ def test_write_beyond_hdfs_space_quota_raises_quota_error(hadoop: Hadoop) -> Non
         hadoop.filesystem.pipe_file(path, b"some")
 
 
-def test_job_manager_larger_than_queue_is_rejected(user: User) -> None:
+def test_job_manager_requesting_more_memory_than_yarn_queue_has_is_rejected(user: User) -> None:
     """The small queue can never provide 2048 MiB, so waiting would not help."""
     session = ("yarn-session", "-d", "-jm", 2048, "-tm", 512, "-qu", "small")
     said = refused(user, (*session, "-D", "yarn.deployment.timeout=10s"), timeout=200)
@@ -188,7 +188,7 @@ def test_job_manager_larger_than_queue_is_rejected(user: User) -> None:
     assert "queue small" in said
 
 
-def test_job_larger_than_queue_fails_after_slot_request_timeout(user: User) -> None:
+def test_job_exceeding_yarn_queue_capacity_fails_after_slot_request_timeout(user: User) -> None:
     """The error reports the requested and the free memory."""
     command = ("flow", "run", "-m", "yarn-cluster", "-yqu", "small", "-yjm", 768, "-ytm", 512)
     said = refused(

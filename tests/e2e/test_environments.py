@@ -106,7 +106,7 @@ def test_job_needs_no_python_installation_on_nodes(session: Session) -> None:
     assert [one for one in files if f"/usercache/{session.user.name}/" not in one] == []
 
 
-def test_second_application_reuses_uploaded_environment(session: Session) -> None:
+def test_second_yarn_application_reuses_uploaded_python_environment(session: Session) -> None:
     before = session.environments()
     assert len(before) == 3  # the environment, flowyarn's sources and skein's classes
     staged = f"/user/{session.user.name}/.skein/{session.application_id}"
@@ -127,7 +127,7 @@ def test_second_application_reuses_uploaded_environment(session: Session) -> Non
     assert "packing the Python environment" not in ran.stderr
 
 
-def test_requirements_are_installed_and_cached(session: Session) -> None:
+def test_pip_requirements_are_installed_once_and_reused_by_the_next_job(session: Session) -> None:
     work = session.user.work
     packages = work / "packages"
     wheel(packages, "only_there", "1.0", "def double(n): return 2 * n")
@@ -146,7 +146,7 @@ def test_requirements_are_installed_and_cached(session: Session) -> None:
     assert session.environments() == after
 
 
-def test_requirements_are_available_in_application_mode(session: Session) -> None:
+def test_pip_requirements_can_be_imported_in_application_mode(session: Session) -> None:
     """Both main() and the tasks can import the requirements, although no node has pip."""
     user = session.user
     wheel(user.work / "more", "only_here", "1.0", "def triple(n): return 3 * n")
@@ -208,7 +208,7 @@ def test_pyexec_selects_interpreter_installed_on_nodes(session: Session) -> None
     assert "slots cannot run with /usr/bin/no-such-python" in err
 
 
-def test_job_environment_is_removed_from_nodes_after_job_ends(session: Session) -> None:
+def test_unpacked_archives_are_removed_from_nodes_after_the_job_ends(session: Session) -> None:
     with zipfile.ZipFile(session.user.work / "words.zip", "w") as archive:
         archive.writestr("words.txt", "words")
     body = "return open('data/words.txt').read(), os.path.realpath('data')"

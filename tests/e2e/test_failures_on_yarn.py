@@ -180,7 +180,7 @@ def runs_on(session: Session, count: int, job_id: str) -> dict[str, psutil.Proce
     return found
 
 
-def test_killed_task_manager_fails_job_with_reason_and_is_replaced(
+def test_killing_a_task_manager_fails_the_job_with_an_error_naming_the_signal(
     session: Session,
 ) -> None:
     job = session.run(SLEEPY, 1, 10_000)
@@ -244,13 +244,17 @@ def test_job_rescales_stops_and_resumes_from_hdfs_savepoint(session: Session) ->
     assert sorted(lines) == sorted(expected), "each count update must appear exactly once"
 
 
-def test_slot_over_memory_limit_is_killed_and_reports_usage(session: Session) -> None:
+def test_job_error_shows_memory_usage_when_a_slot_exceeds_its_memory_limit(
+    session: Session,
+) -> None:
     said = ended(session.run(GREEDY))
     assert re.search(r"its processes used \d+ MiB of memory", said), said
     assert re.search(r"a slot's share .*\d+ MiB", said), said
 
 
-def test_container_killed_by_yarn_for_memory_reports_usage(session: Session) -> None:
+def test_job_error_shows_memory_usage_when_yarn_kills_a_container_over_its_limit(
+    session: Session,
+) -> None:
     job = session.run(GREEDY)
     [(name, process)] = runs_on(session, 1, submitted(job)).items()
     process.suspend()  # keep the TaskManager from enforcing the slot's memory limit

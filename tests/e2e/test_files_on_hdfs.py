@@ -85,7 +85,7 @@ def try_write_more(writer: subprocess.Popen[str]) -> bool:
 
 
 @pytest.mark.parametrize("killed", [True, False])
-def test_clean_up_commits_only_checkpointed_data(sink: FileSink, killed: bool) -> None:
+def test_file_sink_cleanup_commits_only_checkpointed_data(sink: FileSink, killed: bool) -> None:
     writer, state = start_writer(sink)
     with writer:
         try:

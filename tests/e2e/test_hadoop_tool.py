@@ -70,7 +70,7 @@ def shell(home: Path, line: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.extended
-def test_second_start_keeps_running_daemons(home: Path) -> None:
+def test_repeated_start_command_does_not_restart_running_daemons(home: Path) -> None:
     before = pids(home)
     again = run_tool("start", "--home", home)
     assert again.returncode == 0, again.stderr
@@ -80,7 +80,7 @@ def test_second_start_keeps_running_daemons(home: Path) -> None:
 
 
 @pytest.mark.extended
-def test_start_restarts_only_dead_daemons(home: Path) -> None:
+def test_start_command_restarts_only_dead_daemons(home: Path) -> None:
     before = pids(home)
     killed = before["nodemanager0"]
     assert killed is not None
@@ -107,7 +107,7 @@ def test_data_and_ports_survive_a_restart(home: Path) -> None:
 
 
 @pytest.mark.extended
-def test_start_adds_and_removes_nodes(home: Path) -> None:
+def test_start_command_adds_or_removes_node_managers_to_match_nodes_option(home: Path) -> None:
     before = pids(home)
     assert run_tool("start", "--home", home, "--nodes", 2).returncode == 0
     assert pids(home)["nodemanager1"]
@@ -118,7 +118,7 @@ def test_start_adds_and_removes_nodes(home: Path) -> None:
 
 
 @pytest.mark.extended
-def test_stop_kills_containers_of_dead_node_manager(home: Path, tmp_path: Path) -> None:
+def test_stop_command_kills_containers_of_a_dead_node_manager(home: Path, tmp_path: Path) -> None:
     own = Hadoop(home / "conf", home / "bin", tmp_path, tmp_path)
     application_id = submit(own.user("carol"), "exec sleep 600")
     containers = wait_until(lambda: own.processes(application_id), "it runs")
@@ -132,7 +132,9 @@ def test_stop_kills_containers_of_dead_node_manager(home: Path, tmp_path: Path) 
     assert run_tool("start", "--home", home).returncode == 0
 
 
-def test_stop_ignores_unrelated_process(tmp_path: Path) -> None:
+def test_stop_command_does_not_kill_unrelated_process_named_in_stale_pid_file(
+    tmp_path: Path,
+) -> None:
     """A PID file may be stale, with its PID reused by another process."""
     for directory in ("run", "logs"):
         (tmp_path / directory).mkdir()
@@ -287,7 +289,7 @@ def refused(*arguments: object, **environ: str) -> str:
 
 
 @pytest.mark.extended
-def test_start_reports_port_in_use(home: Path, tmp_path: Path) -> None:
+def test_start_command_reports_that_a_port_is_in_use(home: Path, tmp_path: Path) -> None:
     port = status(home)["ports"]["namenode"]
     assert f"127.0.0.1:{port} is taken" in refused(
         "start", "--home", tmp_path, "--ports-from", port
@@ -295,18 +297,18 @@ def test_start_reports_port_in_use(home: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
-def test_start_rejects_port_change_for_running_cluster(home: Path) -> None:
+def test_start_command_rejects_port_change_for_a_running_cluster(home: Path) -> None:
     said = refused("start", "--home", home, "--ports-from", free_port())
     assert "the cluster is already running with different ports" in said
 
 
-def test_start_rejects_directory_with_unrelated_files(tmp_path: Path) -> None:
+def test_start_command_rejects_a_directory_with_unrelated_files(tmp_path: Path) -> None:
     (tmp_path / "thesis.tex").touch()
     assert "does not contain a cluster" in refused("start", "--home", tmp_path)
     assert [file.name for file in tmp_path.iterdir()] == ["thesis.tex"]
 
 
-def test_env_fails_without_cluster(tmp_path: Path) -> None:
+def test_env_command_fails_when_no_cluster_exists(tmp_path: Path) -> None:
     assert "there is no cluster in" in refused("env", "--home", tmp_path / "none")
     assert not (tmp_path / "none").exists()
 
@@ -320,13 +322,15 @@ def test_env_fails_without_cluster(tmp_path: Path) -> None:
         (("--node-memory", 10), "at least 1024 MiB, got 10"),
     ],
 )
-def test_start_rejects_out_of_range_options(
+def test_start_command_rejects_out_of_range_option_values(
     tmp_path: Path, arguments: tuple[object, ...], said: str
 ) -> None:
     assert said in refused("start", "--home", tmp_path, *arguments)
 
 
-def test_start_falls_back_from_unsupported_java(tmp_path: Path) -> None:
+def test_start_command_uses_another_jdk_when_java_home_version_is_unsupported(
+    tmp_path: Path,
+) -> None:
     java = tmp_path / "jdk"
     (java / "bin").mkdir(parents=True)
     (java / "bin" / "java").write_text("#!/bin/sh\n")
@@ -337,7 +341,7 @@ def test_start_falls_back_from_unsupported_java(tmp_path: Path) -> None:
     assert "0 NodeManagers" in ran.stderr
 
 
-def test_start_reports_missing_maven_when_jars_are_not_cached(tmp_path: Path) -> None:
+def test_start_command_reports_missing_maven_when_jars_are_not_cached(tmp_path: Path) -> None:
     """The JAR cache is empty, and PATH contains Python but not mvn."""
     tools = tmp_path / "bin"
     tools.mkdir()
@@ -352,7 +356,7 @@ def test_start_reports_missing_maven_when_jars_are_not_cached(tmp_path: Path) ->
 
 
 @root_only
-def test_start_reports_full_disk(tmp_path: Path) -> None:
+def test_start_command_reports_that_the_disk_is_full(tmp_path: Path) -> None:
     disk = tmp_path / "disk"
     disk.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "none", disk], check=True)

@@ -33,7 +33,9 @@ env.execute("endless")
 """
 
 
-def test_job_survives_loss_of_job_manager_application_master_and_application(user: User) -> None:
+def test_job_recovers_after_job_manager_application_master_or_yarn_app_is_killed(
+    user: User,
+) -> None:
     ledger = Ledger(user)
     storage = user.new_url()
     started = ledger.run(
@@ -67,7 +69,7 @@ def test_job_survives_loss_of_job_manager_application_master_and_application(use
     assert ledger.name not in succeeded(user.flow("metrics"))
 
 
-def test_apply_resumes_job_lost_with_its_session(user: User) -> None:
+def test_flow_apply_resumes_a_job_whose_yarn_session_was_killed(user: User) -> None:
     ledger = Ledger(user)
     jobs = {"ledger": {"program": "ledger.py", "args": ledger.arguments}}
     (user.work / "jobs.yaml").write_text(json.dumps({"name": ledger.name, "jobs": jobs}))
@@ -86,7 +88,7 @@ def test_apply_resumes_job_lost_with_its_session(user: User) -> None:
     succeeded(user.yarn_session("-id", ledger.application_id, stdin="stop\n"))
 
 
-def test_deployment_options_apply_and_job_without_checkpoints_fails_on_crash(
+def test_containers_use_the_configured_environment_variables_and_port_ranges(
     user: User, tmp_path: Path
 ) -> None:
     (user.work / "endless.py").write_text(ENDLESS)
@@ -139,7 +141,7 @@ def test_deployment_options_apply_and_job_without_checkpoints_fails_on_crash(
     assert "the job has no checkpoints to resume from" in report["diagnostics"]
 
 
-def test_old_glibc_error_names_node(user: User) -> None:
+def test_error_identifies_the_node_whose_glibc_is_too_old(user: User) -> None:
     getconf = user.work / "getconf"
     getconf.write_text("#!/bin/sh\necho glibc 2.17\n")
     # Containers cannot access this machine's files, so ship the script.
@@ -150,7 +152,7 @@ def test_old_glibc_error_names_node(user: User) -> None:
 
 
 @pytest.mark.extended
-def test_crash_loop_fails_the_application(user: User) -> None:
+def test_repeated_job_manager_crashes_fail_the_yarn_application(user: User) -> None:
     ledger = Ledger(user)
     ledger.run()
     ledger.make_progress()
@@ -165,7 +167,7 @@ def test_crash_loop_fails_the_application(user: User) -> None:
 
 
 @pytest.mark.extended
-def test_application_mode_survives_crashes_and_rejects_fresh_start(user: User) -> None:
+def test_application_mode_job_resumes_after_crashes_instead_of_starting_over(user: User) -> None:
     ledger = Ledger(user, ("run-application", "-t", "yarn-application"))
     ledger.run()
     ledger.make_progress()

@@ -26,7 +26,7 @@ def test_submission_without_ticket_is_rejected(company: Company) -> None:
     assert "you have no Kerberos ticket" in result.stderr
 
 
-def test_per_job_cluster_writes_to_hdfs_and_survives_job_manager_crash(company: Company) -> None:
+def test_per_job_cluster_keeps_writing_to_hdfs_after_job_manager_crash(company: Company) -> None:
     alice, output, hadoop = company.alice, company.new_directory(), company.hadoop
     job = ("-m", "yarn-cluster", *JOB_SIZES, "counting.py", output, 300)
     with alice.start("flow", "run", *job) as client:

@@ -165,7 +165,7 @@ def session(hadoop: Hadoop) -> Session:
     return Session(hadoop.user(machine="logs"))
 
 
-def test_follow_prints_each_line_once_across_container_kill_and_session_stop(
+def test_following_logs_prints_each_line_once_despite_container_kill_and_session_stop(
     session: Session, hadoop: Hadoop
 ) -> None:
     """This test stops the session. The tests below read its aggregated logs."""
@@ -212,7 +212,7 @@ def test_follow_prints_each_line_once_across_container_kill_and_session_stop(
     assert afterwards == shown
 
 
-def test_log_lines_include_their_origin(session: Session) -> None:
+def test_log_lines_identify_their_container_host_and_file(session: Session) -> None:
     session.collected()
     for line in session.logs("--json", "--grep", "logged 7$").splitlines():
         said = json.loads(line)
@@ -263,7 +263,7 @@ def test_invalid_arguments_fail_without_traceback(
     assert said in done.stderr and "Traceback" not in done.stderr
 
 
-def test_logs_fail_for_unknown_application_other_user_or_missing_hadoop_conf(
+def test_flow_logs_fails_for_unknown_application_other_user_or_missing_hadoop_conf(
     session: Session, hadoop: Hadoop
 ) -> None:
     unknown = re.sub(r"\d+$", "9999", session.id)
@@ -281,7 +281,9 @@ def test_logs_fail_for_unknown_application_other_user_or_missing_hadoop_conf(
     assert done.returncode == 1 and "HADOOP_CONF_DIR is not set" in done.stderr
 
 
-def test_deleted_aggregated_logs_are_reported(session: Session, hadoop: Hadoop) -> None:
+def test_flow_logs_reports_that_aggregated_logs_were_deleted(
+    session: Session, hadoop: Hadoop
+) -> None:
     """This test must run last because it deletes the logs."""
     session.collected()
     number = int(session.id.rpartition("_")[2])

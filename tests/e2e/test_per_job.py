@@ -150,7 +150,7 @@ def job_of(ran: subprocess.CompletedProcess[str]) -> str:
     return found[1]
 
 
-def test_bundle_runs_on_per_job_cluster(user: User) -> None:
+def test_program_packaged_as_zip_file_runs_on_per_job_cluster(user: User) -> None:
     """An attached client prints the job's outcome and runtime. Input and output are on HDFS."""
     files, home = user.hadoop.filesystem, f"/user/{user.name}"
     with files.open(f"{home}/in.txt", "wb") as file:
@@ -255,7 +255,7 @@ def test_application_mode_runs_main_in_application_master(user: User) -> None:
     assert re.fullmatch(r"CONTAINER_(E\d+_)?\d+_\d+_01_000001", lines[0]), lines
 
 
-def test_failing_main_fails_application(user: User) -> None:
+def test_error_in_program_fails_the_yarn_application_in_application_mode(user: User) -> None:
     ran = user.flow("run-application", *SIZES, "boom.py")
     assert ran.returncode == 0, ran.stderr
     app = ended(user, newest(user)["id"], "FAILED")

@@ -143,7 +143,9 @@ def _garbage(address: Address) -> bytes:
     return b"".join(sum(said, []))
 
 
-def test_malformed_input_leaks_no_data_or_secrets(session: Session) -> None:
+def test_replies_to_malformed_network_input_contain_no_job_data_or_secrets(
+    session: Session,
+) -> None:
     for answer in try_all(session, _garbage):
         assert MARK.encode() not in answer
         assert session.secret.encode() not in answer
@@ -206,7 +208,7 @@ def test_web_ui_static_files_leak_no_job_data(session: Session) -> None:
     assert not any(MARK.encode() in one for one in (page, *missing))
 
 
-def test_rest_api_rejects_foreign_host_and_origin(session: Session) -> None:
+def test_rest_api_rejects_untrusted_host_and_origin_headers(session: Session) -> None:
     requests = [
         stranger.http("GET", "/jobs", {"Host": "evil.example"}),
         stranger.http("GET", "/", {"Host": "evil.example"}),
@@ -216,7 +218,9 @@ def test_rest_api_rejects_foreign_host_and_origin(session: Session) -> None:
     assert [_status(one) for one in as_other_user(_ask, session.rest, requests)] == [403] * 4
 
 
-def test_proxy_port_returns_404_without_secret_path(session: Session) -> None:
+def test_port_behind_yarn_proxy_returns_404_unless_url_has_the_secret_prefix(
+    session: Session,
+) -> None:
     (proxied,) = session.proxied()
     requests = [
         stranger.http(method, path)

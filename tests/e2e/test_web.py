@@ -136,7 +136,7 @@ def test_web_ui_url_works_without_trailing_slash(session: Session, browser: Brow
     assert browser.driver.current_url.startswith(session.page)
 
 
-def test_proxy_forwards_only_get_and_put(session: Session) -> None:
+def test_yarn_proxy_forwards_only_get_and_put_requests(session: Session) -> None:
     first, second = session.submit(), session.submit()
     session.wait_for(first, "RUNNING")
     assert session.ask("POST", "jobs")[0] == 405
@@ -149,7 +149,7 @@ def test_proxy_forwards_only_get_and_put(session: Session) -> None:
     assert session.ask("GET", "taskmanagers/taskmanager-1-1/thread-dump")[1]["threadInfos"]
 
 
-def test_session_can_be_stopped_through_proxy(hadoop: Hadoop, session: Session) -> None:
+def test_session_can_be_stopped_through_yarn_proxy(hadoop: Hadoop, session: Session) -> None:
     assert session.ask("PUT", "cluster")[0] == 200
     ended = hadoop.wait_for_state(session.application_id)
     assert (ended["state"], ended["finalStatus"]) == ("FINISHED", "SUCCEEDED")

@@ -137,7 +137,9 @@ def test_session_has_requested_name_and_resources(alice: User, session: str) -> 
     assert sizes == {768, 512}
 
 
-def test_later_commands_discover_session(alice: User, session: str) -> None:
+def test_flow_commands_find_the_running_session_without_an_application_id(
+    alice: User, session: str
+) -> None:
     ran = alice.flow("run", "squares.py", 10)
     assert ran.returncode == 0, ran.stderr
     assert "385" in ran.stdout.splitlines()
@@ -181,7 +183,7 @@ def test_sql_queries_run_on_session(alice: User, session: str) -> None:
     assert session in said.stderr
 
 
-def test_list_needs_no_jvm_and_little_cpu_time(alice: User, session: str) -> None:
+def test_flow_list_runs_without_a_jvm_and_uses_little_cpu_time(alice: User, session: str) -> None:
     """`flow list` takes 0.5 s on an idle machine. The baseline is a typical HTTP client's
     imports.
     """
@@ -207,13 +209,13 @@ def processor_time(call: Callable[[], object]) -> float:
     return min(taken)
 
 
-def test_info_prints_plan_without_cluster(alice: User, session: str) -> None:
+def test_flow_info_prints_the_execution_plan_as_json(alice: User, session: str) -> None:
     shown = alice.flow("info", "--json", "-yid", session, "endless.py")
     assert shown.returncode == 0, shown.stderr
     assert json.loads(shown.stdout)["nodes"]
 
 
-def test_query_option_prints_yarn_resources(alice: User, session: str) -> None:
+def test_yarn_session_query_flag_prints_node_managers_and_queues(alice: User, session: str) -> None:
     shown = alice.yarn_session("-q")
     assert shown.returncode == 0, shown.stderr
     for word in ("NodeManagers in the cluster: ", "memory MiB", "vcores", "queue", "default"):
@@ -280,7 +282,7 @@ def test_attached_client_reports_killed_session(hadoop: Hadoop) -> None:
         assert f"error: {application_id} has ended (KILLED)" in said
 
 
-def test_stale_properties_file_is_reported(hadoop: Hadoop) -> None:
+def test_yarn_properties_file_of_a_killed_session_is_reported_as_stale(hadoop: Hadoop) -> None:
     user = hadoop.user(machine="stale")
     Path(user.work, "squares.py").write_text(SQUARES)
     application_id, _ = start_session(user)

@@ -46,7 +46,9 @@ def written(out: Path) -> list[int]:
     return sorted(int(line) for file in files for line in file.read_text().splitlines())
 
 
-def test_session_runs_jobs_and_leaves_nothing_after_deletion(kubernetes: Kubernetes) -> None:
+def test_session_cluster_that_ran_jobs_leaves_no_kubernetes_resources_after_deletion(
+    kubernetes: Kubernetes,
+) -> None:
     up = kubernetes.session()
     assert up.returncode == 0 and f"The session {kubernetes.cluster_id} is up" in up.stdout
     twice = kubernetes.session()
@@ -140,7 +142,9 @@ def events(kubernetes: Kubernetes) -> str:
     return kubectl("get", "events", "--field-selector", name)
 
 
-def test_taskmanager_out_of_memory_error_names_option(kubernetes: Kubernetes) -> None:
+def test_task_manager_out_of_memory_error_mentions_the_process_size_option(
+    kubernetes: Kubernetes,
+) -> None:
     assert kubernetes.session(taskmanager_memory_process_size="256m").returncode == 0
     path = program(kubernetes.shared, work="globals().setdefault('all', []).append(b'x' * 10**8)")
     done = kubernetes.flow("run", NO_RESTART, path)

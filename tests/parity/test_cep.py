@@ -43,7 +43,9 @@ def actions(env):
     return env.from_collection(ACTIONS).assign_timestamps_and_watermarks(strategy)
 
 
-def test_greedy_loop_followed_by_next_pattern(env, collect) -> None:
+def test_greedy_looping_pattern_takes_all_consecutive_events_before_the_next_pattern(
+    env, collect
+) -> None:
     fails = Pattern.begin("fail").where(is_action("fail")).times_or_more(3).consecutive().greedy()
     pattern = fails.next("login").where(is_action("login"))
     matches = CEP.pattern(actions(env).key_by(lambda event: event[0]), pattern)
@@ -51,7 +53,7 @@ def test_greedy_loop_followed_by_next_pattern(env, collect) -> None:
     assert collect(made) == [[2, 4, 6]]
 
 
-def test_timed_out_partial_matches_go_to_side_output(env, collect) -> None:
+def test_timed_out_partial_matches_are_emitted_to_a_side_output(env, collect) -> None:
     pattern = Pattern.begin("login").where(is_action("login"))
     pattern = pattern.followed_by("buy").where(is_action("buy")).within(10_000)
     matches = CEP.pattern(actions(env).key_by(lambda event: event[0]), pattern)

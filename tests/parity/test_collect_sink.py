@@ -22,7 +22,7 @@ def test_each_sink_collects_its_own_records(env) -> None:
 
 
 class TestSuitesWrittenForPyFlink(PyFlinkStreamingTestCase):
-    def test_base_class_provides_environment(self) -> None:
+    def test_base_class_for_user_tests_provides_an_execution_environment(self) -> None:
         sink = CollectSink()
         self.env.from_collection([3, 1, 2]).map(lambda n: -n).add_sink(sink)
         self.env.execute()

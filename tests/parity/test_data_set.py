@@ -20,7 +20,7 @@ def pairs(env):
     return env.from_collection(PAIRS, Types.TUPLE([Types.STRING(), Types.INT()]))
 
 
-def test_word_count(env, tmp_path):
+def test_word_count_job_writes_the_count_of_each_word_to_a_csv_file(env, tmp_path):
     (tmp_path / "in").write_text("to be\nor not to be\n", encoding="utf-8")
     lines = env.read_text_file(str(tmp_path / "in"))
     counts = lines.flat_map(lambda line: [(word, 1) for word in line.split()]).group_by(0).sum(1)
@@ -30,7 +30,7 @@ def test_word_count(env, tmp_path):
     assert written == ["be 2", "not 1", "or 1", "to 2"]
 
 
-def test_grouped_operations(pairs):
+def test_aggregations_on_a_grouped_data_set_return_one_result_per_group(pairs):
     by_letter = pairs.group_by(0)
     assert sorted(by_letter.sum(1).collect()) == [("a", 4), ("b", 2), ("c", 2)]
     assert sorted(by_letter.max_by(1).collect()) == [("a", 3), ("b", 2), ("c", 2)]
@@ -41,7 +41,7 @@ def test_grouped_operations(pairs):
     assert sorted(both.collect()) == [("a", 4, 2), ("b", 2, 1), ("c", 2, 1)]
 
 
-def test_ungrouped_operations(pairs):
+def test_aggregations_and_distinct_without_group_by_cover_the_whole_data_set(pairs):
     assert [one[1] for one in pairs.sum(1).collect()] == [8]
     assert pairs.aggregate("max", 1).collect()[0][1] == 3
     assert pairs.count() == 4
@@ -51,7 +51,7 @@ def test_ungrouped_operations(pairs):
     assert pairs.reduce_group(lambda all_of_them: [sum(1 for _ in all_of_them)]).collect() == [4]
 
 
-def test_join_and_cross(env, pairs):
+def test_join_pairs_records_with_equal_keys_and_cross_pairs_all_records(env, pairs):
     names = env.from_elements(("a", "x"), ("c", "y"))
     joined = pairs.join(names).where(0).equal_to(0)
     assert sorted(joined.apply(lambda left, right: (left[1], right[1])).collect()) == [
@@ -62,7 +62,7 @@ def test_join_and_cross(env, pairs):
     assert pairs.cross(names).count() == 8
 
 
-def test_read_csv_file(env, tmp_path):
+def test_read_csv_file_parses_typed_columns_after_skipping_the_header(env, tmp_path):
     (tmp_path / "in.csv").write_text("word,n\nto,1\nbe,2\nto,3\n", encoding="utf-8")
     data = env.read_csv_file(
         str(tmp_path / "in.csv"), [Types.STRING(), Types.INT()], ignore_first_line=True
@@ -70,6 +70,6 @@ def test_read_csv_file(env, tmp_path):
     assert sorted(data.group_by(0).sum(1).collect()) == [("be", 2), ("to", 4)]
 
 
-def test_print(pairs, capsys):
+def test_print_method_writes_each_record_to_stdout(pairs, capsys):
     pairs.group_by(0).sum(1).print()
     assert sorted(capsys.readouterr().out.split()) == ["(a,4)", "(b,2)", "(c,2)"]

@@ -25,7 +25,7 @@ class CarTime(TimestampAssigner):
         return value[3]
 
 
-def test_top_speed_windowing(env, collect) -> None:
+def test_top_speed_windowing_example_emits_the_highest_recent_speed_of_a_car(env, collect) -> None:
     """Every 50 m, emit the highest speed of the last 10 s."""
     cars = [(1, 50, 0, 0), (1, 60, 40, 3000), (1, 40, 60, 6000), (1, 30, 90, 14_000)]
     cars += [(1, 20, 120, 15_000), (2, 99, 0, 0)]
@@ -59,7 +59,7 @@ class CountWindowAverage(FlatMapFunction):
             yield value[0], total // count
 
 
-def test_count_window_average(env, collect) -> None:
+def test_count_window_average_example_emits_the_average_of_every_two_values(env, collect) -> None:
     pairs = env.from_collection([(1, 3), (1, 5), (1, 7), (1, 4), (1, 2)])
     averages = pairs.key_by(lambda row: row[0]).flat_map(CountWindowAverage())
     assert collect(averages) == [(1, 4), (1, 5)]
@@ -113,7 +113,9 @@ def test_data_stream_is_inserted_into_print_table(env, parallelism, capfd) -> No
 
 
 @pytest.mark.parametrize("form", ["csv", "parquet"])
-def test_filesystem_table_round_trip(env, collect, tmp_path, form) -> None:
+def test_rows_written_to_a_filesystem_table_are_read_back_unchanged(
+    env, collect, tmp_path, form
+) -> None:
     tables = StreamTableEnvironment.create(env)
     columns = f"(a BIGINT, b STRING) WITH ('connector'='filesystem', 'path'='{tmp_path}/t'"
     tables.execute_sql(f"CREATE TABLE results {columns}, 'format'='{form}')")

@@ -77,27 +77,27 @@ class TestWordCount:
     def check(self, counts):
         assert [one for one in counts if one[0] in ("to", "be")] == self.RUNNING
 
-    def test_reduce(self, words, collect):
+    def test_reduce_with_a_lambda_emits_running_word_counts(self, words, collect):
         by_word = words.key_by(lambda pair: pair[0], Types.STRING())
         self.check(collect(by_word.reduce(lambda a, b: (a[0], a[1] + b[1]))))
 
-    def test_reduce_function(self, words, collect):
+    def test_reduce_with_a_reduce_function_class_emits_running_word_counts(self, words, collect):
         class Add(ReduceFunction):
             def reduce(self, value1, value2):
                 return value1[0], value1[1] + value2[1]
 
         self.check(collect(words.key_by(0).reduce(Add())))
 
-    def test_sum(self, words, collect):
+    def test_keyed_sum_emits_running_word_counts(self, words, collect):
         self.check(collect(words.key_by(0).sum(1)))
 
-    def test_key_by_and_sum_by_field_name(self, words, collect):
+    def test_key_by_and_sum_methods_accept_row_field_names(self, words, collect):
         named = Types.ROW_NAMED(["word", "count"], [Types.STRING(), Types.INT()])
         rows = words.map(lambda pair: Row(*pair), output_type=named)
         counts = collect(rows.key_by("word").sum("count"))
         self.check([(row.word, row["count"]) for row in counts])
 
-    def test_state(self, words, collect):
+    def test_keyed_process_function_keeps_running_word_counts_in_value_state(self, words, collect):
         class Count(KeyedProcessFunction):
             def open(self, runtime_context):
                 self.count = runtime_context.get_state(ValueStateDescriptor("n", Types.INT()))
@@ -115,7 +115,7 @@ class TestWordCount:
         assert counts["to"] == counts["be"] == 3
         assert len(counts) == 8
 
-    def test_map_batches(self, words, collect):
+    def test_map_batches_method_applies_a_function_to_arrow_record_batches(self, words, collect):
         def upper(batch):
             import pyarrow.compute as pc
 
@@ -126,7 +126,7 @@ class TestWordCount:
 
 
 class TestRecordByRecord:
-    def test_json(self, env, collect):
+    def test_dicts_parsed_from_json_pass_through_map_and_filter_operators(self, env, collect):
         texts = [json.dumps({"id": n, "tel": {"number": n * 10}}) for n in range(4)]
 
         def add_one(text):
@@ -137,7 +137,7 @@ class TestRecordByRecord:
         stream = env.from_collection(texts).map(add_one).filter(lambda data: data["id"] > 2)
         assert collect(stream.map(lambda data: data["tel"]["number"])) == [20, 30]
 
-    def test_function_classes_with_constructor_arguments(self, env, collect):
+    def test_user_function_classes_keep_their_constructor_arguments(self, env, collect):
         class Times(MapFunction):
             def __init__(self, factor):
                 self.factor = factor
@@ -199,17 +199,19 @@ class TestRecordByRecord:
         with pytest.raises(TypeMismatchError, match="does not fit"):
             env.from_collection([value], type_info=declared)
 
-    def test_project(self, env, collect):
+    def test_project_method_selects_and_reorders_tuple_fields(self, env, collect):
         stream = env.from_collection(
             [("a", 1, 2.0)], Types.TUPLE([Types.STRING(), Types.INT(), Types.DOUBLE()])
         )
         assert collect(stream.project(2, 0)) == [(2.0, "a")]
 
-    def test_split_and_select(self, readings, collect):
+    def test_select_on_a_split_stream_returns_only_records_with_the_given_output_name(
+        self, readings, collect
+    ):
         split = readings.split(lambda reading: "high" if reading[2] > 30 else "low")
         assert [one[0] for one in collect(split.select("high"))] == ["s1", "s2"]
 
-    def test_side_outputs(self, env, collect):
+    def test_records_yielded_with_an_output_tag_reach_the_side_output(self, env, collect):
         odd = OutputTag("odd", Types.INT())
 
         class Even(ProcessFunction):
@@ -222,12 +224,16 @@ class TestRecordByRecord:
         main = env.from_collection(range(5), Types.INT()).process(Even(), Types.INT())
         assert collect(main.get_side_output(odd)) == [100, 300]
 
-    def test_min_by(self, readings, collect):
+    def test_min_by_emits_the_record_with_the_smallest_value_so_far_per_key(
+        self, readings, collect
+    ):
         made = collect(readings.key_by(lambda reading: reading[0]).min_by(2))
         assert made.count(("s1", 12, 5.0)) == 1
         assert made.count(("s1", 1, 20.0)) == 2
 
-    def test_several_aggregates(self, env, readings, collect):
+    def test_aggregate_method_computes_count_min_and_max_per_key_in_one_call(
+        self, env, readings, collect
+    ):
         env.set_runtime_mode(RuntimeExecutionMode.BATCH)
         made = readings.key_by(0).aggregate([("count", None), ("min", 2), ("max", 2)])
         assert collect(made) == [("s1", 3, 5.0, 31.0), ("s2", 2, 10.0, 35.5)]
@@ -258,7 +264,9 @@ class TestDeclaredTypes:
         said = caplog.text + capfd.readouterr().err
         assert said.count("records that are not of its declared type") == 1
 
-    def test_oversized_number_passes_through_map_but_fails_in_sum(self, env, collect):
+    def test_number_too_large_for_its_declared_type_passes_through_map_but_fails_in_sum(
+        self, env, collect
+    ):
         numbers = env.from_collection([3_000_000_000] * 2).map(lambda n: n, output_type=Types.INT())
         assert collect(numbers.map(lambda n: n + 1)) == [3_000_000_001] * 2
         assert collect(numbers.rebalance().map(lambda n: n + 1)) == [3_000_000_001] * 2
@@ -272,7 +280,7 @@ class TestDeclaredTypes:
 
 
 class TestPartitioning:
-    def test_custom_partitioner(self, env, collect):
+    def test_custom_partitioner_chooses_the_subtask_of_each_record(self, env, collect):
         class ByValue(Partitioner):
             def partition(self, key, num_partitions):
                 return key % num_partitions
@@ -298,7 +306,7 @@ class TestPartitioning:
         made = collect(env.from_collection([1, 2]).broadcast().map(lambda n: n))
         assert made == [1] * parallelism + [2] * parallelism
 
-    def test_key_selector(self, env, collect):
+    def test_key_by_accepts_a_key_selector_instance(self, env, collect):
         class Last(KeySelector):
             def get_key(self, value):
                 return value[-1]
@@ -308,7 +316,7 @@ class TestPartitioning:
 
 
 class TestState:
-    def test_list_map_and_reducing_state(self, env, collect):
+    def test_list_state_map_state_and_reducing_state_accumulate_values_per_key(self, env, collect):
         class All(KeyedProcessFunction):
             def open(self, runtime_context):
                 strings, ints = Types.STRING(), Types.INT()
@@ -344,7 +352,9 @@ class TestState:
         made = env.from_collection("abca").key_by(lambda letter: letter).map(Number())
         assert collect(made) == [("a", 1), ("a", 2), ("b", 1), ("c", 1)]
 
-    def test_event_time_timers(self, readings, collect):
+    def test_event_time_timers_fire_with_their_registered_key_and_timestamp(
+        self, readings, collect
+    ):
         class After(KeyedProcessFunction):
             def process_element(self, value, ctx):
                 ctx.timer_service().register_event_time_timer(ctx.timestamp() + 1500)
@@ -363,11 +373,13 @@ class TestState:
 
 
 class TestTwoStreams:
-    def test_union(self, env, collect):
+    def test_union_emits_the_records_of_both_streams(self, env, collect):
         one, two = env.from_collection([1, 2], Types.INT()), env.from_collection([3], Types.INT())
         assert collect(one.union(two).map(lambda n: n + 1)) == [2, 3, 4]
 
-    def test_co_map_and_co_flat_map(self, env, collect):
+    def test_co_map_and_co_flat_map_functions_handle_each_input_with_its_own_method(
+        self, env, collect
+    ):
         class Both(CoMapFunction):
             def map1(self, value):
                 return f"int {value}"
@@ -386,7 +398,7 @@ class TestTwoStreams:
         assert collect(ints.connect(strings).map(Both())) == ["int 2", "str x"]
         assert collect(ints.connect(strings).flat_map(Flat())) == [0, 1]
 
-    def test_keyed_co_process_shares_state(self, env, collect):
+    def test_keyed_co_process_function_shares_state_between_its_two_inputs(self, env, collect):
         class Match(KeyedCoProcessFunction):
             def open(self, runtime_context):
                 self.seen = runtime_context.get_list_state(
@@ -409,7 +421,9 @@ class TestTwoStreams:
         made = left.connect(right).key_by(lambda n: n, len).process(Match())
         assert collect(made) == [2, 3]
 
-    def test_broadcast_state(self, env, collect):
+    def test_broadcast_process_function_can_access_broadcast_state_from_both_inputs(
+        self, env, collect
+    ):
         rules = MapStateDescriptor("rules", Types.STRING(), Types.INT())
 
         class Apply(BroadcastProcessFunction):
@@ -423,7 +437,9 @@ class TestTwoStreams:
         made = env.from_collection([1, 2]).connect(limits).process(Apply())
         assert collect(made) == [(1, True), (2, True)]
 
-    def test_window_join_and_co_group(self, env, collect):
+    def test_window_join_co_group_and_interval_join_match_records_by_key_and_time(
+        self, env, collect
+    ):
         strategy = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_assigner(Seconds())
 
         def timed(records):
@@ -447,7 +463,9 @@ class TestWindows:
     def keyed(self, readings):
         return readings.key_by(lambda reading: reading[0], key_type=Types.STRING())
 
-    def test_process(self, keyed, collect):
+    def test_process_window_function_receives_the_key_bounds_and_elements_of_each_window(
+        self, keyed, collect
+    ):
         class Mean(ProcessWindowFunction):
             def process(self, key, context, elements):
                 window = context.window()
@@ -465,7 +483,7 @@ class TestWindows:
             ("s2", 5000, 10000, 10.0),
         ]
 
-    def test_apply_on_sliding_windows(self, keyed, collect):
+    def test_window_function_is_applied_to_each_overlapping_sliding_window(self, keyed, collect):
         class Size(WindowFunction[tuple, tuple, str, TimeWindow]):
             def apply(self, key, window, inputs):
                 return [(key, window.start, len(list(inputs)))]
@@ -476,7 +494,7 @@ class TestWindows:
         assert ("s1", 0, 2) in made
         assert ("s1", 5000, 1) in made
 
-    def test_reduce_and_aggregate_on_sessions(self, keyed, collect):
+    def test_session_windows_support_reduce_and_aggregate_functions(self, keyed, collect):
         class Count(AggregateFunction):
             def create_accumulator(self):
                 return 0
@@ -495,7 +513,9 @@ class TestWindows:
         hottest = sessions.reduce(lambda a, b: a if a[2] >= b[2] else b)
         assert ("s1", 3, 31.0) in collect(hottest)
 
-    def test_count_windows_triggers_and_evictors(self, keyed, collect):
+    def test_count_based_windows_triggers_and_evictors_select_the_expected_elements(
+        self, keyed, collect
+    ):
         class Values(WindowFunction):
             def apply(self, key, window, inputs):
                 return [(key, [one[1] for one in inputs])]
@@ -508,14 +528,16 @@ class TestWindows:
         assert ("s1", [12]) in made
         assert all(len(values) == 1 for _, values in made)
 
-    def test_window_all_sum(self, readings, collect):
+    def test_sum_over_non_keyed_windows_adds_up_the_records_of_all_keys(self, readings, collect):
         five = TumblingEventTimeWindows.of(Time.seconds(5))
         made = collect(readings.window_all(five).sum(2))
         assert sorted(one[2] for one in made) == [5.0, 10.0, 86.5]
 
 
 class TestSourcesAndSinks:
-    def test_source_functions(self, env, parallelism, collect):
+    def test_source_function_runs_once_but_parallel_source_function_runs_in_every_subtask(
+        self, env, parallelism, collect
+    ):
         class Three(SourceFunction):
             def run(self, ctx):
                 for n in range(3):
@@ -528,10 +550,10 @@ class TestSourcesAndSinks:
         assert collect(env.add_source(Three())) == [0, 1, 2]
         assert collect(env.add_source(Each())) == ["each"] * parallelism
 
-    def test_sequence(self, env, collect):
+    def test_from_sequence_source_emits_every_number_in_the_inclusive_range(self, env, collect):
         assert sorted(collect(env.from_sequence(1, 50))) == list(range(1, 51))
 
-    def test_file_sources_and_sinks(self, env, tmp_path):
+    def test_job_reads_a_text_file_and_writes_csv_and_text_files(self, env, tmp_path):
         (tmp_path / "in").write_text("one two\ntwo\n", encoding="utf-8")
         lines = env.read_text_file(str(tmp_path / "in"))
         pairs = lines.flat_map(lambda line: [(word, 1) for word in line.split()], WORD)
@@ -544,7 +566,7 @@ class TestSourcesAndSinks:
         assert sorted(written) == ["one,1", "two,1", "two,2"]
         assert sorted((tmp_path / "copy").read_text().splitlines()) == ["one two", "two"]
 
-    def test_sink_function(self, env, tmp_path):
+    def test_sink_function_is_invoked_for_every_record(self, env, tmp_path):
         class Append(SinkFunction):
             def __init__(self, path):
                 self.path = path

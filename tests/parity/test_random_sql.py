@@ -24,7 +24,7 @@ pytestmark = pytest.mark.integration
     ],
     ids=["proven", "upserts", "batch", "failure", "savepoint"],
 )
-def test_random_queries(seed: int, wanted: Wanted) -> None:
+def test_results_of_randomly_generated_queries_match_duckdb(seed: int, wanted: Wanted) -> None:
     trial = Trial(seed, wanted)
     verdicts = list(judged(trial, [*trial.asked()]))
     problems = {
@@ -36,5 +36,7 @@ def test_random_queries(seed: int, wanted: Wanted) -> None:
 
 
 @pytest.mark.parametrize(("relation", "entry"), [(GroupAggregate, "order"), (Rank, "keys")])
-def test_relation_claiming_false_property_is_detected(relation: type[Relation], entry: str) -> None:
+def test_random_queries_detect_a_plan_node_that_declares_wrong_ordering_or_unique_keys(
+    relation: type[Relation], entry: str
+) -> None:
     assert entry in found(relation, entry, queries=30)

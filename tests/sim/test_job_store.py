@@ -93,7 +93,7 @@ class World:
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_job_store_loses_no_job_and_fences_deposed_leaders(seed: int) -> None:
+def test_job_store_loses_no_job_when_former_leaders_keep_trying_to_write(seed: int) -> None:
     world = World(seed)
     running: set[str] = set()
     ended: set[str] = set()

@@ -14,7 +14,9 @@ BUGS = PLANTED_BUGS | CHECKPOINT_BUGS
 
 @pytest.mark.parametrize("bug", BUGS)
 @pytest.mark.slow
-def test_simulation_finds_planted_bug(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_simulation_detects_each_deliberately_injected_bug(
+    bug: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(*BUGS[bug])
     for seed in range(SEEDS):
         try:
@@ -24,5 +26,5 @@ def test_simulation_finds_planted_bug(bug: str, monkeypatch: pytest.MonkeyPatch)
     pytest.fail(f"{bug} was not found in {SEEDS} seeds")
 
 
-def test_planted_bug_list_has_at_least_twenty_entries() -> None:
+def test_at_least_twenty_bugs_are_defined_for_injection() -> None:
     assert len(BUGS) >= 20

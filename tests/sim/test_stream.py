@@ -24,7 +24,9 @@ def test_records_are_committed_exactly_once_under_random_faults(seed: int) -> No
 
 @pytest.mark.parametrize("bug", STREAM_BUGS)
 @pytest.mark.slow
-def test_stream_simulation_finds_planted_bug(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stream_simulation_detects_each_deliberately_injected_bug(
+    bug: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(*STREAM_BUGS[bug])
     for seed in range(200):
         try:

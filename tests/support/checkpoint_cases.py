@@ -138,7 +138,7 @@ def test_remove_deletes_only_the_given_path(place: Place) -> None:
 # ------------------------------------------------------------------------------------ the store
 
 
-def test_checkpoint_is_complete_once_published(place: Place) -> None:
+def test_checkpoint_is_complete_once_its_metadata_is_written(place: Place) -> None:
     checkpoints = place.submitted()
     checkpoints.make_directory(1)
     assert checkpoints.stored() == [StoredCheckpoint(1, complete=False)]
@@ -180,7 +180,7 @@ def test_savepoint_round_trips_arrow_table(place: Place) -> None:
         assert parquet.read_table(file).sort_by("key") == table
 
 
-def test_dispose_rejects_directories_that_are_not_savepoints(place: Place) -> None:
+def test_savepoint_disposal_rejects_directories_that_are_not_savepoints(place: Place) -> None:
     checkpoints = place.submitted()
     checkpoints.make_directory(1)
     checkpoints.publish(1, metadata.write(CheckpointMetadata(checkpoint_id=1)))
@@ -219,12 +219,14 @@ def test_deposed_leader_cannot_delete_checkpoints(place: Place) -> None:
     assert [one.checkpoint_id for one in old.stored()] == [1, 2]
 
 
-def test_take_over_fails_after_job_has_ended(place: Place) -> None:
+def test_new_leader_cannot_take_over_the_checkpoints_of_an_ended_job(place: Place) -> None:
     with pytest.raises(NotLeaderError, match="the job has terminated"):
         place.store().take_over()
 
 
-def test_abandoned_rename_fails_after_checkpoint_is_settled(place: Place) -> None:
+def test_delayed_metadata_rename_cannot_complete_a_checkpoint_declared_incomplete(
+    place: Place,
+) -> None:
     class Late:
         def __getattr__(self, name: str) -> Any:
             return getattr(place.files, name)

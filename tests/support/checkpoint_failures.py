@@ -53,7 +53,7 @@ def each_failure(place: Place) -> Iterator[tuple[Place, FailingFiles]]:
                 break
 
 
-def test_submit_can_be_retried_after_any_failure(place: Place) -> None:
+def test_checkpoint_store_creation_can_be_retried_after_any_file_system_error(place: Place) -> None:
     for one, files in each_failure(place):
         first = one.store(files=files)
         try:
@@ -63,7 +63,9 @@ def test_submit_can_be_retried_after_any_failure(place: Place) -> None:
         one.take(one.store(), 1)
 
 
-def test_publish_can_be_settled_after_any_failure(place: Place) -> None:
+def test_store_determines_whether_a_checkpoint_completed_after_a_metadata_write_error(
+    place: Place,
+) -> None:
     outcomes = set()
     for one, files in each_failure(place):
         checkpoints = one.submitted()
@@ -79,7 +81,9 @@ def test_publish_can_be_settled_after_any_failure(place: Place) -> None:
     assert outcomes == {True, False}
 
 
-def test_failed_sweep_keeps_newest_checkpoint_and_retry_deletes_rest(place: Place) -> None:
+def test_failed_deletion_of_old_checkpoints_can_be_retried_without_losing_the_newest(
+    place: Place,
+) -> None:
     for one, files in each_failure(place):
         checkpoints = one.submitted()
         one.take(checkpoints, 1)
@@ -94,7 +98,7 @@ def test_failed_sweep_keeps_newest_checkpoint_and_retry_deletes_rest(place: Plac
         assert one.files.names(one.path("job", "leader-1")) == []
 
 
-def test_mark_committed_can_be_retried_after_any_failure(place: Place) -> None:
+def test_marking_a_checkpoint_as_committed_can_be_retried_after_any_failure(place: Place) -> None:
     for one, files in each_failure(place):
         one.take(one.submitted(), 1)
         marking = one.store(files=files)
@@ -121,7 +125,7 @@ def test_partial_savepoint_can_be_discarded_after_any_failure(place: Place) -> N
             assert one.files.read(one.path("savepoint", "_metadata")) == b"metadata"
 
 
-def test_take_over_can_be_retried_after_any_failure(place: Place) -> None:
+def test_takeover_by_a_new_leader_can_be_retried_after_any_failure(place: Place) -> None:
     for one, files in each_failure(place):
         one.take(one.submitted(), 1)
         one.files.create(one.path("job", "leader-1", "1-2"), b"begun")
@@ -134,7 +138,7 @@ def test_take_over_can_be_retried_after_any_failure(place: Place) -> None:
         assert one.files.names(one.path("job", "leader-2")) == []
 
 
-def test_remove_job_can_be_retried_after_any_failure(place: Place) -> None:
+def test_removing_the_job_directory_can_be_retried_after_any_failure(place: Place) -> None:
     for one, files in each_failure(place):
         one.take(one.submitted(), 1)
         ending = one.store(files=files)
@@ -145,7 +149,7 @@ def test_remove_job_can_be_retried_after_any_failure(place: Place) -> None:
         assert not one.files.exists(one.path("job"))
 
 
-def test_retain_keeps_last_checkpoint_after_any_failure(place: Place) -> None:
+def test_retried_final_cleanup_keeps_only_the_last_completed_checkpoint(place: Place) -> None:
     for one, files in each_failure(place):
         checkpoints = one.submitted()
         one.take(checkpoints, 1)

@@ -95,7 +95,7 @@ def imports_of(path: Path) -> set[str]:
     return set(re.findall(statement, path.read_text(), re.M))
 
 
-def test_libraries_are_imported_only_by_their_adapters() -> None:
+def test_third_party_libraries_are_imported_only_by_their_adapter_modules() -> None:
     adapters = {
         "click": ("flowyarn/cli/", "flowyarn/tools/"),
         "grpc": ("engine/flowyarn_engine/rpc/",),
@@ -127,14 +127,14 @@ def test_libraries_are_imported_only_by_their_adapters() -> None:
         "taskmanager/slots.py",
     ],
 )
-def test_state_machines_import_no_io(pattern: str) -> None:
+def test_state_machine_modules_do_not_import_io_threading_or_time_modules(pattern: str) -> None:
     forbidden = {"asyncio", "io", "os", "pathlib", "socket", "subprocess", "threading", "time"}
     paths = list(PACKAGES[1].glob(pattern))
     assert paths
     assert [path.name for path in paths if imports_of(path) & forbidden] == []
 
 
-def test_every_package_has_a_layer() -> None:
+def test_every_package_is_assigned_to_an_import_linter_layer() -> None:
     settings = configparser.ConfigParser()
     settings.read(HOME / "setup.cfg")
     layers = set(re.findall(r"[\w.]+", settings["importlinter:contract:layers"]["layers"]))
@@ -146,7 +146,7 @@ def test_every_package_has_a_layer() -> None:
     assert layers == packages | {"flowyarn.errors"}
 
 
-def test_tests_named_in_architecture_exist() -> None:
+def test_tests_mentioned_in_the_architecture_document_exist() -> None:
     names = set(re.findall(r"`(test_\w+)`", (HOME / "ARCHITECTURE.md").read_text()))
     assert names
     assert names <= globals().keys()
@@ -194,7 +194,7 @@ def test_scripts_start_with_description_comment() -> None:
 
 
 @pytest.mark.parametrize("name", ["start-cluster", "stop-cluster", "jobmanager", "taskmanager"])
-def test_cluster_scripts_only_print_usage_for_help(name: str) -> None:
+def test_cluster_scripts_print_their_usage_when_given_the_help_option(name: str) -> None:
     command = [HOME / "scripts" / f"{name}.sh", "--help"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=True)
     assert name.split("-")[0] in done.stdout.lower().replace("stops", "stop")

@@ -88,7 +88,9 @@ def test_sql_types_round_trip(server: Server, tables: TableEnvironment) -> None:
     assert (row[3].replace(tzinfo=None), row[4], row[5]) == (moment, ["x", "y"], uuid)
 
 
-def test_sql_aggregate_upserts_by_primary_key(server: Server, tables: TableEnvironment) -> None:
+def test_sql_group_by_results_are_upserted_by_primary_key(
+    server: Server, tables: TableEnvironment
+) -> None:
     table = server.new_table("name String, n Int64", "ReplacingMergeTree ORDER BY name")
     key = "name STRING, n BIGINT, PRIMARY KEY (name) NOT ENFORCED"
     tables.execute_sql(declared(server, table, key))

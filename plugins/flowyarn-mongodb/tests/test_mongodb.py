@@ -48,7 +48,7 @@ def test_source_reads_each_document_exactly_once_despite_failures(
     check_source(source, [Row(id=one["id"], name=one["name"]) for one in documents], seed)
 
 
-def test_source_reads_ranges_in_parallel(server: Server) -> None:
+def test_source_splits_collection_into_ranges_and_reads_all_documents(server: Server) -> None:
     collection = server.filled([{"_id": number, "id": number} for number in range(500)])
     source = MongoSource(collection, PAIR, range_documents=50, fetch_documents=20)
     assert len(source._splits()) == 10
@@ -106,7 +106,9 @@ def test_sql_types_round_trip(server: Server, tables: TableEnvironment) -> None:
     assert row[4:] == [["x", "y"], Row(0.5, True), {"k": 7}, moment.date(), b"\x00\xff"]
 
 
-def test_sql_aggregate_upserts_by_primary_key(server: Server, tables: TableEnvironment) -> None:
+def test_sql_group_by_results_are_upserted_by_primary_key(
+    server: Server, tables: TableEnvironment
+) -> None:
     collection = server.filled([{"_id": "a", "name": "a", "seen": "by another"}])
     key = "name STRING, n BIGINT, PRIMARY KEY (name) NOT ENFORCED"
     tables.execute_sql(declared(collection, key))
@@ -129,7 +131,9 @@ def test_sql_updates_document_by_object_id(server: Server, tables: TableEnvironm
     assert [one["n"] for one in server.documents(collection)] == [2]
 
 
-def test_type_and_uri_errors_are_reported(server: Server, tables: TableEnvironment) -> None:
+def test_mismatched_field_type_unsupported_type_and_invalid_uri_are_reported(
+    server: Server, tables: TableEnvironment
+) -> None:
     collection = server.filled([{"_id": 1, "id": "seven"}])
     with pytest.raises(InputError, match="the field 'id' of a document from str"):
         check_source(MongoSource(collection, PAIR), [])

@@ -228,7 +228,7 @@ def test_parallelism_exceeding_slots_is_reported(cluster: Commands) -> None:
 # ------------------------------------------------------------------------------ the program
 
 
-def test_programs_that_exit_without_job_are_reported(run: Commands) -> None:
+def test_flow_run_reports_why_a_program_exited_without_submitting_a_job(run: Commands) -> None:
     run.write("nothing.py", "x = 1\n")
     run.flow("run", "nothing.py").assert_error("never called execute()", "Hint: ")
     run.write("exits.py", "import sys\nsys.exit(3)\n")
@@ -410,19 +410,25 @@ def check_raised(run: Commands, place: str, *options: str) -> None:
 
 
 @pytest.mark.parametrize("place", PLACES)
-def test_user_function_error_is_reported_in_process(run: Commands, place: str) -> None:
+def test_user_function_error_is_reported_when_job_runs_in_the_client_process(
+    run: Commands, place: str
+) -> None:
     check_raised(run, place, "-t", "local")
 
 
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.slow
-def test_user_function_error_is_reported_from_cluster(cluster: Commands, place: str) -> None:
+def test_user_function_error_is_reported_when_job_runs_on_a_cluster(
+    cluster: Commands, place: str
+) -> None:
     check_raised(cluster, place, "-p", "2")
 
 
 @pytest.mark.parametrize("place", ["map", "key", "source", "sink"])
 @pytest.mark.slow
-def test_user_function_error_is_reported_from_local_slots(run: Commands, place: str) -> None:
+def test_user_function_error_is_reported_when_job_runs_locally_in_parallel(
+    run: Commands, place: str
+) -> None:
     check_raised(run, place, "-t", "local", "-p", "2")
 
 
@@ -432,13 +438,13 @@ def test_stop_iteration_in_user_function_fails_job(run: Commands) -> None:
     assert primary.endswith("StopIteration")
 
 
-def test_program_run_directly_with_python_reports_same_error(run: Commands) -> None:
+def test_user_function_error_is_reported_when_program_is_started_with_python(run: Commands) -> None:
     run.write("job.py", BEGIN + RAISING)
     done = run(sys.executable, "job.py", "map")
     assert done.assert_error(f'job.py", line {LINE}, in boom').endswith("ValueError: boom in map")
 
 
-def test_verbose_includes_internal_frames(run: Commands) -> None:
+def test_verbose_flag_includes_internal_frames_in_traceback(run: Commands) -> None:
     run.write("job.py", BEGIN + RAISING)
     done = run.flow("run", "-v", "-t", "local", "job.py", "map")
     assert done.code == 1

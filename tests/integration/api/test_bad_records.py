@@ -116,7 +116,7 @@ def test_lists_and_none_can_be_keys(parallelism: int, make: Callable[[Any], Any]
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_key_selector_error_names_record(parallelism: int) -> None:
+def test_key_selector_error_message_includes_the_failing_record(parallelism: int) -> None:
     parts = ("ZeroDivisionError", "in operator ", "called with record=('b', 2)")
     assert_job_fails_with(keyed(lambda record: 1 / (record[1] - 2), parallelism), *parts)
 
@@ -182,7 +182,7 @@ OTHERS = {
 }
 
 
-def test_state_and_timers_without_key_are_rejected() -> None:
+def test_using_keyed_state_or_timers_without_a_current_key_fails_the_job() -> None:
     for in_open, what in ((True, "cannot access keyed state"), (False, "cannot use timers")):
         told = (what, "operator 'Nobody'", "whose input is not keyed", "Hint: ")
         assert_job_fails_with(records().process(WithoutKey(in_open)).name("Nobody"), *told)

@@ -104,7 +104,9 @@ class Apply(BroadcastProcessFunction):
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_broadcast_rules_arrive_while_event_input_blocks(parallelism: int, tmp_path: Path) -> None:
+def test_broadcast_input_is_processed_while_the_other_input_is_blocked(
+    parallelism: int, tmp_path: Path
+) -> None:
     env = environment(parallelism)
     rule_type = Types.TUPLE([Types.STRING(), Types.INT()])
     rules = env.from_collection([("limit", 10)], type_info=rule_type)
@@ -131,7 +133,7 @@ class FromDatabase(MapFunction):
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_thread_bound_resource_can_be_created_in_open(parallelism: int) -> None:
+def test_open_method_runs_on_the_same_thread_as_record_processing(parallelism: int) -> None:
     env = environment(parallelism)
     streams = [
         env.from_collection([n], type_info=Types.INT()).rebalance().map(FromDatabase(), Types.INT())
@@ -142,7 +144,7 @@ def test_thread_bound_resource_can_be_created_in_open(parallelism: int) -> None:
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_program_decimal_context_applies_to_all_threads(parallelism: int) -> None:
+def test_decimal_context_of_main_program_applies_to_all_task_threads(parallelism: int) -> None:
     env = environment(parallelism)
     with localcontext(prec=3):
         streams = [

@@ -64,12 +64,12 @@ def covers(name: str):
 
 
 @covers("word_count.py")
-def test_word_count_prints_final_counts() -> None:
+def test_word_count_example_prints_final_counts() -> None:
     counts = collections.Counter(HELLO.lower().split())
     assert sorted(example("word_count.py")) == sorted(f"({w},{n})" for w, n in counts.items())
 
 
-def test_word_count_writes_a_file(tmp_path: Path) -> None:
+def test_word_count_example_writes_counts_to_a_file(tmp_path: Path) -> None:
     target = tmp_path / "counts.csv"
     assert example("word_count.py", "--output", str(target)) == []
     counts = collections.Counter(HELLO.lower().split())
@@ -77,7 +77,7 @@ def test_word_count_writes_a_file(tmp_path: Path) -> None:
 
 
 @covers("batch_word_count.py")
-def test_batch_word_count(tmp_path: Path) -> None:
+def test_batch_word_count_example_writes_counts_to_a_file(tmp_path: Path) -> None:
     target = tmp_path / "counts.txt"
     example("batch_word_count.py", "--output", str(target))
     counts = collections.Counter(HELLO.split())
@@ -85,7 +85,7 @@ def test_batch_word_count(tmp_path: Path) -> None:
 
 
 @covers("stream_word_count.py")
-def test_stream_word_count_reads_a_socket() -> None:
+def test_stream_word_count_example_counts_words_from_a_socket() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         server.settimeout(DEADLINE_S)
 
@@ -115,7 +115,9 @@ def test_stream_word_count_reads_a_socket() -> None:
 
 @covers("environments.py")
 @pytest.mark.parametrize(("arguments", "parallelism"), [((), 1), (("--mode", "local"), 2)])
-def test_environments(arguments: tuple[str, ...], parallelism: int) -> None:
+def test_execution_environments_example_uses_the_parallelism_of_the_chosen_mode(
+    arguments: tuple[str, ...], parallelism: int
+) -> None:
     lines = example("environments.py", *arguments)
     assert lines[0] == f"parallelism of the environment: {parallelism}"
     assert re.fullmatch(r"took \d+ ms", lines[-1])
@@ -124,7 +126,7 @@ def test_environments(arguments: tuple[str, ...], parallelism: int) -> None:
 
 
 @covers("sources/collection_source.py")
-def test_collection_source() -> None:
+def test_collection_source_example_prints_its_tuples_and_rows() -> None:
     assert sorted(example("sources/collection_source.py")) == sorted(
         [
             "('sensor_1', 35.8)",
@@ -136,7 +138,7 @@ def test_collection_source() -> None:
 
 
 @covers("connectors/kafka_source.py")
-def test_kafka_source(kafka: KafkaServer) -> None:
+def test_kafka_source_example_prints_highest_temperature_per_window(kafka: KafkaServer) -> None:
     hottest: dict[tuple[str, int], float] = {}
     for sensor, at, temperature in SENSORS:
         window = sensor, at // 5000
@@ -146,7 +148,9 @@ def test_kafka_source(kafka: KafkaServer) -> None:
 
 
 @covers("connectors/redis_sink.py")
-def test_redis_sink(redis: Service, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_redis_sink_example_stores_latest_temperature_per_sensor(
+    redis: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
     from redis import Redis
 
     monkeypatch.setenv("REDIS_PASSWORD", redis.password)
@@ -157,7 +161,7 @@ def test_redis_sink(redis: Service, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @covers("connectors/elasticsearch_sink.py")
-def test_elasticsearch_sink(elasticsearch: SearchServer) -> None:
+def test_elasticsearch_sink_example_indexes_each_reading_once(elasticsearch: SearchServer) -> None:
     for _ in range(2):  # document IDs make the second run idempotent
         assert example("connectors/elasticsearch_sink.py", "--host", elasticsearch.address) == []
     documents = elasticsearch.documents("sensor")
@@ -167,7 +171,7 @@ def test_elasticsearch_sink(elasticsearch: SearchServer) -> None:
 
 
 @covers("connectors/kafka_sink.py")
-def test_kafka_sink(kafka: KafkaServer) -> None:
+def test_kafka_sink_example_writes_readings_above_the_threshold(kafka: KafkaServer) -> None:
     example("connectors/kafka_sink.py", "--servers", kafka.address, "--above", "30")
     hot: dict[str, list[int]] = {}
     for sensor, at, temperature in SENSORS:
@@ -183,7 +187,7 @@ def test_kafka_sink(kafka: KafkaServer) -> None:
 
 @covers("connectors/jdbc_sink.py")
 @covers("connectors/mysql_by_hand.py")
-def test_jdbc_sink_and_custom_mysql_sink_write_latest_readings(
+def test_jdbc_and_custom_mysql_sink_examples_write_latest_reading_per_sensor(
     mariadb: DatabaseServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("MARIADB_PASSWORD", mariadb.password)
@@ -197,7 +201,7 @@ def test_jdbc_sink_and_custom_mysql_sink_write_latest_readings(
 
 
 @covers("connectors/database_changes.py")
-def test_database_changes_example_prints_totals(
+def test_postgres_cdc_example_prints_totals_per_customer(
     postgresql: DatabaseServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("POSTGRESQL_PASSWORD", postgresql.password)
@@ -208,13 +212,13 @@ def test_database_changes_example_prints_totals(
 
 
 @covers("connectors/kafka_avro.py")
-def test_kafka_avro(kafka: KafkaServer, registry: str) -> None:
+def test_kafka_avro_example_prints_the_decoded_readings(kafka: KafkaServer, registry: str) -> None:
     lines = example("connectors/kafka_avro.py", "--servers", kafka.address, "--registry", registry)
     assert lines == [f"{sensor}: {temperature:.1f} C" for sensor, _, temperature in SENSORS]
 
 
 @covers("connectors/kafka_to_iceberg.py")
-def test_kafka_to_iceberg(kafka: KafkaServer) -> None:
+def test_kafka_to_iceberg_example_prints_count_and_maximum_per_sensor(kafka: KafkaServer) -> None:
     lines = example("connectors/kafka_to_iceberg.py", "--servers", kafka.address)
     of_sensors = collections.defaultdict(list)
     for sensor, _, temperature in SENSORS:
@@ -226,7 +230,7 @@ def test_kafka_to_iceberg(kafka: KafkaServer) -> None:
 
 
 @covers("connectors/hybrid_source.py")
-def test_hybrid_source(kafka: KafkaServer) -> None:
+def test_hybrid_source_example_counts_readings_from_both_sources(kafka: KafkaServer) -> None:
     lines = example("connectors/hybrid_source.py", "--servers", kafka.address, "--fill")
     days: collections.Counter[tuple[str, int]] = collections.Counter()
     for sensor, at, _ in SENSORS:
@@ -236,7 +240,7 @@ def test_hybrid_source(kafka: KafkaServer) -> None:
 
 
 @covers("connectors/file_sink.py")
-def test_file_sink(tmp_path: Path) -> None:
+def test_file_sink_example_writes_one_parquet_file_per_sensor(tmp_path: Path) -> None:
     example("connectors/file_sink.py", "--output", str(tmp_path))
     for sensor in {sensor for sensor, _, _ in SENSORS}:
         [file] = (tmp_path / sensor).iterdir()
@@ -245,19 +249,19 @@ def test_file_sink(tmp_path: Path) -> None:
 
 
 @covers("sources/sequence_source.py")
-def test_sequence_source() -> None:
+def test_sequence_source_example_prints_square_numbers() -> None:
     assert sorted(map(int, example("sources/sequence_source.py"))) == [n * n for n in range(1, 11)]
 
 
 @covers("sources/text_source.py")
-def test_text_source() -> None:
+def test_text_source_example_prints_the_lines_of_its_input_file() -> None:
     text = (EXAMPLES / "data" / "sensor.txt").read_text().splitlines()
     expected = text + [line for line in text if line.startswith("sensor_1,")]
     assert sorted(example("sources/text_source.py")) == sorted(expected)
 
 
 @covers("sources/csv_source.py")
-def test_csv_source_keeps_running_maxima() -> None:
+def test_csv_source_example_prints_running_maximum_per_sensor() -> None:
     lines = example("sources/csv_source.py")
     assert len(lines) == len(SENSORS)
     highest: dict[str, float] = {}
@@ -269,7 +273,7 @@ def test_csv_source_keeps_running_maxima() -> None:
 
 
 @covers("sources/custom_source.py")
-def test_custom_sources() -> None:
+def test_custom_source_example_prints_the_records_of_each_source() -> None:
     lines = [line.split("> ")[-1] for line in example("sources/custom_source.py")]
     assert sum(line.startswith("('sensor_") for line in lines) == 20
     assert sorted(line for line in lines if line.isdigit()) == ["1", "1", "2", "2", "3", "3"]
@@ -280,7 +284,7 @@ def test_custom_sources() -> None:
 
 
 @covers("sources/split_source.py")
-def test_split_source() -> None:
+def test_split_based_source_example_prints_the_records_of_all_splits() -> None:
     assert sorted(line.split("> ")[-1] for line in example("sources/split_source.py")) == [
         *("2024-09-13", "2024-12-13", "2025-06-13"),
         *("2026-02-13", "2026-03-13", "2026-11-13", "2027-08-13"),
@@ -288,7 +292,7 @@ def test_split_source() -> None:
 
 
 @covers("transforms/basic.py")
-def test_basic_transforms() -> None:
+def test_basic_transforms_example_prints_mapped_filtered_and_projected_records() -> None:
     lines = example("transforms/basic.py")
     assert len(tagged(lines, "length")) == len(SENSORS)
     assert len(tagged(lines, "field")) == 3 * len(SENSORS)
@@ -297,7 +301,7 @@ def test_basic_transforms() -> None:
 
 
 @covers("transforms/rolling_aggregation.py")
-def test_rolling_aggregation() -> None:
+def test_rolling_aggregation_example_prints_running_maximum_per_sensor() -> None:
     lines = example("transforms/rolling_aggregation.py")
     ones = [(t, c) for s, t, c in SENSORS if s == "sensor_1"]
     highest = [max(c for _, c in ones[: n + 1]) for n in range(len(ones))]
@@ -319,7 +323,7 @@ def test_rolling_aggregation() -> None:
 
 
 @covers("transforms/multiple_streams.py")
-def test_multiple_streams() -> None:
+def test_multiple_streams_example_splits_connects_and_unions_streams() -> None:
     lines = example("transforms/multiple_streams.py")
     high = [r for r in SENSORS if r[2] > 30]
     assert tagged(lines, "high") == [str(r) for r in high]
@@ -333,7 +337,7 @@ def test_multiple_streams() -> None:
 
 
 @covers("transforms/partitioning.py")
-def test_partitioning() -> None:
+def test_partitioning_example_sends_records_to_the_expected_subtasks() -> None:
     by_subtask: dict[str, dict[str, list[int]]] = {}
     for line in example("transforms/partitioning.py"):
         tag, subtask, value = re.fullmatch(r"(\w+):(\d)> (\d)", line).groups()  # type: ignore[union-attr]
@@ -349,19 +353,19 @@ def test_partitioning() -> None:
 
 
 @covers("transforms/chaining.py")
-def test_chaining() -> None:
+def test_operator_chaining_example_prints_the_expected_numbers() -> None:
     assert sorted(example("transforms/chaining.py")) == ["6", "8"]
 
 
 @covers("transforms/batches.py")
-def test_batches() -> None:
+def test_map_batches_example_converts_temperatures_to_fahrenheit() -> None:
     lines = example("transforms/batches.py")
     assert lines[0] == f"+I[sensor_1, {35.8 * 1.8 + 32.0}]"
     assert len(lines) == len(SENSORS)
 
 
 @covers("functions.py")
-def test_functions() -> None:
+def test_functions_example_prints_results_of_plain_and_rich_functions() -> None:
     lines = example("functions.py")
     assert "lambda> SENSOR_1,1547718199000,35.8" in lines
     assert tagged(lines, "function") == [s for s, _, _ in SENSORS]
@@ -381,7 +385,7 @@ def test_functions() -> None:
 
 
 @covers("state/temperature_alerts.py")
-def test_temperature_alerts() -> None:
+def test_timer_example_emits_alerts_for_sensors_with_rising_temperature() -> None:
     # These two sensors are still rising at the end of the file. The others fall within ten seconds.
     assert tagged(example("state/temperature_alerts.py"), "rising") == [
         str(("sensor_6", 1547718230000 + 10_000)),
@@ -390,7 +394,7 @@ def test_temperature_alerts() -> None:
 
 
 @covers("state/broadcast_rules.py")
-def test_broadcast_rules() -> None:
+def test_broadcast_state_example_prints_readings_above_the_broadcast_limits() -> None:
     def limit(sensor: str, timestamp: int) -> float:
         later = sensor == "sensor_1" and timestamp >= 1547718215000
         limits = {"sensor_1": 36.0, "sensor_10": 38.0, "sensor_7": 7.0}
@@ -403,7 +407,7 @@ def test_broadcast_rules() -> None:
 
 @covers("state/survivor.py")
 @pytest.mark.slow
-def test_counts_survive_a_killed_process() -> None:
+def test_recovery_example_keeps_correct_counts_after_a_process_is_killed() -> None:
     command = [sys.executable, "-m", "flowyarn.cli.main", "run", "-t", "local", "-p", "2"]
     command += [str(EXAMPLES / "state" / "survivor.py"), "--last", "80"]
     lines = []
@@ -424,7 +428,7 @@ def test_counts_survive_a_killed_process() -> None:
 
 
 @covers("state/state_as_tables.py")
-def test_state_as_tables() -> None:
+def test_state_example_bootstraps_a_savepoint_and_reads_state_back_as_a_table() -> None:
     assert example("state/state_as_tables.py") == [
         *("ann has 105 points", "eve has 20 points", "ann has 115 points"),
         *("in the savepoint: ann 115", "in the savepoint: bob 50", "in the savepoint: eve 20"),
@@ -432,7 +436,7 @@ def test_state_as_tables() -> None:
 
 
 @covers("windows/time_windows.py")
-def test_time_windows() -> None:
+def test_time_windows_example_prints_maximum_per_tumbling_and_sliding_window() -> None:
     lines = example("windows/time_windows.py")
 
     def windows(slide: int) -> dict[tuple[str, int], tuple[str, int, float]]:
@@ -455,7 +459,7 @@ def test_time_windows() -> None:
 
 
 @covers("windows/count_windows.py")
-def test_count_windows() -> None:
+def test_count_windows_example_prints_mean_per_tumbling_and_sliding_window() -> None:
     lines = example("windows/count_windows.py")
 
     def mean(sensor: str, count: int) -> str:
@@ -469,7 +473,7 @@ def test_count_windows() -> None:
 
 
 @covers("windows/late_data.py")
-def test_late_data() -> None:
+def test_late_data_example_prints_too_late_records_separately_from_window_results() -> None:
     lines = example("windows/late_data.py")
     assert tagged(lines, "highest") == [
         "(sensor_1,7,21.0)",
@@ -480,7 +484,7 @@ def test_late_data() -> None:
 
 
 @covers("windows/sessions.py")
-def test_sessions() -> None:
+def test_session_windows_example_groups_page_visits_by_user_session() -> None:
     assert sorted(example("windows/sessions.py")) == [
         "ann: /home /hats (5 s)",
         "ann: /home /shoes /cart (8 s)",
@@ -491,7 +495,7 @@ def test_sessions() -> None:
 
 
 @covers("joins/interval_join.py")
-def test_interval_join() -> None:
+def test_interval_join_example_matches_orders_with_payments() -> None:
     assert sorted(example("joins/interval_join.py")) == [
         "('order_1', 30.0, 'transfer', 'after 8 s')",
         "('order_2', 12.5, 'card', 'after 1.5 s')",
@@ -519,7 +523,7 @@ def test_sql_file_example_prints_paid_orders() -> None:
 
 
 @covers("sql/table_api.py")
-def test_table_api() -> None:
+def test_table_api_example_prints_highest_temperature_per_window() -> None:
     hottest: dict[tuple[str, int], list[float]] = {}
     for sensor, timestamp, celsius in SENSORS:
         if celsius > 10:
@@ -531,14 +535,14 @@ def test_table_api() -> None:
 
 
 @covers("async_lookups.py")
-def test_async_lookups() -> None:
+def test_async_io_example_enriches_readings_with_sensor_locations() -> None:
     places = {"sensor_1": "roof", "sensor_6": "cellar", "sensor_10": "kitchen"}
     expected = [f"{t} in the {places[s]}" for s, _, t in SENSORS if s in places]
     assert example("async_lookups.py") == expected
 
 
 @covers("cep/rising_temperatures.py")
-def test_rising_temperatures() -> None:
+def test_cep_example_detects_three_rising_temperatures() -> None:
     assert example("cep/rising_temperatures.py") == ["sensor_1: 35.8 < 36.3 < 37.1 in 13 s"]
 
 

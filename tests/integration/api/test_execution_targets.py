@@ -500,7 +500,7 @@ PROGRAMS = [
 ]
 
 
-def test_program_decimal_context_applies_on_all_targets(everywhere: Any) -> None:
+def test_decimal_context_of_main_program_applies_locally_and_on_a_cluster(everywhere: Any) -> None:
     with decimal.localcontext(prec=5):
         sevenths = everywhere.check(
             lambda env: env.from_collection([1, 2, 3]).map(lambda n: str(decimal.Decimal(n) / 7))
@@ -509,14 +509,14 @@ def test_program_decimal_context_applies_on_all_targets(everywhere: Any) -> None
 
 
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda program: program.__name__)
-def test_records_match_on_all_targets(
+def test_job_emits_the_same_records_locally_and_on_a_cluster(
     program: Callable[[Env], DataStream], everywhere: Any
 ) -> None:
     everywhere.check(program)
 
 
 @pytest.mark.parametrize("program", IN_ORDER, ids=lambda program: program.__name__)
-def test_per_key_order_matches_on_all_targets(
+def test_record_order_per_key_is_the_same_locally_and_on_a_cluster(
     program: Callable[[Env], DataStream], everywhere: Any
 ) -> None:
     everywhere.check(program, key=first)

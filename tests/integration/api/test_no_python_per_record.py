@@ -152,7 +152,7 @@ def check(make: Callable[[int], DataStream]) -> None:
     ("kind", "field"),
     [("sum", "amount"), ("sum", "temperature"), ("min", "amount"), ("max", "temperature")],
 )
-def test_columnar_aggregates_make_no_per_record_calls(
+def test_aggregating_columnar_data_needs_no_python_call_per_record(
     tmp_path: Path, make_source, kind, field
 ) -> None:
     def make(rows: int) -> DataStream:
@@ -168,7 +168,7 @@ def test_columnar_aggregates_make_no_per_record_calls(
     check(make)
 
 
-def test_group_by_makes_no_per_record_calls(tmp_path: Path) -> None:
+def test_sql_group_by_needs_no_python_call_per_record(tmp_path: Path) -> None:
     """Nearly every record has a distinct key, so pre-aggregation can combine very few of them."""
 
     def make(rows: int) -> DataStream:
@@ -222,7 +222,7 @@ ROWS: dict[str, Callable[[str, int, float], Any]] = {
 
 @pytest.mark.parametrize("kind", ["sum", "max", "min_by"])
 @pytest.mark.parametrize("record", ROWS)
-def test_row_aggregates_make_no_per_record_calls(record, kind) -> None:
+def test_aggregating_rows_needs_no_python_call_per_record(record, kind) -> None:
     fields = ("f0", "f1") if record == "tuple" else ("id", "amount")
 
     def make(rows: int) -> DataStream:
@@ -233,7 +233,7 @@ def test_row_aggregates_make_no_per_record_calls(record, kind) -> None:
 
 
 @pytest.mark.parametrize("record", ["Row", "namedtuple"])
-def test_multiple_aggregates_and_key_fields_make_no_per_record_calls(record) -> None:
+def test_multiple_aggregates_on_a_composite_key_need_no_python_call_per_record(record) -> None:
     def make(rows: int) -> DataStream:
         keyed = records(rows, ROWS[record]).key_by("id", "temperature")
         return keyed.aggregate([("sum", "amount"), ("avg", "temperature"), ("count", None)])
@@ -259,7 +259,9 @@ class Keyed(MapFunction, FilterFunction, FlatMapFunction):
 
 @pytest.mark.parametrize("step", ["map", "filter", "flat_map"])
 @pytest.mark.parametrize("function", [Keyed(), None])
-def test_functions_on_keyed_streams_make_no_per_record_calls(step, function) -> None:
+def test_user_functions_on_keyed_streams_need_no_framework_python_call_per_record(
+    step, function
+) -> None:
     called = getattr(Keyed(), step) if function is None else function
 
     def make(rows: int) -> DataStream:
@@ -269,7 +271,7 @@ def test_functions_on_keyed_streams_make_no_per_record_calls(step, function) -> 
     check(make)
 
 
-def test_plain_functions_make_no_per_record_calls() -> None:
+def test_lambda_user_functions_need_no_framework_python_call_per_record() -> None:
     def make(rows: int) -> DataStream:
         stream = records(rows, ROWS["tuple"])
         many = stream.map(lambda one: one).filter(bool).flat_map(lambda one: (one,))

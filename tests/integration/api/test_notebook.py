@@ -64,7 +64,7 @@ def kernel() -> Path:
     return python
 
 
-def test_notebook_renders_tables_interrupted_query_and_error() -> None:
+def test_notebook_displays_results_of_finished_interrupted_and_invalid_queries() -> None:
     path = os.pathsep.join(map(str, (HOME, HOME / "engine", sysconfig.get_path("purelib"))))
     ran = subprocess.run(
         [str(kernel()), "-c", RUN],

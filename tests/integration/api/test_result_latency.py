@@ -98,7 +98,7 @@ GIVING = [mapped, flat_mapped, processed, processed_by_key, behind_many]
         *[pytest.param(give, 2, id=f"{give.__name__}-2-slots") for give in GIVING[::3]],
     ],
 )
-def test_results_are_delivered_while_next_call_blocks(
+def test_earlier_results_reach_the_sink_while_user_function_blocks_on_a_later_record(
     give: Callable[[DataStream, Results], DataStream], parallelism: int, tmp_path: Path
 ) -> None:
     """`parallelism` applies downstream of an exchange. With 0, all operators are chained."""

@@ -249,18 +249,20 @@ KEY_TYPES = [
     ],
     ids=lambda program: program.__name__,
 )
-def test_objects_are_equivalent_across_environments(
+def test_jobs_on_python_objects_give_the_same_results_locally_and_on_a_cluster(
     program: Callable[[Env], DataStream], everywhere: Any
 ) -> None:
     everywhere.check(program)
 
 
-def test_values_round_trip_unchanged(everywhere: Any) -> None:
+def test_values_of_all_types_pass_through_a_job_unchanged(everywhere: Any) -> None:
     assert everywhere.check(values_there_and_back) == sorted(map(repr, VALUES))
 
 
 @pytest.mark.parametrize("keys", [FLOATS, STRINGS, INTS, TIMES[:2]], ids=lambda keys: repr(keys[1]))
-def test_keys_are_equivalent_across_environments(keys: list[Any], everywhere: Any) -> None:
+def test_keys_of_each_type_give_the_same_results_locally_and_on_a_cluster(
+    keys: list[Any], everywhere: Any
+) -> None:
     everywhere.check(keys_of_one_type(keys))
 
 
@@ -284,14 +286,14 @@ def in_sevens(names: Iterable[str]) -> list[list[str]]:
 
 
 @pytest.mark.parametrize("names", in_sevens(DECLARED), ids="-".join)
-def test_declared_types_are_equivalent_across_environments(
+def test_records_with_declared_types_are_the_same_locally_and_on_a_cluster(
     names: list[str], everywhere: Any
 ) -> None:
     everywhere.check(together(of_declared, names))
 
 
 @pytest.mark.parametrize("names", in_sevens(KEY_TYPES), ids="-".join)
-def test_columnar_keys_are_equivalent_across_environments(
+def test_keying_columnar_data_gives_the_same_results_locally_and_on_a_cluster(
     names: list[str], everywhere: Any
 ) -> None:
     everywhere.check(together(keyed_columns, names))

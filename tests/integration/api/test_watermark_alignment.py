@@ -93,7 +93,9 @@ class Greatest(KeyedProcessFunction):
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_fast_source_waits_for_steady_source(tmp_path: Path, parallelism: int) -> None:
+def test_fast_source_is_paused_when_it_exceeds_the_maximum_watermark_drift(
+    tmp_path: Path, parallelism: int
+) -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(parallelism)
     strategy = (

@@ -194,7 +194,7 @@ def test_task_manager_reregisters_with_restarted_job_manager(cluster: Cluster) -
     await_condition(lambda: cluster.get("/overview")["slots-available"] == 2)
 
 
-def test_job_manager_uses_little_memory_and_shuts_down_cleanly(cluster: Cluster) -> None:
+def test_sigterm_to_job_manager_shuts_down_the_whole_cluster_cleanly(cluster: Cluster) -> None:
     job_manager = cluster.processes[0]
     manager = cluster.start_task_manager()
     cluster.run()

@@ -252,7 +252,7 @@ def repeat_rows(count: int, size: int = 1000) -> Iterator[Any]:
 
 @pytest.mark.parametrize("credit", ["64 kb", "1 mb"])
 @pytest.mark.slow
-def test_elements_arrive_in_order_and_complete(planes: Planes, credit: str) -> None:
+def test_all_stream_elements_arrive_in_order_on_each_channel(planes: Planes, credit: str) -> None:
     configuration = {"network.channel.credit": credit}
     producers = [
         planes.fork(
@@ -271,7 +271,9 @@ def test_elements_arrive_in_order_and_complete(planes: Planes, credit: str) -> N
     assert reader.gate.bytes_in > 1_000_000  # type: ignore[attr-defined]
 
 
-def test_slots_exchange_by_key_in_both_directions(planes: Planes) -> None:
+def test_key_partitioned_records_are_exchanged_over_local_and_remote_channels(
+    planes: Planes,
+) -> None:
     """Two slots use a mix of local and remote channels."""
 
     def key(row: tuple[str, int]) -> str:
@@ -466,7 +468,7 @@ def test_peer_from_another_job_is_rejected(planes: Planes) -> None:
         Reader(gate(other, ("a", 0, address))).next()
 
 
-def test_version_mismatch_is_rejected_and_names_versions(
+def test_peer_with_different_version_is_rejected_with_an_error_showing_the_versions(
     planes: Planes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     address, _ = planes.fork("p", lambda plane: emit_all(plane, repeat_rows(1)))
@@ -541,7 +543,9 @@ def wait_for(look: Callable[[], Any]) -> Any:
     return look()
 
 
-def test_close_releases_everything(planes: Planes, tmp_path: Path) -> None:
+def test_closing_the_data_plane_releases_its_file_descriptors_and_threads(
+    planes: Planes, tmp_path: Path
+) -> None:
     def produce(plane: DataPlane) -> None:
         emit_all(plane, repeat_rows(1000))
 
@@ -559,7 +563,7 @@ def test_close_releases_everything(planes: Planes, tmp_path: Path) -> None:
     assert len(list(tmp_path.glob("data-*.sock"))) <= 1  # the producer's socket
 
 
-def test_closing_gate_unblocks_producer(planes: Planes) -> None:
+def test_closing_an_input_gate_unblocks_the_producer(planes: Planes) -> None:
     def produce(plane: DataPlane) -> None:
         emit_all(plane, repeat_rows(500), attempt="a")
         emit_all(plane, repeat_rows(1), attempt="b")
@@ -588,7 +592,9 @@ def test_long_work_directory_paths_are_supported(planes: Planes, tmp_path: Path)
 @pytest.mark.parametrize(
     "where", [{"bind_host": "192.0.2.1"}, {"work_dir": "/nonexistent"}], ids=["host", "directory"]
 )
-def test_slot_reports_failure_to_listen(tmp_path: Path, where: dict[str, str]) -> None:
+def test_slot_raises_an_error_when_it_cannot_open_its_listening_socket(
+    tmp_path: Path, where: dict[str, str]
+) -> None:
     files = len(os.listdir("/proc/self/fd"))
     with pytest.raises(ClusterError, match="slot c cannot listen"):
         DataPlane(start_slot("c", tmp_path, **where), print)

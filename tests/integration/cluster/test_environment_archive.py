@@ -81,7 +81,7 @@ def run(container: Path, code: str, **variables: str) -> Any:
     return json.loads(done.stdout.splitlines()[-1])
 
 
-def test_environment_is_relocatable_and_self_contained(container: Path) -> None:
+def test_unpacked_python_environment_depends_only_on_the_libc_of_the_host(container: Path) -> None:
     seen = run(container, LOOK)
     assert seen["executable"] == f"{container}/env/bin/python"
     assert seen["prefix"] == f"{container}/env"

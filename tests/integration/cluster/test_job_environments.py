@@ -92,7 +92,7 @@ def found(ended: tuple[int, str, str]) -> str:
     return line.removeprefix("found ")
 
 
-def test_conflicting_requirements_run_side_by_side(flow: Flow) -> None:
+def test_concurrent_jobs_can_use_different_versions_of_the_same_package(flow: Flow) -> None:
     jobs = []
     for version in ("1.0", "2.0"):
         packages = flow.directory / f"packages-{version}"
@@ -125,7 +125,7 @@ def test_imported_modules_are_shipped_from_any_location(flow: Flow) -> None:
     assert found(flow.run(body, imports=imports)) == "('b:1', 'late', True)"
 
 
-def test_archive_can_provide_interpreter(flow: Flow) -> None:
+def test_job_can_use_python_interpreter_from_a_shipped_archive(flow: Flow) -> None:
     made = flow.directory / "made"
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", made], check=True)
     (site,) = made.glob("lib/python3*/site-packages")
@@ -153,14 +153,14 @@ def test_zip_archives_are_unpacked_and_corrupt_ones_rejected(flow: Flow) -> None
 
 @pytest.mark.skipif(not Path("/usr/bin/python3.11").exists(), reason="needs /usr/bin/python3.11")
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="needs Python 3.11 in .venv")
-def test_job_runs_on_node_interpreter_without_packages(flow: Flow) -> None:
+def test_job_runs_on_system_python_that_has_no_packages_installed(flow: Flow) -> None:
     body = "import numpy; return sys.executable, sys.version_info[:2]"
     assert found(flow.run(body, "-pyexec", "/usr/bin/python3.11")) == str(
         ("/usr/bin/python3.11", (3, 11))
     )
 
 
-def test_job_environment_is_removed_after_job(flow: Flow) -> None:
+def test_unpacked_archives_are_removed_after_the_job_ends(flow: Flow) -> None:
     with zipfile.ZipFile(flow.directory / "a.zip", "w") as archive:
         archive.writestr("words.txt", "words")
     body = "return os.path.realpath('data')"

@@ -109,7 +109,7 @@ def test_word_count_is_the_same_at_any_parallelism(capsys: pytest.CaptureFixture
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_function_logs_reach_program_log_handlers(
+def test_log_messages_of_user_functions_reach_handlers_of_the_main_program(
     parallelism: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     def note(number: int) -> int:
@@ -179,7 +179,7 @@ def test_function_output_reaches_stdout_and_stderr(
     assert captured.err.count("err") == 20
 
 
-def test_collect_returns_records_to_program() -> None:
+def test_execute_and_collect_returns_records_to_the_main_program() -> None:
     env = environment(2)
     stream = env.from_collection(list(range(1000))).map(lambda n: n * n)
     with stream.execute_and_collect("squares") as squares:
@@ -316,7 +316,7 @@ def test_job_client_works_after_job_finishes() -> None:
 
 
 @pytest.mark.parametrize("wanted", [0, 1])
-def test_closing_iterator_early_stops_job(wanted: int) -> None:
+def test_closing_the_result_iterator_early_stops_the_job(wanted: int) -> None:
     env = environment(2)
     with env.from_sequence(0, 10**12).execute_and_collect() as numbers:
         assert len(list(itertools.islice(numbers, wanted))) == wanted

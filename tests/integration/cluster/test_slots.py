@@ -161,20 +161,22 @@ def test_cancellation_completes_under_backpressure(entered: Path) -> None:
     cancel(env.execute_async(), entered)
 
 
-def test_close_completes_within_the_grace_period(entered: Path) -> None:
+def test_cancellation_lets_a_slow_close_method_finish_within_the_grace_period(
+    entered: Path,
+) -> None:
     env = environment(grace_s=HOUR_S)
     env.from_collection([1, 2, 3, 4]).map(ClosesSlowly(entered, 0.6)).print()
     cancel(env.execute_async(), entered)
     assert entered.with_name("closed").exists()
 
 
-def test_close_is_killed_after_the_grace_period(entered: Path) -> None:
+def test_cancellation_kills_a_close_method_that_exceeds_the_grace_period(entered: Path) -> None:
     env = environment(grace_s=0.5)
     env.from_collection([1, 2, 3, 4]).map(ClosesSlowly(entered, HOUR_S)).print()
     assert cancel(env.execute_async(), entered) > 0.4
 
 
-def test_killed_slot_fails_job_with_reason() -> None:
+def test_killing_a_slot_process_fails_the_job_with_an_error_giving_the_cause() -> None:
     env = environment()
     env.configure({"heartbeat.timeout": "1 h"})
     env.from_collection([1, 2, 3, 4]).map(sleeps).print()

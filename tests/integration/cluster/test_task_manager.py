@@ -46,7 +46,7 @@ def test_job_output_is_tagged_with_job_name(cluster: Any) -> None:
     await_condition(lambda: len(cluster.family()) == 1)  # only the zygote is left
 
 
-def test_killed_slot_fails_job(cluster: Any) -> None:
+def test_killing_a_slot_process_fails_the_job(cluster: Any) -> None:
     client = sleeper(cluster)
     slot = next(c for c in cluster.family() if c.ppid() != cluster.task_manager.pid)
     slot.send_signal(signal.SIGKILL)

@@ -73,7 +73,7 @@ def test_slot_exits_when_task_manager_disconnects() -> None:
     run(test)
 
 
-def test_zygote_forks_many_slots_quickly() -> None:
+def test_fork_server_starts_twenty_slot_processes_within_a_second() -> None:
     async def test(zygote: ZygoteClient) -> None:
         await end(await Child().fork(zygote))  # wait for the zygote to start
         loop = asyncio.get_running_loop()
@@ -87,7 +87,7 @@ def test_zygote_forks_many_slots_quickly() -> None:
     run(test)
 
 
-def test_killed_slot_is_reported_with_signal() -> None:
+def test_exit_status_of_a_killed_slot_process_identifies_the_signal() -> None:
     async def test(zygote: ZygoteClient) -> None:
         child = await Child().fork(zygote)
         os.kill(child.pid, signal.SIGKILL)
@@ -97,7 +97,7 @@ def test_killed_slot_is_reported_with_signal() -> None:
     run(test)
 
 
-def test_zygote_kills_only_its_own_children() -> None:
+def test_fork_server_kills_only_its_own_child_processes() -> None:
     async def test(zygote: ZygoteClient) -> None:
         with subprocess.Popen(["sleep", str(HOUR_S)]) as other:
             zygote.kill(other.pid)
@@ -149,7 +149,9 @@ def test_python_version_mismatch_error_names_both_versions(
     asyncio.run(main())
 
 
-def test_slots_and_directories_do_not_outlive_zygote(tmp_path: Path) -> None:
+def test_closing_the_fork_server_kills_its_slots_and_removes_work_directories(
+    tmp_path: Path,
+) -> None:
     directory = tmp_path / "work"
     directory.mkdir()
 
@@ -167,7 +169,7 @@ def test_slots_and_directories_do_not_outlive_zygote(tmp_path: Path) -> None:
     run(test)
 
 
-def test_slots_exit_when_zygote_is_killed() -> None:
+def test_slot_processes_exit_when_the_fork_server_is_killed() -> None:
     async def test(zygote: ZygoteClient) -> None:
         child = await Child().fork(zygote)
         process = psutil.Process(child.pid)
@@ -181,7 +183,7 @@ def test_slots_exit_when_zygote_is_killed() -> None:
     run(test)
 
 
-def test_zygote_imports_no_heavy_modules_and_starts_no_threads() -> None:
+def test_importing_the_fork_server_loads_no_heavy_modules_and_starts_no_threads() -> None:
     code = (
         "import sys, threading\n"
         "import flowyarn_engine.taskmanager.process.zygote\n"

@@ -47,7 +47,7 @@ def ends(pid: int) -> bool:
     return has_ended(pid)
 
 
-def test_cached_zygote_is_reused_and_detached_between_jobs() -> None:
+def test_consecutive_jobs_reuse_the_cached_fork_server() -> None:
     first = run(lambda _: os.getppid())
     (kept,) = zygotes()
     assert [run(lambda _: os.getppid()) for _ in range(3)] == [kept] * 3
@@ -55,7 +55,7 @@ def test_cached_zygote_is_reused_and_detached_between_jobs() -> None:
     assert zygotes() == [kept]
 
 
-def test_concurrent_jobs_use_separate_zygotes(tmp_path: Path) -> None:
+def test_concurrent_jobs_use_separate_fork_servers(tmp_path: Path) -> None:
     found: list[int] = []
 
     def meet(_: int) -> int:
@@ -78,7 +78,7 @@ def test_concurrent_jobs_use_separate_zygotes(tmp_path: Path) -> None:
     assert run(lambda _: os.getppid()) in cached
 
 
-def test_job_sees_current_modules_environment_and_working_directory(
+def test_later_job_sees_changed_modules_environment_variables_and_working_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def see(_: int) -> Any:
@@ -98,7 +98,7 @@ def test_job_sees_current_modules_environment_and_working_directory(
         assert run(see) == (value, value, str(directory), zone)
 
 
-def test_zygote_is_replaced_when_umask_changes() -> None:
+def test_cached_fork_server_is_replaced_when_umask_changes() -> None:
     run(lambda _: None)
     (kept,) = zygotes()
     before = os.umask(0o027)
@@ -138,7 +138,7 @@ PROGRAM = """
 
 
 @pytest.mark.parametrize("how", ["ends", "is killed", "is killed and has forked"])
-def test_cached_zygote_exits_with_program(how: str) -> None:
+def test_cached_fork_server_exits_when_the_main_program_ends(how: str) -> None:
     command = [sys.executable, "-c", textwrap.dedent(PROGRAM), *how.split()]
     command[-1:] = ["forks"] if "forked" in how else command[-1:]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as program:

@@ -204,7 +204,7 @@ def test_updates_and_deletes_reach_iceberg_table(
     ("server_name", "parallelism"),
     [("postgresql", 1), ("postgresql", 2), ("postgresql", 3), ("mariadb", 2), ("mysql", 3)],
 )
-def test_copies_sums_and_joins_match_table_despite_killed_slots(
+def test_cdc_query_results_match_the_source_table_despite_killed_slot_processes(
     cluster: StandaloneCluster,
     request: pytest.FixtureRequest,
     tmp_path: Path,

@@ -71,7 +71,7 @@ def test_text_files_are_read_and_written(env, tmp_path):
         assert written == LINES
 
 
-def test_csv_is_read_and_written_as_csv_and_parquet(env, tmp_path):
+def test_csv_input_is_copied_to_csv_and_parquet_files(env, tmp_path):
     (tmp_path / "in.csv").write_text("".join(f"n{i},{i}\n" for i in range(5000)))
     csv_format = CsvReaderFormat.for_schema(CSV)
     builder = FileSource.for_record_stream_format(csv_format, str(tmp_path / "in.csv"))
@@ -160,7 +160,7 @@ def test_failed_job_leaves_no_visible_files(env, tmp_path):
     assert visible(tmp_path) == []
 
 
-def test_errors_name_missing_file_and_corrupt_line(env, tmp_path):
+def test_file_source_errors_identify_the_missing_file_or_corrupt_line(env, tmp_path):
     env.read_text_file(str(tmp_path / "none.txt")).print()
     with pytest.raises(JobFailedError, match=r"none\.txt does not exist"):
         env.execute()
@@ -241,7 +241,7 @@ def test_unbounded_stream_output_is_readable_while_job_runs(env, tmp_path, write
 
 
 @pytest.mark.parametrize("write", [to_part_files, to_parquet])
-def test_canceling_unbounded_job_finalizes_files(env, tmp_path, write):
+def test_canceling_an_unbounded_job_commits_its_in_progress_files(env, tmp_path, write):
     write(watch(env, tmp_path / "in"), tmp_path / "out")
     client = env.execute_async()
     drop(tmp_path / "in", "a")

@@ -187,7 +187,9 @@ def test_sink_retries_while_server_disk_is_full(elasticsearch: SearchServer) -> 
     assert sorted(one["n"] for one in elasticsearch.documents(index).values()) == list(range(10))
 
 
-def test_wrong_credentials_fail_job_with_user_name(elasticsearch: SearchServer) -> None:
+def test_wrong_credentials_fail_the_job_with_an_error_naming_the_user(
+    elasticsearch: SearchServer,
+) -> None:
     made = sink(elasticsearch, ElasticsearchEmitter.static_index("any"))
     made.set_connection_username("me").set_connection_password("wrong")
     env = StreamExecutionEnvironment.get_execution_environment()

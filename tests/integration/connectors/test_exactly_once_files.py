@@ -88,7 +88,7 @@ class Reader(threading.Thread):
         self.join()
 
 
-def test_monitored_directory_to_compacted_files_is_exactly_once(
+def test_monitored_directory_is_copied_exactly_once_by_a_compacting_file_sink(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     cluster = start_cluster(task_managers=2, slots=1)

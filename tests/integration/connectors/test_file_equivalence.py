@@ -158,14 +158,14 @@ IN_ORDER = [csv_summed, csv_smallest_record, parquet_largest, parquet_by_two_fie
 
 
 @pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.__name__)
-def test_sources_are_equivalent_across_environments(
+def test_file_sources_read_the_same_records_locally_and_on_a_cluster(
     source: Any, directory: Path, everywhere: Any
 ) -> None:
     everywhere.check(lambda env: source(env, directory))
 
 
 @pytest.mark.parametrize("source", IN_ORDER, ids=lambda source: source.__name__)
-def test_file_aggregates_are_equivalent_across_environments(
+def test_aggregating_file_data_gives_the_same_results_locally_and_on_a_cluster(
     source: Any, directory: Path, everywhere: Any
 ) -> None:
     fields = 2 if source is parquet_by_two_fields else 1
@@ -231,7 +231,7 @@ def _lines(path: Path) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("sink", [as_text, as_csv, as_rows, as_parquet, as_own])
-def test_sinks_are_equivalent_across_environments(
+def test_file_sinks_write_the_same_records_locally_and_on_a_cluster(
     sink: Any, directory: Path, everywhere: Any, tmp_path: Path
 ) -> None:
     outputs = []

@@ -159,7 +159,7 @@ def test_nested_timestamps_round_trip_through_json(tmp_path: Path) -> None:
     ]
 
 
-def test_monitored_table_picks_up_new_files(tmp_path: Path) -> None:
+def test_table_with_monitor_interval_reads_newly_added_files(tmp_path: Path) -> None:
     (tmp_path / "1.json").write_text('{"id": 1}\n{"id": "?"}\n')
     tables = environment(batch=False)
     tables.execute_sql(f"""CREATE TABLE t (id INT) WITH ('connector' = 'filesystem',

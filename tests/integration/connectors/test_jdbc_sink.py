@@ -105,7 +105,7 @@ def message(database: DatabaseServer, sink: JdbcSink) -> str:
 
 
 @pytest.mark.parametrize("make", [JdbcSink.sink, JdbcSink.exactly_once_sink])
-def test_errors_name_database_and_cause(
+def test_error_messages_identify_the_database_and_the_cause(
     database: DatabaseServer, make: Callable[..., JdbcSink]
 ) -> None:
     def error_message(

@@ -60,7 +60,7 @@ def test_keytab_login_obtains_ticket(realm: Path, tickets: Path) -> None:
 
 
 @pytest.mark.skipif(client_has_kerberos(), reason="needs a Kafka client without Kerberos")
-def test_client_without_kerberos_fails_with_install_hint() -> None:
+def test_kafka_library_built_without_kerberos_fails_with_an_installation_hint() -> None:
     with pytest.raises(ConfigurationError, match="GSSAPI") as raised:
         make_client(Consumer, {"group.id": "any", **SASL})
     assert "--no-binary confluent-kafka" in str(raised.value.hint)
@@ -79,7 +79,7 @@ def kafka_of_realm(realm: Path) -> Iterator[tuple[KafkaServer, dict[str, str]]]:
 
 
 @pytest.mark.kafka_gssapi
-def test_transaction_client_authenticates_with_kerberos(
+def test_client_that_manages_kafka_transactions_authenticates_with_kerberos(
     kafka_of_realm: tuple[KafkaServer, dict[str, str]],
 ) -> None:
     _, properties = kafka_of_realm

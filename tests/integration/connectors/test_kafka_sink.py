@@ -219,7 +219,7 @@ def writer(kafka: KafkaServer) -> Iterator[Writer]:
     made.client.close()
 
 
-def test_transaction_is_committed_by_its_identity(
+def test_repeated_commit_does_not_commit_a_newer_transaction_with_the_same_id(
     kafka: KafkaServer,
     writer: Writer,
 ) -> None:
@@ -268,7 +268,9 @@ class LateCommitter(KafkaCommitter):
         return super().commit(committables)
 
 
-def test_lost_transaction_fails_job_permanently(kafka: KafkaServer) -> None:
+def test_transaction_that_times_out_before_commit_fails_the_job_permanently(
+    kafka: KafkaServer,
+) -> None:
     topic = kafka.new_topic()
     env = StreamExecutionEnvironment.get_execution_environment()
     env.enable_checkpointing(300)

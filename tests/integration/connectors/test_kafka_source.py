@@ -227,7 +227,7 @@ def test_source_reports_configuration_and_connection_errors(kafka: KafkaServer) 
     )
 
 
-def test_deleted_starting_offset_fails_job(kafka: KafkaServer) -> None:
+def test_job_fails_when_records_at_the_starting_offset_were_deleted(kafka: KafkaServer) -> None:
     from confluent_kafka import TopicPartition
 
     topic = kafka.new_topic()

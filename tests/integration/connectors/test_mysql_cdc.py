@@ -77,7 +77,9 @@ def test_snapshot_and_binlog_return_same_values(server: DatabaseServer) -> None:
     assert both(logged(reader, start, 3)[0]) == [(None, row) for row in rows]
 
 
-def test_added_column_is_tolerated_and_dropped_column_fails(server: DatabaseServer) -> None:
+def test_reader_tolerates_an_added_column_but_fails_on_a_dropped_column(
+    server: DatabaseServer,
+) -> None:
     table = server.new_table("id INT PRIMARY KEY, v INT")
     reader = database(server, table, columns=("v",))
     start = reader.prepare(Startup())
@@ -92,7 +94,9 @@ def test_added_column_is_tolerated_and_dropped_column_fails(server: DatabaseServ
         logged(reader, start, 3)
 
 
-def test_purged_binlog_raises_input_lost_error(server: DatabaseServer) -> None:
+def test_resuming_from_a_purged_binlog_raises_an_error_about_lost_changes(
+    server: DatabaseServer,
+) -> None:
     """Simulate a job that resumes after months of downtime."""
     table = server.new_table("id INT PRIMARY KEY")
     reader = database(server, table)
@@ -118,7 +122,7 @@ def test_reading_resumes_on_another_server_by_gtids(server: DatabaseServer) -> N
         logged(reader, start._replace(position=elsewhere._replace(gtids=stranger)), 1)
 
 
-def test_startup_mode_determines_first_change(server: DatabaseServer) -> None:
+def test_startup_mode_determines_where_binlog_reading_starts(server: DatabaseServer) -> None:
     table = server.new_table("id INT PRIMARY KEY")
     reader = database(server, table)
     server.query(f"INSERT INTO {table} VALUES (1)")

@@ -139,7 +139,7 @@ def test_snapshot_and_wal_return_same_values(reader: Reader) -> None:
     assert both(logged(database, start, 2)[0]) == [(None, row) for row in rows]
 
 
-def test_added_column_is_tolerated_and_toasted_values_are_preserved(reader: Reader) -> None:
+def test_update_after_adding_a_column_includes_unchanged_toast_values(reader: Reader) -> None:
     table = reader.table("id int PRIMARY KEY, v int, large text")
     database = reader.of(table, columns=("v", "large"))
     start = database.prepare(Startup())
@@ -157,7 +157,7 @@ def test_added_column_is_tolerated_and_toasted_values_are_preserved(reader: Read
         logged(database, start, 3)
 
 
-def test_lost_changes_raise_input_lost_error(reader: Reader) -> None:
+def test_resuming_fails_when_the_replication_slot_no_longer_has_the_changes(reader: Reader) -> None:
     table = reader.table("id int PRIMARY KEY")
     database = reader.of(table)
     start = database.prepare(Startup())
@@ -179,7 +179,7 @@ def test_lost_changes_raise_input_lost_error(reader: Reader) -> None:
         logged(database, start, 1)
 
 
-def test_truncate_fails_unless_ignored(reader: Reader) -> None:
+def test_reader_fails_on_table_truncation_unless_configured_to_ignore_it(reader: Reader) -> None:
     table = reader.table("id int PRIMARY KEY")
     database = reader.of(table)
     start = database.prepare(Startup())
@@ -192,7 +192,9 @@ def test_truncate_fails_unless_ignored(reader: Reader) -> None:
     assert both(changes) == [(None, (1,)), (None, (2,))]
 
 
-def test_committed_offset_mode_resumes_from_existing_slot(reader: Reader) -> None:
+def test_committed_offset_startup_mode_resumes_from_existing_replication_slot(
+    reader: Reader,
+) -> None:
     table = reader.table("id int PRIMARY KEY")
     database = reader.of(table)
     committed = Startup(StartupMode.COMMITTED_OFFSET)
@@ -262,7 +264,9 @@ def objects_of(reader: Reader, database: PostgresDatabase) -> tuple[int, int]:
 
 
 @pytest.mark.parametrize("mode", ["initial", "snapshot", "latest-offset"])
-def test_query_does_not_modify_slot_of_stopped_job(mode: str, reader: Reader) -> None:
+def test_sql_query_does_not_modify_the_replication_slot_of_a_stopped_job(
+    mode: str, reader: Reader
+) -> None:
     table = reader.table("id int PRIMARY KEY")
     stopped = reader.of(table)
     start = stopped.prepare(Startup())
@@ -282,7 +286,7 @@ def test_query_does_not_modify_slot_of_stopped_job(mode: str, reader: Reader) ->
     assert both(logged(stopped, start, 1)[0]) == [(None, (1,))]
 
 
-def test_duplicate_job_does_not_disturb_the_running_one(reader: Reader) -> None:
+def test_second_job_on_the_same_replication_slot_does_not_disturb_the_first(reader: Reader) -> None:
     table = reader.table("id int PRIMARY KEY")
     running, duplicate = reader.of(table), reader.of(table)
     start = running.prepare(Startup())
@@ -296,7 +300,9 @@ def test_duplicate_job_does_not_disturb_the_running_one(reader: Reader) -> None:
     assert objects_of(reader, running) == (1, 1)
 
 
-def test_slot_is_replaced_only_by_its_own_job_or_on_request(reader: Reader) -> None:
+def test_replication_slot_is_replaced_only_by_its_own_job_or_when_configured(
+    reader: Reader,
+) -> None:
     table = reader.table("id int PRIMARY KEY")
     first, second = reader.of(table), reader.of(table)
     first.prepare(Startup())
@@ -309,7 +315,7 @@ def test_slot_is_replaced_only_by_its_own_job_or_on_request(reader: Reader) -> N
     assert objects_of(reader, second) == (0, 0)
 
 
-def test_publication_of_an_administrator_is_not_dropped(reader: Reader) -> None:
+def test_source_does_not_drop_a_publication_that_it_did_not_create(reader: Reader) -> None:
     table = reader.table("id int PRIMARY KEY")
     database = reader.of(table)
     reader.server.query(f"CREATE PUBLICATION {database.slot.publication} FOR TABLE {table}")
@@ -323,7 +329,9 @@ def test_publication_of_an_administrator_is_not_dropped(reader: Reader) -> None:
     assert reader.server.query("SELECT slot_name FROM pg_replication_slots") == slots
 
 
-def test_job_canceled_while_waiting_creates_no_slot(reader: Reader) -> None:
+def test_job_canceled_while_waiting_for_open_transaction_leaves_no_replication_slot(
+    reader: Reader,
+) -> None:
     table = reader.table("id int PRIMARY KEY")
     database = reader.of(table)
     with (
@@ -338,7 +346,9 @@ def test_job_canceled_while_waiting_creates_no_slot(reader: Reader) -> None:
     assert objects_of(reader, database) == (0, 0)
 
 
-def test_child_tables_stay_writable(reader: Reader) -> None:
+def test_rejected_capture_of_a_parent_table_leaves_inheriting_tables_writable(
+    reader: Reader,
+) -> None:
     parent, query = reader.table("id int PRIMARY KEY, v int"), reader.server.query
     child = f"{parent}_child"
     query(f"CREATE TABLE {child} () INHERITS ({parent}); INSERT INTO {child} VALUES (1, 0)")

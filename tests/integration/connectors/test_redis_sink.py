@@ -66,7 +66,9 @@ def client(redis: Service) -> Iterator[Redis]:
         yield made
 
 
-def test_commands_write_expected_values(redis: Service, client: Redis) -> None:
+def test_sink_writes_the_expected_values_with_each_redis_command(
+    redis: Service, client: Redis
+) -> None:
     def after(command: RedisCommand, *more: Any, **options: Any) -> Redis:
         """Write 1 and 2 to key `a` and 3.5 to key `b` with `command`, and return the client."""
         client.delete("a", "b", "h")
@@ -89,7 +91,9 @@ def test_commands_write_expected_values(redis: Service, client: Redis) -> None:
     assert client.zrange("h", 0, -1) == ["b"]
 
 
-def test_messages_are_published(redis: Service, client: Redis) -> None:
+def test_publish_command_delivers_records_to_channel_subscribers(
+    redis: Service, client: Redis
+) -> None:
     with client.pubsub(ignore_subscribe_messages=True) as listener:
         listener.subscribe("news")
         await_condition(lambda: client.pubsub_numsub("news") == [("news", 1)])
@@ -159,7 +163,7 @@ def test_sink_connects_with_tls_and_password(redis: Service, client: Redis) -> N
         write(Pairs(RedisCommand.SET), made.set_password("wrong"), ("a", 1))
 
 
-def test_sink_reports_command_value_and_connection_errors(
+def test_sink_reports_rejected_commands_invalid_values_and_connection_errors(
     redis: Service, client: Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client.rpush("list", 1)

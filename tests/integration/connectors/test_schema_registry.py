@@ -77,7 +77,7 @@ def read(builder: KafkaSourceBuilder) -> list[Any]:
         return list(results)
 
 
-def test_records_of_all_versions_are_read_with_one_schema(
+def test_records_of_old_and_new_schema_versions_are_read_with_one_reader_schema(
     kafka: KafkaServer, registry: str
 ) -> None:
     topic = kafka.new_topic()
@@ -126,7 +126,7 @@ def test_messages_without_known_schema_are_emitted_to_side_output(
     assert f"cannot fetch schema {2**30}" in records[2]
 
 
-def test_incompatible_schema_and_unknown_schema_id_raise(registry: str) -> None:
+def test_incompatible_schema_or_unknown_schema_id_raises_an_error(registry: str) -> None:
     subject = f"{uuid4()}-value"
     AvroWriter.for_generic(subject, schema_of(id="string"), registry).serialize({"id": "a"})
     with SchemaRegistryClient({"url": registry}) as client:

@@ -268,7 +268,9 @@ def test_time_travel_reads_earlier_versions(tables: TableEnvironment, tmp_path: 
     assert rows_of(tables, "SELECT id FROM given /*+ OPTIONS('versionAsOf' = '0') */") == [[0]]
 
 
-def test_deletes_and_updates_fail_streaming_read_unless_ignored(tmp_path: Path) -> None:
+def test_streaming_read_fails_on_deletes_and_updates_unless_set_to_ignore_them(
+    tmp_path: Path,
+) -> None:
     path = str(tmp_path)
     write_deltalake(path, pa.table({"id": [1, 2]}))
     write_deltalake(path, pa.table({"id": [3]}), mode="append")
@@ -288,7 +290,9 @@ def test_deletes_and_updates_fail_streaming_read_unless_ignored(tmp_path: Path) 
     read(lambda source: source.ignore_changes(True), 1, 2, 3, 2, 4)
 
 
-def test_removed_starting_version_raises(tmp_path: Path) -> None:
+def test_streaming_read_fails_when_its_starting_version_was_removed_from_the_log(
+    tmp_path: Path,
+) -> None:
     path = str(tmp_path)
     for number in range(3):
         write_deltalake(path, pa.table({"id": [number]}), mode="append")
@@ -372,7 +376,7 @@ def test_expired_transaction_ids_cause_no_duplicates(tmp_path: Path) -> None:
     assert len(DeltaTable(path).file_uris()) == 1
 
 
-def test_log_is_checkpointed_and_cleaned_up(tmp_path: Path) -> None:
+def test_repeated_commit_adds_no_duplicates_after_delta_log_cleanup(tmp_path: Path) -> None:
     """A commit is repeated after all expired versions have been removed."""
     path = str(tmp_path)
     short = {"delta.checkpointInterval": "3", "delta.logRetentionDuration": "interval 0 seconds"}

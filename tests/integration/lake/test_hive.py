@@ -89,7 +89,7 @@ def test_partitions_are_read_from_metastore_locations(
         rows(tables, f"SELECT id FROM {name}")
 
 
-def test_catalog_supports_use_show_describe_and_select(
+def test_catalog_supports_the_sql_statements_use_show_describe_and_select(
     metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:
     database = metastore.new_database(directory)
@@ -286,7 +286,7 @@ def test_ddl_and_inserts_are_visible_to_other_sessions(
     assert database not in metastore.client.databases()
 
 
-def test_non_hive_tables_are_stored_in_flink_format(
+def test_non_hive_table_definitions_are_stored_as_flink_properties_in_metastore(
     metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:
     database = metastore.new_database(directory)
@@ -331,7 +331,7 @@ def test_streaming_read_discovers_new_partitions(
             add(number + 1)
 
 
-def test_delta_tables_are_resolved_by_name(
+def test_delta_table_registered_in_metastore_can_be_queried_by_name(
     metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:
     import deltalake

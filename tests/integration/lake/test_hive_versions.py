@@ -98,7 +98,7 @@ def test_metastore_listens_on_loopback_only(server: MetastoreServer) -> None:
     assert server.hosts == {"127.0.0.1"}
 
 
-def test_partitions_are_written_and_pruned_by_filter(
+def test_query_filter_prunes_partitions_written_by_insert_statements(
     server: MetastoreServer, directory: Path
 ) -> None:
     database, tables = server.new_database(directory), session(server)
@@ -157,7 +157,9 @@ def test_tables_are_created_altered_and_dropped(server: MetastoreServer, directo
     assert "made" not in server.client.databases()
 
 
-def test_flink_tables_are_stored_in_metastore(server: MetastoreServer, directory: Path) -> None:
+def test_non_hive_table_definitions_are_stored_in_metastore(
+    server: MetastoreServer, directory: Path
+) -> None:
     database, tables = server.new_database(directory), session(server)
     tables.use_database(database)
     tables.execute_sql(
@@ -198,7 +200,9 @@ def test_iceberg_tables_are_created_altered_and_dropped(
     assert len([*directory.rglob("*.parquet")]) == 2
 
 
-def test_committers_wait_for_each_other(server: MetastoreServer, directory: Path) -> None:
+def test_concurrent_iceberg_committers_commit_each_file_once(
+    server: MetastoreServer, directory: Path
+) -> None:
     catalog = CatalogLoader("lake", {"hive-conf-dir": server.conf_dir})
     loader = TableLoader(catalog, server.new_database(directory), "orders")
     catalog.load().create_table((loader.database, loader.table), SCHEMA)
@@ -207,7 +211,7 @@ def test_committers_wait_for_each_other(server: MetastoreServer, directory: Path
     assert ids(loader) == sorted([1, 2, 3, 4] * 3)
 
 
-def test_only_stale_locks_are_broken(
+def test_table_lock_is_taken_over_only_after_its_heartbeat_stops(
     server: MetastoreServer, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, value in {"_DEAD_MS": 2_000, "_HEARTBEAT_S": 0.2, "_WAIT_MAX_S": 3.0}.items():
@@ -239,7 +243,7 @@ def test_client_skips_unavailable_servers(server: MetastoreServer) -> None:
 
 
 @pytest.mark.parametrize("has_keytab", [False, pytest.param(True, marks=pytest.mark.extended)])
-def test_token_expires_unless_job_manager_refreshes_it(
+def test_metastore_delegation_token_expires_unless_job_manager_refreshes_it(
     has_keytab: bool,
     request: pytest.FixtureRequest,
     server: MetastoreServer,

@@ -174,7 +174,7 @@ def test_expired_snapshots_cause_no_duplicates(catalog: CatalogLoader) -> None:
     assert ids(loader) == [1, 2, 3, 4]
 
 
-def test_table_tracks_progress_of_limited_number_of_sinks(
+def test_table_properties_keep_commit_progress_for_a_limited_number_of_sinks(
     catalog: CatalogLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(append, "SINKS_MAX", 2)
@@ -203,7 +203,7 @@ def test_files_with_older_partition_spec_are_committed(catalog: CatalogLoader) -
         assert found["id"].to_pylist() == [number]
 
 
-def test_manifests_are_merged(catalog: CatalogLoader) -> None:
+def test_commits_merge_iceberg_manifest_files_to_limit_their_number(catalog: CatalogLoader) -> None:
     """Without merging, a reader would have to open one manifest per checkpoint."""
     loader = new_table(catalog, **{"commit.manifest.min-count-to-merge": "3"})
     committer = IcebergCommitter(loader)
@@ -291,7 +291,7 @@ def test_format_version_3_table_is_read_only(catalog: CatalogLoader) -> None:
 
 
 @pytest.mark.slow
-def test_source_reads_selected_snapshots(catalog: CatalogLoader) -> None:
+def test_source_reads_snapshots_selected_by_id_timestamp_or_tag(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     committer = IcebergCommitter(loader)
     for number in range(1, 5):
@@ -361,7 +361,7 @@ def test_streaming_read_emits_new_commits(catalog: CatalogLoader) -> None:
         thread.join()
 
 
-def test_deleted_rows_fail_streaming_read(catalog: CatalogLoader) -> None:
+def test_streaming_read_fails_when_a_snapshot_deletes_rows(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     committer = IcebergCommitter(loader)
     committer.commit([data_file(loader, "sink", 1)])
@@ -408,7 +408,7 @@ def test_catalog_tables_are_visible_to_pyiceberg(catalog: CatalogLoader) -> None
     assert not catalog.load().namespace_exists("sales")
 
 
-def test_updating_query_requires_upsert_mode_and_replaces_rows(catalog: CatalogLoader) -> None:
+def test_updating_query_can_write_to_a_table_only_in_upsert_mode(catalog: CatalogLoader) -> None:
     """The query replaces both its own earlier results and rows from a previous query."""
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
     given = ", ".join([f"'{key}' = '{value}'" for key, value in catalog.options.items()])
@@ -447,7 +447,9 @@ def test_invalid_options_are_rejected(options: str, message: str) -> None:
         )
 
 
-def test_missing_table_raises(catalog: CatalogLoader) -> None:
+def test_source_and_sink_raise_an_error_when_the_table_does_not_exist(
+    catalog: CatalogLoader,
+) -> None:
     loader = TableLoader.from_catalog(catalog, "sales.order")
     with pytest.raises(FlowyarnError, match=r"no Iceberg table sales\.order"):
         IcebergSource.for_row_data().table_loader(loader).build()

@@ -72,7 +72,7 @@ def on_disk(table: Table) -> set[str]:
     return {str(one) for one in files if one.suffix in (".avro", ".parquet")}
 
 
-def test_sink_expires_snapshots_and_repeated_commit_is_idempotent(
+def test_sink_expires_old_snapshots_periodically_as_it_commits(
     catalog: CatalogLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(committer, "COMMITS_PER_EXPIRY", 3)
@@ -141,7 +141,7 @@ def test_default_retention_allows_five_days_of_time_travel(catalog: CatalogLoade
     ("properties", "left"),
     [({"gc.enabled": "false"}, 3), ({"history.expire.min-snapshots-to-keep": "2"}, 2)],
 )
-def test_table_properties_retain_more_snapshots(
+def test_table_properties_can_keep_snapshots_past_the_default_retention(
     properties: dict[str, str], left: int, catalog: Any
 ) -> None:
     loader = new_table(catalog, **properties)

@@ -75,7 +75,7 @@ def row_count(loader: TableLoader) -> int:
 
 
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
-def test_growing_table_is_copied_exactly_once_when_processes_are_killed(
+def test_streaming_copy_of_a_table_is_exactly_once_when_processes_are_killed(
     parallelism: int,
     cluster: Any,
     catalog: CatalogLoader,
@@ -132,7 +132,9 @@ def test_growing_table_is_copied_exactly_once_when_processes_are_killed(
     assert [ids(one) for one in tables] == [list(range(count))] * 2
 
 
-def test_writers_wait_for_each_other(catalog: CatalogLoader, database: str) -> None:
+def test_concurrent_writers_do_not_overwrite_each_others_commits(
+    catalog: CatalogLoader, database: str
+) -> None:
     """Without locking, this Metastore version lets writers overwrite each other's changes."""
     loader = TableLoader(catalog, database, "orders")
     catalog.load().create_table((database, "orders"), SCHEMA)
@@ -157,7 +159,7 @@ def test_writers_wait_for_each_other(catalog: CatalogLoader, database: str) -> N
     assert ids(loader) == sorted([*range(1, 6)] * 3)
 
 
-def test_stale_locks_are_broken(
+def test_table_lock_is_taken_over_after_its_holder_stops_sending_heartbeats(
     metastore: MetastoreServer, database: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(locks, "_DEAD_MS", 1_000)

@@ -86,7 +86,7 @@ def test_tables_are_created_altered_and_dropped(catalog: CatalogLoader) -> None:
     assert not catalog.load().namespace_exists("made")
 
 
-def test_each_row_is_written_once(catalog: CatalogLoader) -> None:
+def test_iceberg_sink_writes_each_row_exactly_once(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     given = [Row(id=number, name="x", at=None, day=None) for number in range(100)]
     check_sink(

@@ -93,7 +93,7 @@ def cluster(start_cluster_of_module: Callable[..., Any]) -> Any:
         (3, ", at AS ts + INTERVAL '0' SECOND", "at"),
     ],
 )
-def test_windows_over_growing_table_are_complete_when_slots_are_killed(
+def test_windows_over_a_streaming_read_are_complete_when_slot_processes_are_killed(
     parallelism: int,
     computed: str,
     column: str,
@@ -155,7 +155,9 @@ def test_windows_over_growing_table_are_complete_when_slots_are_killed(
         job.cancel().result(DEADLINE_S)
 
 
-def test_query_derives_watermarks_from_file_timestamps(table: Table) -> None:
+def test_sql_source_derives_watermarks_from_the_earliest_event_time_in_each_file(
+    table: Table,
+) -> None:
     """With SOURCE_WATERMARK(), the table is read in event-time order, not in commit order."""
     for ms in (30_000, 10_000, 20_000):
         table.append([("a", ms), ("a", ms + 15_000)])
@@ -226,7 +228,9 @@ class WithWatermark(ProcessFunction):
         yield value.ms, ctx.timer_service().current_watermark()
 
 
-def test_stream_derives_watermarks_from_file_timestamps(table: Table) -> None:
+def test_datastream_source_derives_watermarks_from_the_earliest_event_time_in_each_file(
+    table: Table,
+) -> None:
     for ms in (30, -10, 20):
         table.append([("a", ms)])
     if table.kind == "delta":
@@ -245,7 +249,7 @@ def test_stream_derives_watermarks_from_file_timestamps(table: Table) -> None:
         source.watermark_column("part").build().history().since(None)
 
 
-def test_later_commits_report_earliest_timestamps(table: Table) -> None:
+def test_source_finds_the_earliest_event_time_of_each_newly_committed_file(table: Table) -> None:
     """For Delta, later commits are parsed from the log, and the library reads the initial table."""
     if table.kind == "delta":
         history = (

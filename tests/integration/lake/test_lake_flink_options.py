@@ -137,7 +137,9 @@ def test_branch_supports_writes_and_streaming_reads(orders: TableLoader) -> None
         tables.execute_sql("INSERT INTO orders /*+ OPTIONS('branch' = 'first') */ (id) VALUES (4)")
 
 
-def test_tags_and_starting_strategy_bound_the_scan(orders: TableLoader) -> None:
+def test_tag_and_starting_strategy_options_limit_which_snapshots_are_read(
+    orders: TableLoader,
+) -> None:
     for number in range(1, 5):
         snapshot_id = append(orders, number)
         orders.load().manage_snapshots().create_tag(snapshot_id, f"t{number}").commit()
@@ -245,7 +247,9 @@ def test_commit_is_retried_after_concurrent_commit_to_another_branch(
     assert ids(orders) == [10, 20]
 
 
-def test_common_mistakes_raise_helpful_errors(orders: TableLoader) -> None:
+def test_invalid_iceberg_sink_setups_and_table_names_raise_descriptive_errors(
+    orders: TableLoader,
+) -> None:
     tables = session(orders)
     tables.execute_sql("CREATE TABLE by_number (id INT, x DOUBLE) PARTITIONED BY (x)")
     with pytest.raises(FlowyarnError, match="is partitioned by a floating-point column"):

@@ -131,7 +131,7 @@ def test_delta_upsert_keeps_latest_row_per_key(seed: int, tmp_path: Path) -> Non
     assert not list(tmp_path.glob("*/*/*.parquet")), "change files should have been removed"
 
 
-def test_no_op_merge_can_be_committed_again(tmp_path: Path) -> None:
+def test_delta_merge_that_changes_no_rows_can_be_committed_twice(tmp_path: Path) -> None:
     write_deltalake(tmp_path, pa.table({"id": [1]}))
     keys = tmp_path / "keys.parquet"
     parquet.write_table(pa.table({"id": [2]}), keys)
@@ -142,7 +142,7 @@ def test_no_op_merge_can_be_committed_again(tmp_path: Path) -> None:
     assert not keys.exists()
 
 
-def test_delta_merge_succeeds_if_another_leader_commits_the_checkpoint_first(
+def test_delta_merge_succeeds_if_another_committer_commits_the_same_files_first(
     tmp_path: Path,
 ) -> None:
     write_deltalake(tmp_path, pa.table({"id": [1, 2]}))
@@ -163,7 +163,9 @@ def test_delta_merge_succeeds_if_another_leader_commits_the_checkpoint_first(
         )
 
 
-def test_updating_query_upserts_into_delta(tables: TableEnvironment, tmp_path: Path) -> None:
+def test_results_of_an_updating_query_are_upserted_into_a_delta_table(
+    tables: TableEnvironment, tmp_path: Path
+) -> None:
     run, place = tables.execute_sql, f"{place_of('delta', tmp_path)}, 'upsert-enabled' = 'true'"
     with pytest.raises(FlowyarnError, match="upsert-enabled needs a primary key"):
         run(f"CREATE TABLE t (k STRING, n BIGINT) WITH ({place})")
@@ -196,7 +198,7 @@ def found_by_the_library(kind: str, directory: Path) -> list[tuple[Any, ...]]:
 
 @pytest.mark.parametrize("kind", ["iceberg", "delta"])
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
-def test_overwrite_replaces_written_or_specified_partitions(
+def test_insert_overwrite_replaces_only_partitions_that_it_writes_to_or_names(
     kind: str, parallelism: int, tmp_path: Path
 ) -> None:
     rng, is_divided = Random(parallelism), parallelism > 1
@@ -251,7 +253,9 @@ def test_repeated_overwrite_commit_removes_no_rows(kind: str, tmp_path: Path) ->
         assert found_by_the_library(kind, tmp_path) == left
 
 
-def test_unsupported_overwrites_are_rejected(tables: TableEnvironment, tmp_path: Path) -> None:
+def test_iceberg_overwrite_is_rejected_with_streaming_upserts_or_changed_partitioning(
+    tables: TableEnvironment, tmp_path: Path
+) -> None:
     place = place_of("iceberg", tmp_path)
     columns = "id INT, k STRING, `day` DATE, PRIMARY KEY (id, k) NOT ENFORCED"
     create, values = f"CREATE TABLE t ({columns}) WITH ({place})", "VALUES (1, 'a', CURRENT_DATE)"

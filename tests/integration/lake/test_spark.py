@@ -188,7 +188,7 @@ def make_old(*paths: Path) -> None:
 
 
 @pytest.mark.parametrize(("kind", "parallelism"), [("iceberg", 3), ("delta", 2)])
-def test_spark_compacts_and_cleans_table_during_streaming_write_and_read(
+def test_spark_can_compact_and_clean_up_a_table_while_streaming_jobs_write_and_read_it(
     kind: str,
     parallelism: int,
     spark: Spark,
@@ -264,7 +264,7 @@ def test_spark_compacts_and_cleans_table_during_streaming_write_and_read(
 
 
 @pytest.mark.parametrize("kind", ["iceberg", "delta"])
-def test_spark_reads_and_compacts_upserts(
+def test_spark_can_read_and_compact_a_table_written_in_upsert_mode(
     kind: str, spark: Spark, tables: TableEnvironment, database: str, directory: Path
 ) -> None:
     ours = sparks = f"lake.{database}.t"
@@ -312,7 +312,7 @@ def all_columns(table: str) -> str:
     return f"SELECT id, k, d, price, {seconds}, tags FROM {table}"
 
 
-def test_spark_iceberg_table_is_read_with_position_deletes(
+def test_iceberg_table_with_position_deletes_written_by_spark_is_read_correctly(
     spark: Spark, tables: TableEnvironment, database: str
 ) -> None:
     name = f"lake.{database}.t"
@@ -349,7 +349,7 @@ def delta_table(tables: TableEnvironment, directory: Path) -> None:
     )
 
 
-def test_spark_partitioned_delta_table_is_read(
+def test_partitioned_delta_table_written_by_spark_is_read_correctly(
     spark: Spark, tables: TableEnvironment, directory: Path
 ) -> None:
     name = f"delta.`{directory}/t`"
@@ -374,7 +374,7 @@ def test_spark_partitioned_delta_table_is_read(
 @pytest.mark.parametrize(
     "feature", ["'delta.enableDeletionVectors' = 'true'", "'delta.columnMapping.mode' = 'name'"]
 )
-def test_spark_delta_table_is_read_with_deletion_vectors_or_column_mapping(
+def test_delta_table_that_spark_wrote_with_deletion_vectors_or_column_mapping_is_readable(
     feature: str, spark: Spark, tables: TableEnvironment, directory: Path
 ) -> None:
     name = f"delta.`{directory}/t`"

@@ -340,7 +340,7 @@ def test_diagnosis_reports_lagging_kafka_source(
     )
 
 
-def test_diagnosis_reports_restart_loop_on_same_record(start: Any) -> None:
+def test_diagnosis_reports_a_job_that_keeps_failing_on_the_same_record(start: Any) -> None:
     env = environment()
     env.configure(
         Configuration()
@@ -355,7 +355,7 @@ def test_diagnosis_reports_restart_loop_on_same_record(start: Any) -> None:
     assert found["sentence"].endswith(", with the same record each time")
 
 
-def test_healthy_job_has_no_findings(start: Any) -> None:
+def test_diagnosis_reports_no_problems_for_a_healthy_job(start: Any) -> None:
     env = environment()
     idle = IN_TIME.with_idleness(Duration.of_millis(200))
     north = env.add_source(Readings("north"), "north").assign_timestamps_and_watermarks(IN_TIME)
@@ -367,7 +367,9 @@ def test_healthy_job_has_no_findings(start: Any) -> None:
     stay_healthy(start(env))
 
 
-def test_example_jobs_have_no_findings(start: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_diagnosis_reports_no_problems_for_the_example_jobs(
+    start: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Covers the unbounded examples. One processes slowly, and the other has idle input."""
     jobs: list[Job] = []
 

@@ -74,7 +74,9 @@ def logged(lines: list[str]) -> list[int]:
     return found
 
 
-def test_task_logs_appear_in_task_manager_log_and_flow_logs(cluster: Cluster) -> None:
+def test_task_logs_appear_in_the_task_manager_log_and_in_the_flow_logs_command(
+    cluster: Cluster,
+) -> None:
     cluster.run()
     (file,) = cluster.directory.glob("*-taskmanager-*.log")
     written: list[str] = []
@@ -112,7 +114,9 @@ def hostile(number: int) -> int:
     raise ValueError("\x1b[2Jno")
 
 
-def test_control_characters_from_job_are_escaped(cluster: Cluster) -> None:
+def test_control_characters_emitted_by_a_job_are_escaped_in_logs_and_output(
+    cluster: Cluster,
+) -> None:
     """A job cannot forge log lines or send escape sequences to a terminal."""
     env = cluster.started.environment(1)
     env.from_collection([7]).map(hostile).print()
@@ -137,7 +141,9 @@ def test_control_characters_from_job_are_escaped(cluster: Cluster) -> None:
     assert line.isprintable()
 
 
-def test_flow_logs_follows_until_cluster_stops(cluster: Cluster) -> None:
+def test_flow_logs_command_in_follow_mode_prints_new_lines_until_the_cluster_stops(
+    cluster: Cluster,
+) -> None:
     lines: list[str] = []
     with subprocess.Popen(
         cluster.command("-f"), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True

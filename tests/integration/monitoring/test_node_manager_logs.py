@@ -95,7 +95,7 @@ def test_read_returns_data_from_offset_to_end(node: Node, offset: int) -> None:
     assert read(node, offset) == node.data[offset:]
 
 
-def test_read_requests_only_tail_of_file(node: Node) -> None:
+def test_reading_near_the_end_of_a_large_log_downloads_only_its_tail(node: Node) -> None:
     node.data = b"x" * 10_000_000
     assert len(read(node, 9_999_000)) == 1000
     (size,) = node.queries[-1]["size"]
@@ -103,7 +103,7 @@ def test_read_requests_only_tail_of_file(node: Node) -> None:
 
 
 @pytest.mark.parametrize("growth", [1, 10_000, 1_000_000])
-def test_read_of_growing_file_has_no_gap(node: Node, growth: int) -> None:
+def test_no_bytes_are_skipped_when_the_log_grows_while_it_is_read(node: Node, growth: int) -> None:
     node.data = b"0123456789" * 100
 
     def grow() -> None:
@@ -118,7 +118,7 @@ def test_read_of_empty_file_returns_no_data(node: Node) -> None:
     assert read(node, 0) == b""
 
 
-def test_file_times_use_node_time_zone(node: Node) -> None:
+def test_log_modification_times_are_parsed_in_the_time_zone_of_the_node(node: Node) -> None:
     (file,) = node.manager.files(CONTAINER)
     assert (file.modified, file.utc_offset) == (1795473042.0, 3600)
 
@@ -160,7 +160,7 @@ def test_truncated_response_yields_partial_data_then_raises(node: Node) -> None:
     assert node.data.startswith(b"".join(got))
 
 
-def test_connection_refused_raises_cluster_unreachable() -> None:
+def test_connecting_to_a_closed_port_raises_cluster_unreachable_error() -> None:
     with pytest.raises(ClusterUnreachableError, match="is not responding") as caught:
         NodeManager(f"http://127.0.0.1:{free_port()}", "anna").files(CONTAINER)
     assert "refused" in (caught.value.detail or "")

@@ -138,7 +138,9 @@ def test_job_page_draws_job_graph(browser: Browser, site: Site, endless: str) ->
     browser.wait(lambda: records() > before, "more records")
 
 
-def test_vertex_opens_with_keyboard(browser: Browser, site: Site, endless: str) -> None:
+def test_enter_key_opens_the_details_of_the_focused_job_vertex(
+    browser: Browser, site: Site, endless: str
+) -> None:
     browser.open(f"{site.url}/#/jobs/{endless}")
     vertex = browser.find("svg .node", "join")
     browser.run("document.querySelector('svg .node:last-of-type').focus()")
@@ -187,7 +189,7 @@ def test_job_is_canceled_after_confirmation(browser: Browser, site: Site) -> Non
     browser.wait(lambda: not browser.all("#cancel"), "page without the button")
 
 
-def test_buttons_trigger_savepoint_rescale_and_stop(
+def test_job_page_buttons_take_a_savepoint_rescale_the_job_and_stop_it(
     browser: Browser, site: Site, tmp_path: Path
 ) -> None:
     env = site.cluster.environment(1)
@@ -273,7 +275,7 @@ def test_log_view_supports_follow_and_search(browser: Browser, site: Site) -> No
     browser.see("Registered with the JobManager")
 
 
-def test_secrets_are_hidden(browser: Browser, site: Site) -> None:
+def test_configuration_page_hides_secret_values(browser: Browser, site: Site) -> None:
     browser.open(f"{site.url}/#/configuration")
     browser.find("td", "security.rest.token")
     assert "hush-hush" not in browser.text()
@@ -413,7 +415,7 @@ def with_a_past(manager: JobManager) -> Any:
     return create_app(manager, Configuration(), token=None)
 
 
-def test_job_page_groups_identical_errors_and_charts_metric_history(browser: Browser) -> None:
+def test_job_page_groups_repeated_exceptions_and_shows_their_count(browser: Browser) -> None:
     with served(with_a_past) as port:
         browser.open(f"http://localhost:{port}/#/jobs/{'1' * 32}/exceptions")
         browser.find("h2", "ValueError3 times, with different records")
@@ -490,7 +492,9 @@ class _Squatter(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def test_foreign_service_worker_does_not_gain_owner_access(browser: Browser) -> None:
+def test_service_worker_planted_by_an_attacker_cannot_act_as_the_cluster_owner(
+    browser: Browser,
+) -> None:
     """An attacker listened on the port while no cluster ran, and the owner's browser visited it."""
     squatter = http.server.ThreadingHTTPServer(("127.0.0.1", 0), _Squatter)
     thread = threading.Thread(target=squatter.serve_forever, args=(0.01,))

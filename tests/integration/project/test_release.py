@@ -62,7 +62,9 @@ def test_sdist_and_wheel_are_complete(released: Path) -> None:
     assert packages == {"flowyarn", "flowyarn_engine"}
 
 
-def test_pip_installed_wheel_runs_example_and_cluster(released: Path, tmp_path: Path) -> None:
+def test_wheel_installed_with_pip_runs_an_example_locally_and_on_a_cluster(
+    released: Path, tmp_path: Path
+) -> None:
     run(sys.executable, "-m", "venv", "new", directory=tmp_path)
     python, flow = tmp_path / "new/bin/python", tmp_path / "new/bin/flow"
     # Pin the dependencies to the versions that CI uses. Newer releases are not tested here.

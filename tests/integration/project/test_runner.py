@@ -64,7 +64,7 @@ def kill_guardian(pid: int, number: int) -> None:
         pytest.param(kill_guardian, signal.SIGKILL, id="SIGKILL-guardian", marks=pytest.mark.slow),
     ],
 )
-def test_signal_leaves_no_process_or_scratch_directory(
+def test_runner_stopped_by_a_signal_leaves_no_process_or_temporary_directory(
     tmp_path: Path, send: Callable[[int, int], None], number: int
 ) -> None:
     pid_file = tmp_path / "pid"
@@ -123,14 +123,16 @@ def test_shared_server_starts_once_and_stops_after_its_last_test(tmp_path: Path)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [(), INTEGRATION.parallel_options], ids=["serial", "parallel"])
-def test_crash_of_pytest_fails_without_retry(tmp_path: Path, options: tuple[str, ...]) -> None:
+def test_pytest_crash_fails_the_run_and_is_not_retried(
+    tmp_path: Path, options: tuple[str, ...]
+) -> None:
     exit_code, output = run(tmp_path, "-k", "exits_process", *options)
     assert exit_code == 1, output
     assert events(tmp_path) == ["attempt"]
 
 
 @pytest.mark.slow
-def test_empty_selection_is_an_error(tmp_path: Path) -> None:
+def test_runner_fails_when_no_tests_match_the_selection(tmp_path: Path) -> None:
     exit_code, output = run(tmp_path, "-k", "test_pool_a")
     assert exit_code == 1
     assert "no matching tests in the selected suites (core)" in output

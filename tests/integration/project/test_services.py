@@ -52,7 +52,7 @@ def test_servers_run_without_root_privileges(postgresql: DatabaseServer, redis: 
             as_other_user(Path.read_text, server.directory / "password")
 
 
-def test_start_rejects_data_directory_created_without_authentication() -> None:
+def test_service_does_not_start_if_its_data_directory_was_created_without_authentication() -> None:
     with service_directory() as directory:
         (directory / "redis" / "data").mkdir(parents=True)
         done = _services(directory, "start", "redis")

@@ -48,7 +48,7 @@ def test_kafka_topic_copy_is_correct_under_random_faults() -> None:
     assert KafkaTrial(1).run() == []
 
 
-def test_kafka_copy_check_detects_single_wrong_record() -> None:
+def test_verifier_of_the_copied_kafka_topic_detects_a_lost_duplicated_or_reordered_record() -> None:
     all_records = [record(number) for number in range(200)]
     counts: Counter[int] = Counter()
     rows = []
@@ -82,7 +82,9 @@ def without_one_and_with_one_twice(file: Path) -> Iterator[bytes]:
 
 @pytest.mark.parametrize("job", JOBS)
 @pytest.mark.slow
-def test_result_check_detects_single_wrong_record(job: str, tmp_path: Path) -> None:
+def test_verifier_of_job_output_detects_one_lost_or_duplicated_record(
+    job: str, tmp_path: Path
+) -> None:
     out = tmp_path / "out"
     program, options = PROGRAMS / job, ["--records", "3000", "--per-second", "5000"]
     command = [sys.executable, "-m", "flowyarn.cli.main", "run", "-t", "local"]

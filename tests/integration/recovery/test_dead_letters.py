@@ -48,7 +48,7 @@ def listed(job: object) -> int:
     return flow("debug", job, "--list").count("ZeroDivisionError")
 
 
-def test_records_survive_other_failures_and_the_loss_of_the_job_manager(
+def test_dead_letters_survive_failures_of_other_jobs_and_loss_of_job_manager_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failed_call_store, "JOBS_MAX", 2)
@@ -75,7 +75,7 @@ def test_records_survive_checkpoint_clean_up(tmp_path: Path) -> None:
     assert listed(directory) == 2
 
 
-def test_failed_write_fails_the_job(tmp_path: Path) -> None:
+def test_job_fails_if_the_dead_letter_directory_cannot_be_written(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(JobFailedError, match="cannot write 1 dead-letter records"):
         run("payments", [1, 0], ENABLED | {"task.failed-records.dir": str(tmp_path / "file")})
@@ -99,12 +99,14 @@ def stored(tmp_path: Path) -> list[Any]:
     "function",
     [partial(lambda total, record: total // record["n"], 100), lambda r: 1 // r.pop("n")],
 )
-def test_record_is_stored_as_it_was_before_the_call(function: Any, tmp_path: Path) -> None:
+def test_dead_letter_holds_the_record_as_it_was_before_the_function_mutated_it(
+    function: Any, tmp_path: Path
+) -> None:
     run("payments", [{"n": 0}], ENABLED, source=function)
     assert stored(tmp_path) == [{"n": 0}]
 
 
-def test_restart_keeps_records_that_the_source_cannot_emit_again(tmp_path: Path) -> None:
+def test_dead_letters_from_a_non_replayable_source_survive_a_restart(tmp_path: Path) -> None:
     class Queue(SourceFunction):
         def run(self, ctx: Any) -> None:
             if not (tmp_path / "consumed").exists():
@@ -128,7 +130,7 @@ def test_restart_keeps_records_that_the_source_cannot_emit_again(tmp_path: Path)
     assert stored(tmp_path) == [0]
 
 
-def test_records_of_an_earlier_job_with_the_same_name_are_mentioned() -> None:
+def test_flow_debug_mentions_dead_letters_of_an_earlier_job_with_the_same_name() -> None:
     for _ in range(2):
         run("payments", [0], ENABLED)
     assert "another job of this name has dead-letter" in flow("debug", "payments", "--list")
@@ -147,7 +149,7 @@ def test_record_that_cannot_be_stored_fails_the_job() -> None:
         ({}, DefaultStorage("/tmp", shared=False), None),
     ],
 )
-def test_default_directory_is_shared_by_all_machines(
+def test_default_dead_letter_directory_must_be_accessible_from_all_machines(
     cluster: dict[str, str], storage: DefaultStorage, expected: str | None
 ) -> None:
     graph = JobGraph(configuration=ENABLED)

@@ -226,7 +226,9 @@ def test_ctrl_c_stops_program_run_directly_with_python(place: Place, parallelism
 
 
 @pytest.mark.slow
-def test_job_with_sae_is_suspended_when_client_is_killed(cluster: Cluster) -> None:
+def test_job_with_shutdown_on_attached_exit_is_suspended_when_the_client_is_killed(
+    cluster: Cluster,
+) -> None:
     process = cluster.flow(SLEEPS, "-p", "2", "-sae")
     job_id = cluster.only_job()
     await_condition(
@@ -312,7 +314,7 @@ def test_cancellation_stops_backpressured_job(cluster: Cluster) -> None:
 # -------------------------------------------------------------------------------- killed processes
 
 
-def test_killed_slot_fails_job(cluster: Cluster) -> None:
+def test_job_fails_when_a_slot_process_is_killed(cluster: Cluster) -> None:
     process = cluster.flow(SLEEPS, "-p", "2")
     job_id, slot = cluster.only_job(), cluster.slots()[0]
     slot.kill()
@@ -323,7 +325,7 @@ def test_killed_slot_fails_job(cluster: Cluster) -> None:
     assert len(re.findall("^error: ", err, re.M)) == 1
 
 
-def test_killed_slot_fails_embedded_job(place: Place) -> None:
+def test_embedded_job_fails_when_a_slot_process_is_killed(place: Place) -> None:
     process = place.flow(SLEEPS, "-t", "local", "-p", "2")
     [driver] = psutil.Process(process.pid).children()
     slot = next(slot for zygote in driver.children() for slot in zygote.children())
@@ -334,7 +336,9 @@ def test_killed_slot_fails_embedded_job(place: Place) -> None:
     assert place.results() == []
 
 
-def test_killed_task_manager_fails_job_without_heartbeat_timeout(cluster: Cluster) -> None:
+def test_killing_a_task_manager_fails_the_job_without_waiting_for_the_heartbeat_timeout(
+    cluster: Cluster,
+) -> None:
     process = cluster.flow(SLEEPS, "-p", "2")
     job_id, slots = cluster.only_job(), cluster.slots()
     [view] = cluster.get("/taskmanagers")["taskmanagers"]
@@ -372,7 +376,7 @@ def test_unresponsive_task_manager_fails_job_after_heartbeat_timeout(place: Plac
 
 
 @pytest.mark.slow
-def test_killed_job_manager_is_reported_and_nothing_leaks(place: Place) -> None:
+def test_client_reports_the_lost_connection_when_the_job_manager_is_killed(place: Place) -> None:
     cluster = Cluster(place.directory / "own")
     cluster.script("jobmanager", "start")
     try:
@@ -392,7 +396,9 @@ def test_killed_job_manager_is_reported_and_nothing_leaks(place: Place) -> None:
     cluster.check_nothing_is_left()
 
 
-def test_start_cluster_defaults_to_localhost(place: Place) -> None:
+def test_start_cluster_script_uses_localhost_without_masters_and_workers_files(
+    place: Place,
+) -> None:
     cluster = Cluster(place.directory / "own")  # conf has no masters or workers file
     cluster.script("start-cluster")
     try:

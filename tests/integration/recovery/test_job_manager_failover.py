@@ -175,7 +175,7 @@ env.execute("followed")
 
 
 @pytest.mark.slow
-def test_flow_run_stays_attached_and_reports_failover(
+def test_flow_run_command_stays_attached_across_a_job_manager_failover(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     cluster = start_cluster(

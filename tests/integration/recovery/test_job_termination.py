@@ -46,7 +46,9 @@ env.execute()
 """
 
 
-def test_job_resumes_with_printed_command_after_flow_run_is_killed(tmp_path: Path) -> None:
+def test_killing_flow_run_prints_a_command_that_resumes_the_job_from_its_checkpoint(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "job.py").write_text(PROGRAM)
     flow = [sys.executable, "-m", "flowyarn.cli.main"]
     options = {"interval": "50 ms", "dir": str(tmp_path / "checkpoints")}
@@ -65,7 +67,7 @@ def test_job_resumes_with_printed_command_after_flow_run_is_killed(tmp_path: Pat
     assert sorted(shown) == [*range(1, NUMBERS + 1)]
 
 
-def test_resumed_task_manager_does_not_overwrite_newer_rows(
+def test_task_manager_that_wakes_from_suspension_does_not_overwrite_newer_jdbc_rows(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     """The job finishes on another TaskManager while the first TaskManager is suspended."""

@@ -50,7 +50,7 @@ print(sum(kept.execute_and_collect()))
 """
 
 
-def test_state_larger_than_memory() -> None:
+def test_job_completes_with_state_larger_than_its_memory_limit() -> None:
     assert KEYS * VALUE_BYTES > MEMORY_BYTES
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM],

@@ -38,7 +38,7 @@ def forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
     return [one for one in family if one.ppid() != process.pid]
 
 
-def test_job_survives_loss_of_coordinator_slot_and_task_manager(
+def test_job_recovers_when_a_coordinator_process_a_slot_or_a_task_manager_is_killed(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     cluster = start_cluster(task_managers=2, slots=2)
@@ -271,7 +271,9 @@ env.execute()
 """
 
 
-def test_snapshot_state_error_is_reported_on_each_failure(tmp_path: Path) -> None:
+def test_exception_in_the_snapshot_state_method_is_printed_each_time_it_fails_the_job(
+    tmp_path: Path,
+) -> None:
     """As in Flink, the task fails regardless of `tolerable-failed-checkpoints`."""
     (tmp_path / "job.py").write_text(ALWAYS_FAILS)
     (tmp_path / "flowyarn").mkdir()  # a checkout that Python mistakes for a package

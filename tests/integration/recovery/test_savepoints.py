@@ -279,7 +279,7 @@ def test_cli_triggers_inspects_and_disposes_savepoints(
     job.check()
 
 
-def test_embedded_job_stops_with_drain(tmp_path: Path) -> None:
+def test_stopping_an_embedded_job_with_drain_fires_its_open_windows(tmp_path: Path) -> None:
     job = Job(tmp_path)
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(2)

@@ -60,7 +60,7 @@ def test_ticket_is_copied_from_any_cache_type_to_file_cache(
     assert kerberos.principal() == f"alice@{REALM}"
 
 
-def test_submitting_jvm_receives_ticket_and_krb5_conf(
+def test_jvm_that_submits_to_yarn_receives_the_kerberos_ticket_and_krb5_conf(
     kdc: Kdc, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A stub `java` script records its arguments and its ticket cache."""

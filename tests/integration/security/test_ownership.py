@@ -87,7 +87,7 @@ def lake(tmp_path: Path) -> Lake:
     ],
 )
 @pytest.mark.slow
-def test_iceberg_snapshots_expire_only_on_request(
+def test_iceberg_snapshots_expire_only_if_table_properties_enable_expiry(
     lake: Lake, properties: dict[str, str], expires: bool
 ) -> None:
     for _ in range(3):
@@ -150,7 +150,9 @@ def test_iceberg_properties_cannot_load_code(lake: Lake, canary: str) -> None:
 
 
 @pytest.mark.slow
-def test_iceberg_location_provider_blocks_only_writes(lake: Lake, canary: str) -> None:
+def test_iceberg_table_with_a_custom_location_provider_can_be_read_but_not_written(
+    lake: Lake, canary: str
+) -> None:
     lake.table.append(ROW)
     lake.edit({"write.py-location-provider.impl": canary})
     assert ids(lake.tables, "t") == [1]
@@ -193,7 +195,9 @@ def test_iceberg_properties_do_not_act_as_connector_options(lake: Lake) -> None:
 
 
 @pytest.mark.parametrize("asks", [False, True])
-def test_delta_log_is_cleaned_only_on_request(asks: bool, tmp_path: Path) -> None:
+def test_delta_log_is_cleaned_up_only_if_a_table_property_enables_it(
+    asks: bool, tmp_path: Path
+) -> None:
     from deltalake import write_deltalake
 
     properties = {"delta.checkpointInterval": "2"}
@@ -269,7 +273,9 @@ def test_metastore_table_cannot_make_the_kafka_client_run_a_command(
 # ---------------------------------------------------------------------------------------- files
 
 
-def test_insert_overwrite_does_not_follow_a_link_out_of_the_table(tmp_path: Path) -> None:
+def test_insert_overwrite_does_not_follow_a_symlink_out_of_the_table_directory(
+    tmp_path: Path,
+) -> None:
     for name in ("table", "other"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "rows.csv").write_text("1\n")
@@ -280,7 +286,9 @@ def test_insert_overwrite_does_not_follow_a_link_out_of_the_table(tmp_path: Path
     assert (tmp_path / "other" / "rows.csv").exists()
 
 
-def test_forged_compaction_record_deletes_nothing(tmp_path: Path) -> None:
+def test_forged_compaction_metadata_cannot_make_the_sink_delete_unrelated_files(
+    tmp_path: Path,
+) -> None:
     victim, joined = tmp_path / "victim", tmp_path / "out" / ".part.inprogress.sink.0"
     joined.parent.mkdir()
     for path in (victim, joined):
@@ -350,7 +358,7 @@ def test_checkpoints_and_savepoints_are_private_by_default(
     assert stat.S_IMODE(checkpoints.parent.stat().st_mode) == 0o755  # other users may share it
 
 
-def test_clean_up_keeps_foreign_files_in_checkpoint_and_savepoint_directories(
+def test_checkpoint_and_savepoint_cleanup_keeps_unrelated_files_in_their_directories(
     tmp_path: Path,
 ) -> None:
     retention = {
@@ -364,7 +372,9 @@ def test_clean_up_keeps_foreign_files_in_checkpoint_and_savepoint_directories(
 
 
 @pytest.mark.usefixtures("open_umask")
-def test_catalog_store_is_private_and_stays_in_its_directory(tmp_path: Path) -> None:
+def test_catalog_store_writes_owner_only_files_inside_its_own_directory_by_default(
+    tmp_path: Path,
+) -> None:
     store = tmp_path / "store"
     store.mkdir()
     options = with_clause({"type": "iceberg", **catalog_in(store).options})

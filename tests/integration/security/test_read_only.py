@@ -151,7 +151,9 @@ def test_explain_does_not_create_a_missing_iceberg_table(tmp_path: Path) -> None
 
 
 @pytest.mark.slow
-def test_apply_executes_ddl_only_for_changed_jobs(inspector: Inspector, tmp_path: Path) -> None:
+def test_flow_apply_does_not_execute_ddl_again_for_an_unchanged_job(
+    inspector: Inspector, tmp_path: Path
+) -> None:
     options = {"type": "iceberg", **catalog_in(tmp_path).options}
     (inspector.directory / "jobs.yaml").write_text("jobs:\n  recreates: job.sql\n")
     (inspector.directory / "job.sql").write_text(
@@ -199,7 +201,7 @@ def request_to(web: WebServer) -> str:
 
 @pytest.mark.parametrize("command", COMMANDS)
 @pytest.mark.slow
-def test_top_level_code_connects_only_with_allow(
+def test_module_level_code_can_connect_only_to_hosts_named_in_the_allow_option(
     command: str, inspector: Inspector, web: WebServer
 ) -> None:
     inspector.write(request_to(web))
@@ -211,13 +213,17 @@ def test_top_level_code_connects_only_with_allow(
     assert web.requests > 0
 
 
-def test_debugged_function_cannot_connect(inspector: Inspector, web: WebServer) -> None:
+def test_function_run_by_flow_debug_cannot_open_network_connections(
+    inspector: Inspector, web: WebServer
+) -> None:
     inspector.write(function=request_to(web))
     assert "step() would connect to 127.0.0.1" in inspector.run("debug", code=1)
     assert web.requests == 0
 
 
-def test_dry_run_starts_no_job_in_a_local_environment(inspector: Inspector, tmp_path: Path) -> None:
+def test_dry_run_prevents_the_program_from_executing_a_job_in_a_local_environment(
+    inspector: Inspector, tmp_path: Path
+) -> None:
     inspector.write(
         f"""
         local = StreamExecutionEnvironment.create_local_environment(1)
@@ -257,7 +263,9 @@ if __name__ == "__main__":
     return results
 
 
-def test_guard_blocks_connections_and_processes(web: WebServer, tmp_path: Path) -> None:
+def test_read_only_mode_blocks_network_connections_and_subprocesses(
+    web: WebServer, tmp_path: Path
+) -> None:
     url, address = f"'http://127.0.0.1:{web.server_port}'", f"('127.0.0.1', {web.server_port})"
     statements = {
         "pool": "concurrent.futures.ThreadPoolExecutor()"
@@ -278,7 +286,9 @@ def test_guard_blocks_connections_and_processes(web: WebServer, tmp_path: Path) 
     assert not (tmp_path / "marker").exists()
 
 
-def test_guard_protects_existing_files_and_permits_new_ones(tmp_path: Path) -> None:
+def test_read_only_mode_protects_existing_files_but_allows_creating_new_ones(
+    tmp_path: Path,
+) -> None:
     data = tmp_path / "data"
     (data / "empty").mkdir(parents=True)
     (data / "file").write_text("rows")
@@ -312,7 +322,9 @@ def test_guard_protects_existing_files_and_permits_new_ones(tmp_path: Path) -> N
     assert attempt(tmp_path, {"allowed": destructive["unlink"]}, "data") == {"allowed": False}
 
 
-def test_guard_blocks_postgresql_clients(postgresql: DatabaseServer, tmp_path: Path) -> None:
+def test_read_only_mode_blocks_connections_by_postgresql_clients(
+    postgresql: DatabaseServer, tmp_path: Path
+) -> None:
     login = f"host=127.0.0.1 port={postgresql.port} user=flow password={postgresql.password}"
     statements = {
         "psycopg": f"import psycopg; psycopg.connect({login!r})",
@@ -323,7 +335,7 @@ def test_guard_blocks_postgresql_clients(postgresql: DatabaseServer, tmp_path: P
     assert attempt(tmp_path, statements, "127.0.0.1") == dict.fromkeys(statements, False)
 
 
-def test_rehearsed_function_cannot_produce_to_kafka(
+def test_user_function_cannot_write_to_kafka_during_a_dry_run(
     kafka: KafkaServer, inspector: Inspector
 ) -> None:
     topic = kafka.new_topic()
@@ -341,7 +353,9 @@ def test_rehearsed_function_cannot_produce_to_kafka(
     assert len(kafka.read(topic)) == 3
 
 
-def test_rehearsed_jdbc_source_cannot_write(database: DatabaseServer, inspector: Inspector) -> None:
+def test_jdbc_source_query_cannot_modify_the_database_during_a_dry_run(
+    database: DatabaseServer, inspector: Inspector
+) -> None:
     table = database.new_table("id BIGINT")
     database.query(f"INSERT INTO {table} VALUES (1)")
     inspector.write(
@@ -418,14 +432,14 @@ def test_plugin_runs_only_if_it_declares_no_side_effects(
 
 
 @pytest.mark.usefixtures("plugin")
-def test_explain_rejects_an_undeclared_connector() -> None:
+def test_explain_statement_rejects_a_connector_not_declared_free_of_side_effects() -> None:
     tables = execute("CREATE TABLE t (n INT) WITH ('connector' = 'planner')")
     with pytest.raises(ReadOnlyError, match="connector 'planner' cannot be used"):
         tables.execute_sql("EXPLAIN INSERT INTO t VALUES (1)")
 
 
 @pytest.mark.slow
-def test_bounded_source_is_rehearsed_only_if_it_declares_no_side_effects(
+def test_dry_run_reads_a_bounded_source_only_if_it_declares_no_side_effects(
     inspector: Inspector, web: WebServer
 ) -> None:
     source = f"""

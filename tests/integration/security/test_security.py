@@ -214,7 +214,9 @@ asyncio.run(main())
 
 
 @pytest.mark.parametrize("kind", ["port", "socket"])
-def test_tunnel_client_has_view_only_access(cluster: Cluster, kind: str) -> None:
+def test_client_connecting_through_a_tunnel_can_only_view_the_job_overview(
+    cluster: Cluster, kind: str
+) -> None:
     """The cluster's owner owns both the connecting process and the socket."""
     end = cluster.port if kind == "port" else socket_path("rest", cluster.port)
     tunnel = subprocess.Popen(
@@ -269,7 +271,7 @@ with socket.create_connection(("127.0.0.1", int(port))) as server:
 @pytest.mark.parametrize(
     "how, status", [("closed", 401), ("reset", 401), ("unix", 401), ("no client", 200)]
 )
-def test_proxy_is_detected_after_its_client_has_hung_up(
+def test_proxied_request_needs_a_token_even_after_the_original_client_disconnects(
     cluster: Cluster, how: str, status: int
 ) -> None:
     command = [sys.executable, "-c", LATE_PROXY, how, str(cluster.port)]
@@ -285,7 +287,7 @@ def _own_status(host: str, port: int, **headers: str) -> int:
     return status
 
 
-def test_owner_programs_need_no_token_but_browser_needs_dedicated_host_name(
+def test_cluster_owners_browser_is_trusted_only_at_the_host_name_printed_by_flow_web(
     cluster: Cluster,
 ) -> None:
     """A service worker planted at localhost:8081 by another user runs in the owner's browser."""

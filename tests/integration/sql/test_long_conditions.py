@@ -43,11 +43,11 @@ def values(table: Table) -> list[int]:
         ("SELECT x FROM t AS u WHERE x = (SELECT MAX(x) FROM t WHERE t.x = u.x AND {})", 1),
     ],
 )
-def test_sql_supports_long_conditions(query: str, parallelism: int) -> None:
+def test_sql_supports_conditions_with_over_a_thousand_terms(query: str, parallelism: int) -> None:
     assert values(tables_at(parallelism).sql_query(query.format(NONE_OF))) == [-1, 1100]
 
 
-def test_table_api_supports_long_conditions() -> None:
+def test_table_api_supports_conditions_with_over_a_thousand_terms() -> None:
     table = tables_at(1).from_path("t")
     assert values(table.where(and_(*[col("x") != number for number in MANY]))) == [-1, 1100]
     any_of = reduce(operator.or_, [col("x") == number for number in MANY])

@@ -187,7 +187,9 @@ WINDOWS = {
 
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 @pytest.mark.parametrize("kind", WINDOWS)
-def test_window_tvf_aggregates_file_source(kind: str, batch: bool, tmp_path: Path) -> None:
+def test_window_tvf_aggregation_over_a_file_source_returns_the_sum_per_window(
+    kind: str, batch: bool, tmp_path: Path
+) -> None:
     readings = [(f"2026-01-01 00:{n // 6:02}:{n % 6 * 10:02}", n % 2, n) for n in range(60)]
     lines = [json.dumps({"ts": ts, "sensor": sensor, "x": x}) for ts, sensor, x in readings]
     (tmp_path / "readings").write_text("\n".join(lines))
@@ -279,7 +281,7 @@ def test_batch_windows_need_no_watermark() -> None:
         tables.execute_sql(query)
 
 
-def test_current_watermark_filters_late_rows(tmp_path: Path) -> None:
+def test_current_watermark_function_can_be_used_to_filter_out_late_rows(tmp_path: Path) -> None:
     times = [f"{n},2026-12-21 00:00:{second:02}" for n, second in enumerate((10, 30, 19, 20, 30))]
     (tmp_path / "rows").write_text("\n".join(times))
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
@@ -368,7 +370,7 @@ def test_session_windows_can_be_grouped_by_other_columns(batch: bool) -> None:
     assert result(tables, together) == Counter((*row, count) for row, count in whole.items())
 
 
-def test_view_of_stream_selects_fields_and_rowtime() -> None:
+def test_view_created_from_a_datastream_exposes_the_chosen_fields_and_a_rowtime_column() -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     tables = StreamTableEnvironment.create(env)
     types = Types.ROW_NAMED(["a", "b", "at"], [Types.STRING(), Types.INT(), Types.INSTANT()])
@@ -388,7 +390,7 @@ def test_view_of_stream_selects_fields_and_rowtime() -> None:
         result(tables, "SELECT ts FROM u")
 
 
-def test_jdbc_lookup_join_with_and_without_cache(tmp_path: Path) -> None:
+def test_jdbc_lookup_join_returns_the_same_rows_with_and_without_a_cache(tmp_path: Path) -> None:
     database = sqlite3.connect(tmp_path / "shop.db")
     database.execute("CREATE TABLE customers (id INT, name TEXT, city TEXT)")
     customers = [(n % 1500, f"customer {n}", "ab"[n % 2]) for n in range(2000)]
@@ -443,7 +445,9 @@ def test_upsert_sink_keeps_latest_row_when_join_key_changes(tmp_path: Path) -> N
     }
 
 
-def test_temporal_join_with_versioned_view(tmp_path: Path) -> None:
+def test_temporal_join_with_a_versioned_view_uses_the_version_valid_at_event_time(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "rates").write_text(
         "EUR,1,2026-01-01 00:00:00\nUSD,2,2026-01-01 00:00:01\nEUR,3,2026-01-01 00:00:10\n"
     )
@@ -502,7 +506,7 @@ def words(text: str) -> Any:
         yield word, len(word)
 
 
-def test_scalar_table_aggregate_and_pandas_udfs() -> None:
+def test_sql_can_call_scalar_udfs_table_udfs_aggregate_udfs_and_pandas_udfs() -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
 
     @udf(result_type=DataTypes.DOUBLE(), func_type="pandas")
@@ -540,7 +544,7 @@ class Top2(TableAggregateFunction):
             yield Row(place + 1, value)
 
 
-def test_row_based_map_and_flat_aggregate() -> None:
+def test_table_map_and_flat_aggregate_pass_whole_rows_to_udfs() -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     table = tables.from_elements([("a", 1), ("a", 3), ("a", 2), ("b", 5)], ["k", "n"])
     fields = [DataTypes.FIELD("place", DataTypes.INT()), DataTypes.FIELD("n", DataTypes.BIGINT())]

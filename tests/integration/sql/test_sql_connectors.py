@@ -44,7 +44,7 @@ def rows_left(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
     return sorted(rows)
 
 
-def test_kafka_with_event_time_keys_and_metadata(kafka: KafkaServer) -> None:
+def test_window_query_on_a_kafka_table_can_use_key_and_metadata_columns(kafka: KafkaServer) -> None:
     readings, sums = kafka.new_topic(2), kafka.new_topic()
     kafka.write(
         readings,
@@ -154,7 +154,7 @@ def test_jdbc_sink_inserts_updates_and_deletes_rows(database: DatabaseServer) ->
 @pytest.mark.parametrize(
     ("name", "fixture"), [("elasticsearch-7", "elasticsearch"), ("opensearch", "opensearch")]
 )
-def test_search_sink_inserts_updates_and_deletes_documents(
+def test_elasticsearch_and_opensearch_sinks_insert_update_and_delete_documents(
     name: str, fixture: str, request: pytest.FixtureRequest
 ) -> None:
     server: SearchServer = request.getfixturevalue(fixture)

@@ -46,7 +46,9 @@ def write(kafka: KafkaServer, topic: str, partition: int, seconds: range) -> Non
 
 
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
-def test_backlog_produces_no_late_rows(kafka: KafkaServer, parallelism: int) -> None:
+def test_reading_a_kafka_backlog_from_several_partitions_drops_no_rows_as_late(
+    kafka: KafkaServer, parallelism: int
+) -> None:
     topic = kafka.new_topic(4)  # the last partition stays empty
     for partition in range(3):
         write(kafka, topic, partition, range(partition, ROWS, 3))

@@ -219,7 +219,9 @@ def python_for_dbt() -> str | None:
 
 
 @pytest.mark.external
-def test_dbt_runs_and_tests_project(gateway: Gateway, tmp_path: Path) -> None:
+def test_dbt_can_run_and_test_a_project_through_the_gateway(
+    gateway: Gateway, tmp_path: Path
+) -> None:
     dbt = CACHE / "dbt" / "bin" / "dbt"
     if not dbt.exists():
         python = python_for_dbt()
@@ -262,7 +264,7 @@ def test_dbt_runs_and_tests_project(gateway: Gateway, tmp_path: Path) -> None:
     assert "PASS=1" in run("test")
 
 
-def test_gateway_rejects_all_tokens_of_the_cluster(gateway: Gateway) -> None:
+def test_gateway_does_not_accept_cluster_tokens_in_place_of_its_own_token(gateway: Gateway) -> None:
     """Even a loopback request from the owner's own process requires the gateway token."""
     token = rest_token(read_secret(gateway.cluster.directory / "secret"))
     derived = [page_token(token), view_token(token), page_token(gateway.token)]

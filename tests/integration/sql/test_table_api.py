@@ -78,7 +78,7 @@ def rows(table: Table) -> list[Row]:
 # ------------------------------------------------------------------------------------- functions
 
 
-def test_row_based_map_flat_map_and_lateral_join(tables: TableEnvironment) -> None:
+def test_row_based_udfs_work_in_map_flat_map_and_lateral_join(tables: TableEnvironment) -> None:
     table = tables.from_elements(READINGS, row_of(a=DataTypes.TINYINT(), b=INT, c=STRING))
     squares = udf(lambda n: Row(a=n, b=n * n), result_type=PAIR)
     more = udf(lambda pair: Row(pair.a + 1, pair.b + 1), result_type=PAIR)
@@ -95,7 +95,9 @@ def test_row_based_map_flat_map_and_lateral_join(tables: TableEnvironment) -> No
     assert len(rows(beside)) == 6
 
 
-def test_row_based_map_with_pandas_udf(tables: TableEnvironment) -> None:
+def test_table_map_passes_rows_to_a_pandas_udf_as_a_flattened_dataframe(
+    tables: TableEnvironment,
+) -> None:
     inner = row_of(c=INT, d=INT)
     table = tables.from_elements([(1, Row(2, 3)), (2, Row(1, 3))], row_of(a=INT, b=inner))
 
@@ -183,7 +185,9 @@ def test_pandas_udf_must_return_one_value_per_row(tables: TableEnvironment) -> N
             rows(table.select(wrong(table.a)))
 
 
-def test_row_based_and_pandas_aggregates(streams: StreamTableEnvironment) -> None:
+def test_table_aggregations_accept_row_based_and_pandas_aggregate_functions(
+    streams: StreamTableEnvironment,
+) -> None:
     batch = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     mean = udaf(
         lambda frame: (frame.b.mean(), frame.a.max()),
@@ -232,7 +236,9 @@ def test_row_based_and_pandas_aggregates(streams: StreamTableEnvironment) -> Non
     assert_frame_equal(frame.sort_values("a").reset_index(drop=True), expected)
 
 
-def test_function_with_result_type_needs_no_udaf_wrapper(tables: TableEnvironment) -> None:
+def test_aggregate_function_that_declares_its_result_type_needs_no_udaf_wrapper(
+    tables: TableEnvironment,
+) -> None:
     class Longest(AggregateFunction):
         def create_accumulator(self) -> list[str]:
             return [""]
@@ -337,7 +343,9 @@ def test_pandas_dataframe_round_trips(tables: TableEnvironment) -> None:
     assert table.filter(table.a > 5).to_pandas().empty
 
 
-def test_with_columns_and_without_columns_select_ranges(tables: TableEnvironment) -> None:
+def test_with_columns_and_without_columns_functions_accept_column_ranges(
+    tables: TableEnvironment,
+) -> None:
     table = tables.from_elements([(1, 2, 3, 4)], ["a", "b", "c", "d"])
     assert rows(table.select(with_columns(range_("b", "c")), table.a)) == [Row(2, 3, 1)]
     assert rows(table.select(without_columns(range_(1, 2)))) == [Row(3, 4)]
@@ -346,7 +354,9 @@ def test_with_columns_and_without_columns_select_ranges(tables: TableEnvironment
 # ----------------------------------------------------------------------------------------- names
 
 
-def test_in_expression_accepts_table(tables: TableEnvironment) -> None:
+def test_sql_in_operator_of_the_table_api_accepts_a_table_as_its_subquery(
+    tables: TableEnvironment,
+) -> None:
     numbers = tables.from_elements([(1,), (2,), (3,)], ["n"])
     large = numbers.where(numbers.n > 1)
     for condition, expected in ((numbers.n.in_(large), [2, 3]), (~numbers.n.in_(large), [1])):
@@ -356,7 +366,9 @@ def test_in_expression_accepts_table(tables: TableEnvironment) -> None:
         assert sorted(counts.elements()) == expected
 
 
-def test_tables_and_catalogs_are_managed_by_name(tables: TableEnvironment) -> None:
+def test_table_environment_creates_and_looks_up_tables_and_catalogs_by_name(
+    tables: TableEnvironment,
+) -> None:
     schema = Schema.new_builder().column("n", INT).build()
     numbers = TableDescriptor.for_connector("datagen").schema(schema).build()
     tables.create_table("numbers", numbers)
@@ -498,7 +510,9 @@ def test_nested_row_fields_are_accessible_as_attributes(tables: TableEnvironment
         assert [list(one) for one in rows] == [["Berlin", 53.0]]
 
 
-def test_collect_counts_values(tables: TableEnvironment) -> None:
+def test_collect_aggregate_function_returns_a_multiset_of_the_non_null_values(
+    tables: TableEnvironment,
+) -> None:
     given = tables.from_elements([("a", 1), ("a", 1), ("a", None), ("a", 3)], ["k", "n"])
     counts = given.group_by(col("k")).select(col("n").collect.alias("c"))
     with counts.select(col("c"), col("c").cast(STRING)).execute().collect() as rows:

@@ -65,7 +65,7 @@ def rows(table: Table) -> list[tuple[Any, ...]]:
         (True, "t", {1: [3, 12], 2: [3], 4: [3]}, {1: [7, 28], 4: [7]}),
     ],
 )
-def test_tumbling_and_sliding_count_windows(
+def test_tumbling_and_sliding_count_windows_sum_the_expected_rows_per_key(
     tmp_path: Path, parallelism: int, batch: bool, time: str, pairs: Any, triples: Any
 ) -> None:
     table = readings(tmp_path, batch, parallelism)
@@ -113,7 +113,7 @@ def test_window_rowtime_can_be_selected_with_pandas_aggregate(tmp_path: Path) ->
     assert told == [(4, 9), (9, 2)]
 
 
-def test_count_windows_require_proctime_and_have_no_start(tmp_path: Path) -> None:
+def test_count_windows_require_processing_time_in_streaming_mode(tmp_path: Path) -> None:
     table = readings(tmp_path, False, 1)
     window = Tumble.over(row_interval(2))
     by_value = table.window(window.on(table.v).alias("w")).group_by(col("w"))

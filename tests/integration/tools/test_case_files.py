@@ -58,7 +58,7 @@ def instance(name: str, **attributes: Any) -> dict[str, Any]:
     ],
     ids=["alias", "method", "import", "finalizer", "module", "function", "part"],
 )
-def test_case_file_cannot_execute_code(
+def test_malicious_failed_call_file_cannot_make_flow_debug_execute_code(
     change: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -85,12 +85,12 @@ def test_case_file_cannot_execute_code(
         {"arguments": [...]},
     ],
 )
-def test_case_file_is_validated(change: dict[str, Any]) -> None:
+def test_malformed_recording_of_a_failed_function_call_is_rejected(change: dict[str, Any]) -> None:
     with pytest.raises(InputError, match="not a valid failed call"):
         FailedCall(repr(CALL | change).replace("Ellipsis", "..."))
 
 
-def test_generated_test_contains_the_case_only_as_a_literal() -> None:
+def test_recorded_failure_data_cannot_inject_code_into_the_generated_regression_test() -> None:
     payload = '"""; injected(); """\n\'\'\'\ninjected()\\'
     call = FailedCall(CALL | {"operator": payload, "error": payload, "function": (payload, 0)})
     tree = ast.parse(written_test(call, Path("test.py"), Path("job.py"), [payload], None))
@@ -105,7 +105,9 @@ def masked(record: Any, **more: Any) -> FailedCall:
 @pytest.mark.parametrize(
     "secret", [CARD, IBAN, Decimal(CARD), IBAN.encode(), {"iban": [IBAN]}, {IBAN: 1}]
 )
-def test_mask_replaces_a_value_wherever_it_occurs(secret: Any) -> None:
+def test_redaction_replaces_a_sensitive_value_in_the_record_key_state_and_error(
+    secret: Any,
+) -> None:
     value = CARD if isinstance(secret, int | Decimal) else IBAN
     record = {
         "secret": secret,
@@ -121,7 +123,7 @@ def test_mask_replaces_a_value_wherever_it_occurs(secret: Any) -> None:
     assert call.data["state"][0][3] == [call.data["key"]]
 
 
-def test_mask_does_not_replace_short_values_inside_words() -> None:
+def test_redaction_does_not_replace_a_short_sensitive_value_inside_longer_words() -> None:
     [record] = masked({"secret": "ann", "note": "ann plans an annual visit"}).data["arguments"]
     assert record == {"secret": "secret-1", "note": "secret-1 plans an annual visit"}
 
@@ -135,12 +137,16 @@ def test_mask_does_not_replace_short_values_inside_words() -> None:
         pa.table({"a": [{"secret": "other"}]}),
     ],
 )
-def test_mask_rejects_a_value_that_it_cannot_replace(other: Any) -> None:
+def test_redaction_fails_if_an_occurrence_of_the_sensitive_value_cannot_be_replaced(
+    other: Any,
+) -> None:
     with pytest.raises(OutputError, match="cannot be replaced"):
         masked({"secret": CARD, "other": other})
 
 
-def test_mask_writes_no_test_if_result_contains_masked_value(tmp_path: Path) -> None:
+def test_no_regression_test_is_generated_if_the_function_result_reveals_a_redacted_value(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "job.py").write_text(PROGRAM.replace("len(text)", repr(f"owner of {IBAN}")))
     (tmp_path / "case").write_text(repr(CALL | {"arguments": [IBAN]}))
     options = ("--case", tmp_path / "case", "--mask", "value", "--test", tmp_path / "test.py")
@@ -148,6 +154,6 @@ def test_mask_writes_no_test_if_result_contains_masked_value(tmp_path: Path) -> 
     assert not (tmp_path / "test.py").exists()
 
 
-def test_mask_rejects_damaged_arrow_data() -> None:
+def test_redaction_rejects_a_recorded_failure_that_contains_corrupt_arrow_data() -> None:
     with pytest.raises(InputError, match="damaged Arrow data"):
         masked({"secret": CARD}, key={"$arrow": "x", "as": "pyarrow.Table"})

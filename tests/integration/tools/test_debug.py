@@ -292,18 +292,24 @@ def check_fails_again(kind: str, told: str) -> FailedCall:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_replayed_call_fails_with_same_error(kind: str, run_directory: Path) -> None:
+def test_replaying_a_failed_user_function_call_raises_the_same_error(
+    kind: str, run_directory: Path
+) -> None:
     check_fails_again(kind, failed(kind))
 
 
-def test_failed_call_captures_rocksdb_keyed_state_at_parallelism_2(run_directory: Path) -> None:
+def test_recording_of_a_failed_function_call_includes_rocksdb_state_at_parallelism_2(
+    run_directory: Path,
+) -> None:
     call = check_fails_again("process", failed("process", parallelism=2, backend="rocksdb"))
     state = {name: value for name, _, _, value in call.data["state"]}
     assert state["last"] == [1, 4, 7] and state["paid"] == 12 and state["most"] == 7
     assert call.data["key"] == "c1"
 
 
-def test_failed_call_files_are_accessible_only_to_owner(run_directory: Path) -> None:
+def test_recordings_of_failed_function_calls_are_accessible_only_to_their_owner(
+    run_directory: Path,
+) -> None:
     failed("map")
     directory = find_local("map")
     assert directory is not None
@@ -353,7 +359,9 @@ ASKED = {
 
 @pytest.mark.parametrize("kind", ASKED)
 @pytest.mark.slow
-def test_debug_without_arguments_opens_pdb_at_failing_line(kind: str, run_directory: Path) -> None:
+def test_flow_debug_without_arguments_opens_pdb_at_the_failing_line(
+    kind: str, run_directory: Path
+) -> None:
     failed(kind)
     question, answer = ASKED[kind]
     shown = flow("debug", said=f"p {question}\nq\n")
@@ -362,7 +370,7 @@ def test_debug_without_arguments_opens_pdb_at_failing_line(kind: str, run_direct
     assert f"{answer}\n" in shown.partition("(Pdb)")[2]
 
 
-def test_failure_is_debugged_fixed_and_saved_as_test(
+def test_flow_debug_turns_a_failure_into_a_regression_test_that_passes_only_with_the_fix(
     run_directory: Path, tmp_path: Path, refunds: str
 ) -> None:
     program, test = tmp_path / "refunds.py", tmp_path / "test_refunds.py"
@@ -384,7 +392,7 @@ def test_failure_is_debugged_fixed_and_saved_as_test(
         written()
 
 
-def test_debug_fetches_failed_call_from_cluster(
+def test_flow_debug_downloads_the_recording_of_a_failed_function_call_from_the_cluster(
     start_cluster: Callable[..., StandaloneCluster],
 ) -> None:
     cluster = start_cluster(task_managers=1, slots=2)
@@ -556,7 +564,9 @@ class Hasty(KeyedProcessFunction):
             raise ValueError(list(self.seen.get()))
 
 
-def test_second_failure_captures_state_before_call(run_directory: Path) -> None:
+def test_repeated_failure_records_the_state_as_it_was_before_the_function_changed_it(
+    run_directory: Path,
+) -> None:
     configuration = Configuration()
     configuration.set_string("restart-strategy.type", "fixed-delay")
     configuration.set_string("restart-strategy.fixed-delay.attempts", "1")
@@ -594,7 +604,7 @@ env.execute("shares")
 """
 
 
-def test_debug_restores_records_of_user_defined_classes(
+def test_flow_debug_restores_records_that_are_instances_of_user_defined_classes(
     run_directory: Path, tmp_path: Path
 ) -> None:
     program = tmp_path / "shares.py"

@@ -32,7 +32,7 @@ def where(start_cluster_of_module: Callable[..., StandaloneCluster]) -> tuple[st
     return "-m", f"localhost:{start_cluster_of_module(task_managers=1, slots=4).rest_port}"
 
 
-def test_debug_record_and_replay_use_state_of_running_job(
+def test_flow_debug_processes_records_with_the_state_of_the_running_job(
     where: tuple[str, str], tmp_path: Path
 ) -> None:
     """The checkpoints consist of native RocksDB files, and each is deleted after 100 ms."""
@@ -68,7 +68,7 @@ def test_debug_record_and_replay_use_state_of_running_job(
     flow("cancel", *where, job_id)
 
 
-def test_debug_record_uses_window_state_of_job_without_checkpoints(
+def test_flow_debug_runs_a_given_record_on_live_window_state_when_checkpointing_is_off(
     where: tuple[str, str], tmp_path: Path
 ) -> None:
     program, source, sink = (tmp_path / name for name in ("takings.py", "sales", "takings"))
@@ -96,7 +96,9 @@ def test_debug_record_uses_window_state_of_job_without_checkpoints(
         assert error in told and "Traceback" not in told
 
 
-def test_failed_job_stores_program_with_checkpoint(tmp_path: Path) -> None:
+def test_failed_job_stores_its_source_code_with_its_checkpoints_for_later_debugging(
+    tmp_path: Path,
+) -> None:
     """An embedded job can be debugged even after its run directory is lost, as in a pod."""
     program, source, sink = (tmp_path / name for name in ("balances.py", "payments", "balances"))
     text = program_of("rehearsing.md")
@@ -187,7 +189,7 @@ class Editor:
             yield json.loads(self._file.read(int(header.split(b":")[1])))
 
 
-def test_editor_attaches_at_failing_line(tmp_path: Path) -> None:
+def test_ide_debugger_attached_to_flow_debug_stops_at_the_failing_line(tmp_path: Path) -> None:
     program = tmp_path / "refunds.py"
     program.write_text(program_of("debugging.md"))
     subprocess.run([sys.executable, program], capture_output=True, check=False)

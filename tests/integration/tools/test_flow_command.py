@@ -163,7 +163,7 @@ def submitted(out: str) -> str:
     return found[1]
 
 
-def test_attached_job_output_matches_flink_client(flow):
+def test_flow_run_in_attached_mode_prints_the_same_messages_as_the_flink_cli(flow):
     code, out, err = flow.run("count.py", "-p", "x")
     assert (code, err) == (0, "")
     job_id = submitted(out)
@@ -189,7 +189,9 @@ def test_failed_job_prints_user_traceback(flow):
         ("raises.py", 1, "ValueError: mine\n"),
     ],
 )
-def test_exit_code_and_message_of_program_without_job(flow, program, code, text):
+def test_flow_run_reports_the_exit_code_and_error_of_a_program_that_submits_no_job(
+    flow, program, code, text
+):
     found, _, err = flow.run(program)
     assert found == code
     assert text in err
@@ -209,7 +211,7 @@ def test_exit_code_and_message_of_program_without_job(flow, program, code, text)
     ],
 )
 @pytest.mark.slow
-def test_program_is_shipped_with_modules_and_results_are_collected(flow, line):
+def test_flow_run_ships_the_program_together_with_its_modules(flow, line):
     code, out, err = flow.run(*line.split())
     assert (code, err) == (0, "")
     assert out.endswith("[101, 102]\n")
@@ -281,7 +283,7 @@ def test_ctrl_c_stops_embedded_job(directory):
     assert err == ""
 
 
-def test_killed_command_leaves_no_processes(directory):
+def test_killing_flow_run_leaves_no_child_processes_behind(directory):
     process = Flow(directory, []).start("run", "-t", "local", "-p", "2", "endless.py")
     assert process.stdout is not None
     submitted(process.stdout.readline())
@@ -304,7 +306,7 @@ def test_ctrl_c_leaves_cluster_job_running_until_canceled(standalone):
     wait_for_state(standalone, job_id, "CANCELED")
 
 
-def test_ctrl_c_with_sae_cancels_job(standalone):
+def test_ctrl_c_cancels_a_job_submitted_with_shutdown_on_attached_exit(standalone):
     out, err = interrupted(standalone.start("run", "-sae", "endless.py"))
     job_id = submitted(out)
     assert err == f"Cancelling job {job_id}.\nCancelled job {job_id}.\n"

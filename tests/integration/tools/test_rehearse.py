@@ -69,7 +69,7 @@ def written(sink: Path) -> dict[int, int]:
 
 
 @pytest.mark.parametrize("parallelism", [pytest.param(1, marks=pytest.mark.slow), 3])
-def test_rehearsal_compares_new_version_with_running_job(
+def test_dry_run_compares_the_output_of_a_new_version_with_that_of_the_running_job(
     parallelism: int, start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:
     """The old version reproduces the live job's output, even though that job was killed once."""
@@ -115,7 +115,7 @@ def old_version_rows(kept: Path, sink: str) -> list[Any]:
 
 
 @pytest.mark.slow
-def test_windowed_job_is_rehearsed_on_cluster(
+def test_dry_run_compares_two_versions_of_a_windowed_job_on_a_cluster(
     start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:
     cluster = start_cluster(task_managers=1, slots=4)
@@ -166,7 +166,7 @@ INSERT INTO alerts SELECT * FROM readings WHERE degrees > 80;
 """
 
 
-def test_rehearsal_of_sql_job_with_kafka_source(
+def test_dry_run_compares_two_versions_of_a_sql_job_that_reads_from_kafka(
     start_cluster: Callable[..., StandaloneCluster], kafka: KafkaServer, tmp_path: Path
 ) -> None:
     where = "-m", f"localhost:{start_cluster(task_managers=1, slots=1).rest_port}"
@@ -191,7 +191,7 @@ def test_rehearsal_of_sql_job_with_kafka_source(
 
 
 @pytest.mark.slow
-def test_promote_replaces_job_or_keeps_old_version_running(
+def test_deploying_after_a_dry_run_replaces_the_job_or_keeps_the_old_version_on_failure(
     start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:
     cluster = start_cluster(task_managers=1, slots=1)
@@ -249,7 +249,9 @@ env.execute()
 """
 
 
-def test_rehearsal_blocks_connections_unless_allowed(tmp_path: Path, kafka: KafkaServer) -> None:
+def test_dry_run_blocks_network_connections_unless_the_host_is_allowed(
+    tmp_path: Path, kafka: KafkaServer
+) -> None:
     program = tmp_path / "pings.py"
     program.write_text(PINGS.replace("PORT", kafka.address.rpartition(":")[2]))
     against = "rehearse", "--against", program
@@ -281,7 +283,7 @@ env.execute()
 """
 
 
-def test_blocked_connections_are_reported_if_caught_or_in_async_tasks(
+def test_dry_run_reports_blocked_connections_even_in_try_blocks_and_async_tasks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("no_proxy", "*")
@@ -292,7 +294,7 @@ def test_blocked_connections_are_reported_if_caught_or_in_async_tasks(
     assert "pass --allow 127.0.0.2 --allow 127.0.0.3" in told
 
 
-def test_rehearsal_counts_dead_letters_without_storing_them(tmp_path: Path) -> None:
+def test_dry_run_counts_dead_letters_without_storing_them(tmp_path: Path) -> None:
     old, new = tmp_path / "old.py", tmp_path / "new.py"
     old.write_text(
         "from flowyarn.datastream import StreamExecutionEnvironment\n"
@@ -306,7 +308,7 @@ def test_rehearsal_counts_dead_letters_without_storing_them(tmp_path: Path) -> N
     assert find_local("parts") is find_local("parts (rehearsal: new)") is None
 
 
-def test_rehearsal_rejects_non_replayable_source(tmp_path: Path) -> None:
+def test_dry_run_rejects_a_non_replayable_source(tmp_path: Path) -> None:
     program = tmp_path / "job.py"
     program.write_text(
         "from flowyarn.datastream import StreamExecutionEnvironment\n"
@@ -317,7 +319,9 @@ def test_rehearsal_rejects_non_replayable_source(tmp_path: Path) -> None:
     assert "again" in flow("rehearse", "--against", program, program, code=1)
 
 
-def test_kafka_replay_stops_at_same_end_offsets(kafka: KafkaServer, tmp_path: Path) -> None:
+def test_repeated_kafka_replays_stop_at_the_same_end_offsets_despite_new_records(
+    kafka: KafkaServer, tmp_path: Path
+) -> None:
     topic = kafka.new_topic(2)
     kafka.write(topic, list("ab"), partition=0)
     builder = KafkaSource.builder().set_bootstrap_servers(kafka.address).set_topics(topic)

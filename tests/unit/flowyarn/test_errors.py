@@ -20,7 +20,7 @@ def test_error_string_includes_message_detail_and_hint():
     assert str(FlowyarnError("it failed", detail="so", hint="do")) == "it failed\nso\nHint: do"
 
 
-def test_exit_codes():
+def test_only_usage_error_has_an_exit_code_other_than_1():
     assert {kind.__name__ for kind in ALL if getattr(kind, "exit_code", 1) != 1} == {"UsageError"}
 
 
@@ -31,5 +31,5 @@ def test_errors_survive_pickling():
     assert (again.cause_traceback, again.task) == ("t", "Map (1/2)")
 
 
-def test_except_exception_does_not_catch_task_cancelled():
+def test_task_cancelled_is_not_a_subclass_of_exception():
     assert not issubclass(TaskCancelled, Exception)

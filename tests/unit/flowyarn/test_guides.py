@@ -77,7 +77,7 @@ def test_guide_examples_run(name: str, tmp_path: Path, monkeypatch: pytest.Monke
 
 @pytest.mark.usefixtures("context")
 @pytest.mark.parametrize("name", GIVEN)
-def test_guide_examples_that_need_server_build_their_jobs(
+def test_guide_examples_that_need_an_external_server_can_build_their_jobs_without_it(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -98,7 +98,9 @@ def test_readme_examples_run(
     assert "('License', 1)" in capfd.readouterr().out
 
 
-def test_first_day_guide_matches_actual_call_stack(capfd: pytest.CaptureFixture[str]) -> None:
+def test_call_stack_in_the_onboarding_guide_matches_the_actual_call_stack(
+    capfd: pytest.CaptureFixture[str],
+) -> None:
     page = HOME / "docs" / "internals" / "first-day.md"
     walk = page.read_text().partition("the stack has:")[2].partition("\n\n`key_by`")[0]
     run(page)
@@ -109,7 +111,7 @@ def test_first_day_guide_matches_actual_call_stack(capfd: pytest.CaptureFixture[
     assert [call for call in stack if call in named] == named
 
 
-def test_first_day_guide_references_existing_functions() -> None:
+def test_functions_mentioned_in_the_onboarding_guide_exist() -> None:
     text = (HOME / "docs" / "internals" / "first-day.md").read_text()
     missing = []
     for path, name in re.findall(r"`([\w/]+\.py)(?::(\w+))?`", text):

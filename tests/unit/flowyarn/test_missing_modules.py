@@ -46,7 +46,7 @@ def test_import_of_missing_name_suggests_alternative(module: str, name: str, adv
         exec(f"from flowyarn.{module} import {name}", {})
 
 
-def test_other_missing_names_raise_standard_import_errors() -> None:
+def test_importing_a_name_unknown_to_pyflink_raises_the_standard_import_error() -> None:
     with pytest.raises(ModuleNotFoundError, match="No module named 'flowyarn.no_such'"):
         importlib.import_module("flowyarn.no_such")
     with pytest.raises(ImportError, match="cannot import name 'no_such'"):

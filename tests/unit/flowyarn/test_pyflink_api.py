@@ -168,7 +168,7 @@ def test_data_types_has_pyflink_methods() -> None:
     assert [one for one in names if not hasattr(DataTypes, one)] == []
 
 
-def test_every_absent_prefix_matches_a_pyflink_name() -> None:
+def test_every_entry_in_the_list_of_omitted_apis_matches_a_real_pyflink_name() -> None:
     assert [one for one in ABSENT if not any(name.startswith(one) for name in NAMES)] == []
 
 

@@ -38,7 +38,9 @@ def test_pyflink_imports_resolve_to_flowyarn_modules(
     assert capsys.readouterr().err == "The program imports pyflink; using flowyarn instead.\n"
 
 
-def test_missing_module_error_names_the_requested_import(standing_in: None) -> None:
+def test_error_for_an_unsupported_pyflink_import_identifies_the_missing_module(
+    standing_in: None,
+) -> None:
     with pytest.raises(ModuleNotFoundError, match="flowyarn has no module pyflink.ml"):
         importlib.import_module("pyflink.ml")
     with pytest.raises(ModuleNotFoundError, match="flowyarn has no connector for Pulsar yet"):

@@ -25,7 +25,7 @@ def test_nonstandard_terms_are_reported_in_prose_only(line: str, reported: bool)
     assert bool(list(nonstandard_terms(line, is_python=True))) == reported
 
 
-def test_vague_parameters_locals_and_attributes_are_reported() -> None:
+def test_vague_names_of_parameters_locals_and_attributes_are_reported() -> None:
     source = "def f(self, given, rows):\n    one = rows\n    self._kept = one\n    count = 1"
     assert sorted(line for line, _ in vague_names(source)) == [1, 2, 3]
 
@@ -47,5 +47,5 @@ def test_incomplete_docstring_is_reported() -> None:
     ]
 
 
-def test_public_api_includes_methods() -> None:
+def test_list_of_public_definitions_to_check_includes_methods() -> None:
     assert DataStream.map in public_definitions()

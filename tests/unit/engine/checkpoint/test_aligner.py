@@ -13,7 +13,9 @@ TRANSCRIPTS = sorted((Path(__file__).parent / "testdata" / "aligner").glob("*.tx
 
 
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
-def test_aligner_matches_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
+def test_barrier_aligner_produces_the_expected_output_for_each_scenario_file(
+    path: Path, check_transcript: Callable[..., None]
+) -> None:
     check_transcript(path, AlignerDriver().run)
 
 

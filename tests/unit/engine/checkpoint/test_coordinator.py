@@ -15,7 +15,9 @@ TRANSCRIPTS = sorted((Path(__file__).parent / "testdata" / "coordinator").glob("
 
 
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
-def test_coordinator_matches_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
+def test_checkpoint_coordinator_produces_the_expected_output_for_each_scenario_file(
+    path: Path, check_transcript: Callable[..., None]
+) -> None:
     check_transcript(path, CoordinatorDriver().run)
 
 

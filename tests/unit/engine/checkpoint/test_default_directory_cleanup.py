@@ -6,7 +6,9 @@ from pathlib import Path
 from flowyarn_engine.checkpoint.default_directory_cleanup import limit_retained_checkpoints
 
 
-def test_oldest_leftover_directories_are_deleted_first(tmp_path: Path) -> None:
+def test_oldest_retained_checkpoints_are_deleted_first_to_meet_the_size_limit(
+    tmp_path: Path,
+) -> None:
     for age, job in enumerate(("new", "old", "oldest", "lives")):
         file = tmp_path / job / "chk-1" / "_metadata"
         file.parent.mkdir(parents=True)

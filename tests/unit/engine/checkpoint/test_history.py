@@ -59,7 +59,9 @@ def test_failed_checkpoints_report_reason() -> None:
 
 
 @pytest.mark.parametrize("restored", [True, False])
-def test_late_completion_clears_checkpoint_failure(restored: bool) -> None:
+def test_failed_checkpoint_is_listed_as_completed_if_its_metadata_write_succeeded(
+    restored: bool,
+) -> None:
     """The job stops during the metadata write. A late reply or a restore reveals the success."""
     job = WatchedJob()
     job.begin(1, at_ms=1000)

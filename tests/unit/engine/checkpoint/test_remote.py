@@ -8,7 +8,7 @@ from flowyarn.errors import ClusterError, ClusterUnreachableError
 from flowyarn_engine.checkpoint import remote
 
 
-def test_slow_call_times_out_and_continues_in_background() -> None:
+def test_slow_remote_storage_call_times_out_but_keeps_running_in_the_background() -> None:
     allowed, done = threading.Event(), threading.Event()
 
     def call() -> None:

@@ -49,7 +49,7 @@ def test_each_subtask_restores_its_own_state() -> None:
     assert [share.section.file for share in begins.operators[0].shares] == ["sum-1"]
 
 
-def test_scale_down_assigns_state_of_several_subtasks() -> None:
+def test_subtask_receives_the_state_of_several_old_subtasks_after_scaling_down() -> None:
     job = graph("source*1 -HASH-> sum*1")
     begins = Restore(checkpoint("sum"), "/chk-7", job).for_subtask(job.vertices[1], 0)
     assert begins is not None and begins.watermark == 100, "expected the minimum watermark"
@@ -65,7 +65,7 @@ def test_non_restored_state_is_named_in_error_unless_allowed() -> None:
     assert Restore(checkpoint("sum"), "/chk-7", job).for_subtask(job.vertices[1], 0) is None
 
 
-def test_state_is_not_restored_to_different_operator_kind() -> None:
+def test_state_is_not_restored_to_an_operator_of_a_different_type() -> None:
     job = graph("source*1 -HASH-> sum*1")
     job.vertices[1].operators[0].kind = "ReduceSpec"
     with pytest.raises(StateError, match="not in the program: sum(?m:$)"):
@@ -74,7 +74,7 @@ def test_state_is_not_restored_to_different_operator_kind() -> None:
     assert Restore(checkpoint("sum"), "/chk-7", job).operators == {}
 
 
-def test_state_without_kind_is_restored_to_any_operator_kind() -> None:
+def test_state_without_a_recorded_operator_type_is_restored_to_any_operator_type() -> None:
     job, content = graph("source*1 -HASH-> sum*1"), checkpoint("sum")
     content.operators[0].kind = ""
     assert Restore(content, "/chk-7", job).for_subtask(job.vertices[1], 0) is not None
@@ -95,7 +95,7 @@ def test_changed_max_parallelism_is_rejected() -> None:
         Restore(checkpoint("sum", max_parallelism=256), "/chk-7", job)
 
 
-def test_task_is_restored_as_ended_only_if_all_its_subtasks_ended() -> None:
+def test_scaled_down_task_is_restored_as_finished_only_if_all_old_subtasks_finished() -> None:
     job = graph("sum*1")
     content = checkpoint("sum")
     content.operators[0].subtasks[0].ended = True
@@ -106,7 +106,7 @@ def test_task_is_restored_as_ended_only_if_all_its_subtasks_ended() -> None:
     assert begins is not None and begins.ended
 
 
-def test_rescaled_task_is_not_restored_as_ended_before_its_producers() -> None:
+def test_rescaled_task_is_not_restored_as_finished_if_an_upstream_task_is_unfinished() -> None:
     content = checkpoint("source", "map")
     for index in (0, 1):
         content.operators[1].subtasks[index].ended = True

@@ -27,12 +27,12 @@ def test_aborted_checkpoint_ids_are_not_reused() -> None:
     assert next_id([]) == 1
 
 
-def test_published_checkpoint_supersedes_older_checkpoints() -> None:
+def test_completed_checkpoint_subsumes_older_checkpoints() -> None:
     assert superseded(ALL, newest=5) == (3, 4)
     assert superseded(ALL, newest=5, retained=2) == (4,)
 
 
-def test_incomplete_checkpoint_supersedes_nothing() -> None:
+def test_incomplete_checkpoint_does_not_subsume_older_checkpoints() -> None:
     assert superseded(ALL, newest=6) == ()
 
 

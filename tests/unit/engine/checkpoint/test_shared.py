@@ -12,7 +12,7 @@ from flowyarn_engine.checkpoint.shared import StoredFiles
 from flowyarn_engine.checkpoint.store import CheckpointStore
 
 
-def test_only_new_files_are_stored() -> None:
+def test_incremental_checkpoint_stores_only_new_files() -> None:
     stored = StoredFiles(0)
     assert stored.take(1, 0, ["a", "b"]) == (
         {"a": "1.0-a", "b": "1.0-b"},
@@ -29,7 +29,7 @@ def test_files_of_aborted_checkpoint_are_stored_again() -> None:
     assert stored.take(3, 1, ["a", "b"]) == ({"a": "1.0-a", "b": "3.0-b"}, {"b": "3.0-b"})
 
 
-def test_operators_of_one_task_register_files_separately() -> None:
+def test_files_stored_separately_for_one_checkpoint_are_all_reused_by_the_next() -> None:
     stored = StoredFiles(0)
     stored.take(1, 0, ["a"])
     stored.take(1, 0, ["b"])

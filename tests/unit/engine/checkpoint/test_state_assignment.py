@@ -72,7 +72,7 @@ def dealt(operator: pb.OperatorMetadata, parallelism: int) -> list[list[tuple[st
     ]
 
 
-def test_list_items_are_redistributed_in_order() -> None:
+def test_list_state_items_are_redistributed_in_order_on_rescaling() -> None:
     assert dealt(items(1, 2, 0, 2), 3) == [
         [("0", 0), ("1", 0)],
         [("1", 1), ("3", 0)],
@@ -86,7 +86,7 @@ def test_list_items_are_not_redistributed_at_same_parallelism() -> None:
     assert dealt(items(3, 0), 2) == [[("0", 0), ("0", 1), ("0", 2)], []]
 
 
-def test_union_state_is_assigned_in_full_and_broadcast_state_once() -> None:
+def test_each_subtask_receives_all_union_state_but_one_copy_of_broadcast_state() -> None:
     for distribution, files in ((pb.UNION, ["0", "1"]), (pb.BROADCAST, ["0"])):
         for placement in place(items(1, 1, distribution=distribution), 3):
             assert [share.section.file for share in placement.shares] == files
@@ -99,7 +99,7 @@ def test_states_with_same_name_are_distinguished_by_namespace() -> None:
     assert dealt(windows, 3) == [[("0", 0), ("1", 0)], [("0", 1)], []]
 
 
-def test_unknown_state_distribution_is_rejected() -> None:
+def test_state_with_an_unknown_redistribution_mode_is_rejected() -> None:
     with pytest.raises(StateError, match="state 'splits' of Source cannot be restored"):
         place(pb.OperatorMetadata(name="Source", subtasks=items(1, distribution=9).subtasks), 1)
 
@@ -117,7 +117,7 @@ def test_rescaling_restores_minimum_watermark() -> None:
     assert [one.watermark for one in place(operator, 1)] == [None]
 
 
-def test_subtask_is_restored_as_ended_only_without_remaining_work() -> None:
+def test_subtask_is_restored_as_finished_only_if_it_inherits_no_unfinished_work() -> None:
     operator = items(0, 0)
     operator.subtasks[0].ended = True
     assert [one.ended for one in place(operator, 2)] == [True, False]
@@ -126,7 +126,7 @@ def test_subtask_is_restored_as_ended_only_without_remaining_work() -> None:
     assert [one.ended for one in place(operator, 3)] == [True] * 3
 
 
-def test_rocksdb_snapshots_are_read_before_changed_entries() -> None:
+def test_rocksdb_snapshots_are_restored_before_separately_stored_state_changes() -> None:
     changed = pb.StateSection(name="a", distribution=pb.KEYED, file="entries")
     database = pb.StateSection(name="rocksdb", distribution=pb.KEYED, file="db", shared=["1-a"])
     [placement] = place(operator([changed, database], [changed, database]), 1)

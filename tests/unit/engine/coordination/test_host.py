@@ -40,7 +40,7 @@ class Host:
         self.stopped = True
 
 
-def test_restarted_job_ignores_messages_from_previous_host() -> None:
+def test_restarted_job_ignores_messages_from_its_previous_coordinators() -> None:
     started: list[Host] = []
     events: list[pb.OperatorEvent] = []
     ends: list[tuple[str, pb.Failure | None]] = []

@@ -39,7 +39,9 @@ def sinks(_: pb.StartSlot) -> OutputSinks:
     return OutputSinks(to_stdout, to_stderr)
 
 
-def test_start_fails_without_temporary_directory(tmp_path: Path) -> None:
+def test_coordinator_process_fails_to_start_if_the_temporary_directory_is_missing(
+    tmp_path: Path,
+) -> None:
     with pytest.raises(
         ClusterError, match="cannot start the job's coordinator process: No such file"
     ):
@@ -84,7 +86,9 @@ class Forking(Launcher):
         return self.processes[-1]
 
 
-def test_jobs_with_same_environment_share_process_unless_they_commit(tmp_path: Path) -> None:
+def test_jobs_with_the_same_environment_and_no_committer_share_a_coordinator_process(
+    tmp_path: Path,
+) -> None:
     ends: list[tuple[str, str]] = []
 
     def start(name: str, directory: str = "", commits: bool = False) -> JobCoordinatorHost:

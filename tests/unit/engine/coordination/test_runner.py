@@ -140,7 +140,7 @@ def host(start: Callable[..., Host]) -> Host:
     return start()
 
 
-def test_events_are_addressed_to_running_attempt(host: Host) -> None:
+def test_operator_events_are_addressed_to_the_running_attempt_of_the_subtask(host: Host) -> None:
     host.ready(1, attempt=3)
     host.event(b"hello", subtask=1)
     assert host.end()
@@ -206,7 +206,7 @@ def test_timers_fire_on_runner_thread(host: Host) -> None:
     assert host.end(drain=False)
 
 
-def test_missing_blob_fails_job(host: Host) -> None:
+def test_job_fails_if_the_blob_of_a_coordinator_is_missing(host: Host) -> None:
     spec = pb.CoordinatorSpec(operator_id="other", name="Other", blob="missing")
     start = pb.StartCoordinators(coordinators=[spec])
     host.runner.deliver(pb.ToSlot(start_coordinators=start))
@@ -214,7 +214,9 @@ def test_missing_blob_fails_job(host: Host) -> None:
     assert host.said[0].coordinator_failed.reason.error_class == "KeyError"
 
 
-def test_all_coordinators_recover_on_start(start: Callable[..., Host]) -> None:
+def test_every_coordinator_runs_recovery_when_a_restored_job_starts(
+    start: Callable[..., Host],
+) -> None:
     host = start("second", recover=True, committed=True)
     assert host.end()
     recovered = [("start", None), ("recover", b"open", True)]
@@ -240,7 +242,9 @@ def test_events_after_snapshot_carry_checkpoint_id(start: Callable[..., Host]) -
     assert after.operator_event.after_checkpoint == 7, "checkpoint 13 took no snapshot"
 
 
-def test_commit_is_reported_after_all_coordinators_settle(start: Callable[..., Host]) -> None:
+def test_commit_is_reported_only_after_all_coordinators_finish_their_pending_work(
+    start: Callable[..., Host],
+) -> None:
     host = start("second")
     host.ready(0)
     host.event(b"be slow")
@@ -253,7 +257,9 @@ def test_commit_is_reported_after_all_coordinators_settle(start: Callable[..., H
     assert host.said[1].committed.checkpoint_id == 1
 
 
-def test_cancelled_job_ends_after_coordinators_settle(host: Host) -> None:
+def test_cancelled_job_ends_only_after_its_coordinators_finish_their_pending_work(
+    host: Host,
+) -> None:
     host.event(b"be slow")
     host.runner.deliver(pb.ToSlot(shutdown=pb.Shutdown(reason=CANCEL)))
     host.ready(0)

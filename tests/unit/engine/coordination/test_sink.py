@@ -116,7 +116,7 @@ def _no_pauses(monkeypatch):
     monkeypatch.setattr(sink_module, "RETRY_PAUSE_S", 0.0)
 
 
-def test_commits_are_ordered_and_pending_committables_are_snapshotted():
+def test_pending_committables_are_snapshotted_and_committed_in_order_after_a_restore():
     job = Job()
     job.world.gate.clear()
     job.coordinator.commit(encoded("a", "b"))
@@ -139,7 +139,7 @@ def test_commits_are_ordered_and_pending_committables_are_snapshotted():
     assert again.coordinator.snapshot(5) is None
 
 
-def test_returned_committables_are_retried_first(caplog):
+def test_committables_that_need_a_retry_are_committed_before_newer_ones(caplog):
     job = Job()
     job.world.refuse = 2
     job.world.gate.clear()
@@ -179,14 +179,14 @@ def test_commit_error_fails_job_and_stops_later_commits():
     assert [pickle.loads(one) for one in left] == ["bad", "b"]
 
 
-def test_committer_panic_fails_job():
+def test_rust_style_panic_in_the_committer_fails_the_job():
     job = Job()
     job.coordinator.commit(encoded("panic"))
     job.context.actions.get(timeout=DEADLINE_S)()
     assert [str(error) for error in job.context.failures] == ["as Rust does"]
 
 
-def test_commit_waits_for_job_end_without_checkpoints():
+def test_job_without_checkpoints_commits_only_when_it_finishes():
     job = Job()
     job.sends(1, "from 1")
     job.sends(0, "from 0", "more")
@@ -195,7 +195,7 @@ def test_commit_waits_for_job_end_without_checkpoints():
     assert job.settle() == ["from 0", "more", "from 1", "closed"]
 
 
-def test_cancelled_job_commits_nothing():
+def test_cancelled_job_without_checkpoints_commits_nothing():
     job = Job()
     job.sends(0, "a")
     job.sends(1, "b")
@@ -213,7 +213,7 @@ def test_bounded_sink_in_unbounded_job_commits_at_end_of_input():
     assert job.settle() == ["a", "b", "closed"]
 
 
-def test_restarted_job_cleans_up_at_end():
+def test_restarted_job_removes_uncommitted_output_when_it_finishes():
     job = Job()
     job.coordinator.subtask_ready(0, attempt_number=1)
     job.sends(0, "a")
@@ -222,7 +222,7 @@ def test_restarted_job_cleans_up_at_end():
     assert job.settle() == ["a", ("job-01234567", []), "closed"]
 
 
-def test_checkpointed_job_commits_then_cleans_up_on_cancel():
+def test_cancelled_job_commits_checkpointed_output_before_removing_uncommitted_output():
     job = Job()
     job.coordinator.recover([], committed=False)
     job.coordinator.commit([*encoded("a"), OF_STATE + encode("state")])
@@ -239,7 +239,9 @@ class Collecting(Into):
 
 
 @pytest.mark.parametrize("keeps_checkpoints", [False, True])
-def test_cancel_cleans_up_output_that_cannot_be_restored(keeps_checkpoints):
+def test_cancellation_keeps_only_pending_output_of_a_retained_checkpoint_or_savepoint(
+    keeps_checkpoints,
+):
     class AtTheEnd(Into):
         shows_at_end = True
 

@@ -14,7 +14,7 @@ from flowyarn_engine.entrypoint import listening
 @pytest.mark.parametrize(
     ("text", "ports"), [("8081", [8081]), ("1-3,9", [1, 2, 3, 9]), (None, [18])]
 )
-def test_rest_ports_parses_lists_and_ranges(text: str | None, ports: list[int]) -> None:
+def test_rest_bind_port_option_accepts_lists_and_ranges(text: str | None, ports: list[int]) -> None:
     values = {"rest.port": "18"} | ({"rest.bind-port": text} if text else {})
     assert listening.rest_ports(Configuration(values)) == ports
 

@@ -123,7 +123,9 @@ def test_stopping_application_cancels_its_job(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("status", "outcome"), [("FINISHED", "SUCCEEDED"), ("CANCELED", "KILLED"), ("FAILED", "FAILED")]
 )
-def test_later_attempt_derives_outcome_from_stored_job_result(status: str, outcome: str) -> None:
+def test_restarted_application_derives_its_final_status_from_the_stored_job_result(
+    status: str, outcome: str
+) -> None:
     result = JobResult(
         job_id=JOB,
         application_id="application_1_0001",
@@ -176,14 +178,16 @@ def test_invalid_job_archive_is_rejected(tmp_path: Path) -> None:
         mode_of(Specification(mode="per-job"), tmp_path)
 
 
-def test_mode_of_accepts_session_and_rejects_unknown_mode(tmp_path: Path) -> None:
+def test_only_known_cluster_modes_are_accepted(tmp_path: Path) -> None:
     assert isinstance(mode_of(Specification(mode="session"), tmp_path), Session)
     with pytest.raises(ClusterError, match="unknown cluster mode 'batch'"):
         mode_of(Specification(mode="batch"), tmp_path)
 
 
 @pytest.mark.parametrize("status", ["SUCCEEDED", "FAILED", "KILLED"])
-def test_later_attempt_derives_outcome_from_stored_program_result(status: str) -> None:
+def test_restarted_application_derives_its_final_status_from_the_stored_program_result(
+    status: str,
+) -> None:
     outcome = modes.Outcome(status, "because")
     kept = modes.result_of_program(outcome, "application_1_0001", "mine")
     assert modes.outcome_of_result(kept) == outcome
@@ -213,7 +217,7 @@ async def attempt(directory: Path, store: Path, ends: bool) -> Outcome | None:
     return outcome
 
 
-def test_next_attempt_recovers_job(tmp_path: Path) -> None:
+def test_next_yarn_application_attempt_recovers_the_job(tmp_path: Path) -> None:
     assert asyncio.run(attempt(tmp_path, tmp_path / "kept", ends=False)) is None
     assert asyncio.run(attempt(tmp_path, tmp_path / "kept", ends=False)) is None
     outcome = asyncio.run(attempt(tmp_path, tmp_path / "kept", ends=True))

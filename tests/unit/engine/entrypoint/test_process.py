@@ -169,13 +169,15 @@ def test_log_directory_has_one_file_per_process(tmp_path: Path) -> None:
     assert process.log_file(Configuration(), "taskmanager") is None
 
 
-def test_secret_file_defaults_to_home_directory(tmp_path: Path) -> None:
+def test_secret_file_is_under_the_home_directory_by_default(tmp_path: Path) -> None:
     assert process.secret_file(Configuration()) == Path.home() / ".flowyarn" / "secret"
     configured = Configuration({"security.internal.secret-file": str(tmp_path / "s")})
     assert process.secret_file(configured) == tmp_path / "s"
 
 
-def test_announce_ready_creates_ready_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_process_announces_readiness_by_creating_the_configured_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     process.announce_ready()
     monkeypatch.setenv("FLOW_READY_FILE", str(tmp_path / "ready"))
     process.announce_ready()

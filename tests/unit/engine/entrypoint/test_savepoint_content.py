@@ -37,7 +37,7 @@ def begins_with(directory: Path, state: bytes) -> JobGraph:
     return job
 
 
-def test_check_classes_accepts_available_classes(tmp_path: Path) -> None:
+def test_savepoint_is_accepted_if_its_pickled_classes_are_available(tmp_path: Path) -> None:
     job = begins_with(tmp_path, pickle.dumps(Fraction(1, 2)))
     check_classes(job)
     job = begins_with(tmp_path, b"\x80\x04\x8c\x08__main__\x8c\x05Visit\x93.")
@@ -46,7 +46,7 @@ def test_check_classes_accepts_available_classes(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("module", ["__main__", "fractions", "no_such_module"])
-def test_check_classes_rejects_missing_class(module: str, tmp_path: Path) -> None:
+def test_savepoint_is_rejected_if_a_pickled_class_is_missing(module: str, tmp_path: Path) -> None:
     name = module.encode()
     pickled = b"\x80\x04\x8c%c%b\x8c\x05Visit\x93." % (len(name), name)
     job = begins_with(tmp_path, pickled)
@@ -55,7 +55,9 @@ def test_check_classes_rejects_missing_class(module: str, tmp_path: Path) -> Non
     assert caught.value.detail == f"required by state 'visits' of Visits in {tmp_path}"
 
 
-def test_check_classes_defers_to_cluster_if_it_cannot_check_locally(tmp_path: Path) -> None:
+def test_savepoint_is_accepted_if_its_pickled_classes_cannot_be_checked_locally(
+    tmp_path: Path,
+) -> None:
     job = begins_with(tmp_path, b"\x80\x04\x8c\x0eno_such_module\x8c\x05Visit\x93.")
     job.environment.requirements = "requirements.txt"
     check_classes(job)

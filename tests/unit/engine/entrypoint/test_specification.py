@@ -27,7 +27,7 @@ def test_specification_is_read_from_application_json(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("slots_min", "minimum"), [("0", 2), ("4", 2), ("5", 3)])
-def test_minimum_workers_satisfies_both_task_manager_and_slot_minimums(
+def test_minimum_worker_count_satisfies_both_the_task_manager_and_slot_minimums(
     slots_min: str, minimum: int
 ) -> None:
     configuration = Configuration(

@@ -72,11 +72,13 @@ class Sorting(ProcessFunction):
         Sorting(),
     ],
 )
-def test_only_reads_accepts_read_only_functions(function: Any) -> None:
+def test_functions_that_do_not_mutate_their_input_are_classified_as_read_only(
+    function: Any,
+) -> None:
     assert only_reads(function)
 
 
-def test_analysis_does_not_materialize_instance_dict() -> None:
+def test_analyzing_a_function_object_does_not_create_its_instance_dict() -> None:
     function = Sorting()
     function.limit = 90
     assert only_reads(function)
@@ -236,7 +238,9 @@ def closure(kept: list[Any]) -> Any:
         None,
     ],
 )
-def test_only_reads_rejects_possibly_mutating_functions(function: Any) -> None:
+def test_functions_that_may_mutate_their_input_are_not_classified_as_read_only(
+    function: Any,
+) -> None:
     assert not only_reads(function)
 
 
@@ -271,5 +275,7 @@ class Taking(MapFunction):
         (str, None),
     ],
 )
-def test_fields_read_returns_accessed_fields(function: Any, fields: set[Any] | None) -> None:
+def test_analysis_finds_the_record_fields_that_a_function_reads(
+    function: Any, fields: set[Any] | None
+) -> None:
     assert fields_read(function) == fields

@@ -81,10 +81,12 @@ WINDOWS = SlidingEventTimeWindows.of(Time.seconds(10), Time.seconds(1))
         ),
     ],
 )
-def test_facts_are_inferred_from_operator_spec(spec: OperatorSpec, facts: dict[str, Any]) -> None:
+def test_properties_of_user_functions_are_inferred_from_the_operator_definition(
+    spec: OperatorSpec, facts: dict[str, Any]
+) -> None:
     assert facts_of(spec, (selector_key(lambda row: row[0]),), {}) == FunctionFacts(**facts)
 
 
-def test_no_expression_is_derived_if_vectorization_is_disabled() -> None:
+def test_function_is_not_translated_to_a_column_expression_if_vectorization_is_disabled() -> None:
     facts = facts_of(FilterSpec(function=warm), (None,), {VECTORIZATION.key: "false"})
     assert facts == FunctionFacts(only_reads=True, fields_read=frozenset({"temp"}))

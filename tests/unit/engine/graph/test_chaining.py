@@ -43,13 +43,13 @@ def test_operator_settings_control_chaining(g, said, expected):
     assert names(graph) == expected
 
 
-def test_head_with_sources_chains_to_sources_only(g):
+def test_head_with_sources_strategy_chains_an_operator_only_to_sources(g):
     a = g.step("a", g.source("in"))
     b = g.step("b", a, chaining=ChainingStrategy.HEAD_WITH_SOURCES)
     assert names(g.graph(b)) == ["Source: in -> a", "b"]
 
 
-def test_exchange_or_second_input_breaks_chain(g):
+def test_key_by_or_a_two_input_operator_starts_a_new_chain(g):
     keyed = g.keyed("Sum", g.source("a"))
     joined = g.step("Co", keyed, g.source("b"))
     assert names(g.graph(g.sink("out", joined))) == [
@@ -68,7 +68,7 @@ def test_chaining_can_be_disabled(g):
     assert is_chainable(graph.nodes[1].in_edges[0])
 
 
-def test_chain_records_out_edge_emitters_and_side_output_tags(g):
+def test_chain_stores_the_origin_of_each_outgoing_edge_and_side_output(g):
     a = g.step("a", g.source("in"))
     late = g.sink("late", g.side("late", a))
     chains = build_chains(g.graph(g.keyed("Sum", a), late))

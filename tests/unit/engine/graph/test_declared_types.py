@@ -47,7 +47,7 @@ def passing(g, input, spec=None):
     )
 
 
-def test_records_are_not_converted_for_next_function(g, parse):
+def test_records_forwarded_to_a_single_user_function_skip_type_conversion(g, parse):
     assert outputs(g.graph(g.sink("out", g.step("Map", parse)))) == {"Parse": ({"": NONE}, "")}
     forward = g.partition("FORWARD", parse)
     assert outputs(g.graph(g.sink("out", g.step("Map", forward))))["Parse"][0] == {"": NONE}
@@ -73,7 +73,7 @@ def test_conversion_is_independent_of_parallelism_and_chaining(g, parse):
         ),
     ],
 )
-def test_records_are_always_converted_for_typed_consumers(g, parse, take):
+def test_records_are_always_converted_for_operators_that_need_the_declared_type(g, parse, take):
     needing = take(g, parse)
     graph = g.graph(needing if needing.is_sink else g.sink("end", needing), g.step("Map", parse))
     assert outputs(graph)["Parse"] == ({"": ALWAYS}, "")
@@ -90,7 +90,7 @@ def test_records_are_always_converted_for_typed_consumers(g, parse, take):
         lambda g, stream: [g.keyed("W", stream, spec=WindowSpec(assigner=None, function=None))],
     ],
 )
-def test_records_are_converted_where_possible_for_other_consumers(g, parse, take):
+def test_type_conversion_is_best_effort_before_shuffles_merges_and_branches(g, parse, take):
     ends = [g.sink("out", one) for one in take(g, parse)]
     assert outputs(g.graph(*ends))["Parse"] == ({"": WHERE_POSSIBLE}, "")
 
@@ -106,14 +106,14 @@ def test_pass_through_operator_converts_to_upstream_declared_type(g, parse):
 
 
 @pytest.mark.parametrize("spec", [FilterSpec(function=None), ReduceSpec(function=None)])
-def test_records_are_converted_once_for_final_consumer(g, parse, spec):
+def test_records_are_converted_only_once_before_a_keyed_filter_or_reduce(g, parse, spec):
     needed = outputs(g.graph(g.sink("out", passing(g, g.key_by(parse), spec))))
     assert needed == {"Parse": ({"": ALWAYS}, "")}
     not_needed = outputs(g.graph(g.sink("out", g.step("Map", passing(g, g.key_by(parse), spec)))))
     assert not_needed == {"Parse": ({"": WHERE_POSSIBLE}, "")}
 
 
-def test_side_outputs_have_separate_conversions(g, parse):
+def test_type_conversion_is_chosen_separately_for_each_side_output(g, parse):
     late = g.side("late", parse, Types.LONG())
     graph = g.graph(g.sink("out", parse), g.sink("end", g.keyed("Map", late)))
     assert outputs(graph)["Parse"] == ({"": ALWAYS, "late": WHERE_POSSIBLE}, "")

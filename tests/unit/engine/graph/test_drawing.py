@@ -1,7 +1,7 @@
 from flowyarn_engine.graph import draw
 
 
-def test_draw_renders_linear_graph(g):
+def test_linear_graph_is_drawn_as_an_ascii_diagram(g):
     keyed = g.keyed("Max", g.source("in"), parallelism=2)
     assert draw(g.graph(g.sink("Print", keyed, parallelism=2))).splitlines() == [
         "(1) Source: in                      x 1",
@@ -9,7 +9,7 @@ def test_draw_renders_linear_graph(g):
     ]
 
 
-def test_draw_renders_branches_joins_and_side_outputs(g):
+def test_diagram_shows_branches_joins_and_side_outputs(g):
     a, b = g.source("a"), g.source("b")
     split = g.step("Split", g.partition("SHUFFLE", a))
     joined = g.step("Join", split, b)

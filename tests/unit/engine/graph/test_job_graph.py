@@ -31,7 +31,7 @@ def double(value):
     return 2 * value
 
 
-def test_default_parallelism_is_not_marked_as_set(g):
+def test_default_parallelism_is_not_flagged_as_explicitly_set(g):
     (vertex,) = build(g, g.sink("out", g.source("in"))).graph.vertices
     assert not vertex.parallelism_set
 
@@ -65,7 +65,7 @@ def test_chains_become_vertices_and_exchanges_become_edges(g):
     assert edge.buffer_timeout_ms == 100
 
 
-def test_every_blob_is_named_by_its_digest_and_listed(g):
+def test_job_graph_lists_every_blob_by_its_sha256_digest(g):
     job = build(g, g.sink("out", g.keyed("Count", g.source("in", output_type=Types.LONG()))))
     assert list(job.graph.blobs) == sorted(job.blobs)
     for digest, data in job.blobs.items():
@@ -91,7 +91,7 @@ def test_operator_blob_contains_input_and_output_types(g):
     assert operators["Sink: late"].parent_tag == "late"
 
 
-def test_collect_sink_ids_are_reported(g):
+def test_built_job_maps_each_collect_sink_to_its_operator_id(g):
     sink = g.step("Collect", g.source("in"), spec=CollectSpec(), uid_hash="ab" * 16)
     assert build(g, sink).collect_ids == {sink.id: "ab" * 16}
 
@@ -138,12 +138,12 @@ def pipelines(g, *sinks):
     return list(together.values())
 
 
-def test_linear_vertices_form_one_pipeline(g):
+def test_vertices_of_a_linear_graph_share_one_thread(g):
     counted = g.keyed("Count", g.keyed("Sum", g.source("in")))
     assert pipelines(g, g.sink("out", counted)) == [["Source: in", "Sum", "Count"]]
 
 
-def test_fan_out_and_fan_in_start_new_pipelines(g):
+def test_vertices_after_a_fan_out_or_fan_in_run_in_separate_threads(g):
     source = g.source("in")
     left, right = g.keyed("Left", source), g.keyed("Right", source)
     both = g.keyed("Both", g.union(left, right))
@@ -155,7 +155,7 @@ def test_fan_out_and_fan_in_start_new_pipelines(g):
     ]
 
 
-def test_disconnected_branches_form_separate_pipelines(g):
+def test_disconnected_branches_run_in_separate_threads(g):
     sinks = [g.sink(f"to {n}", g.keyed(f"Count {n}", g.source(f"in {n}"))) for n in range(2)]
     assert pipelines(g, *sinks) == [
         ["Source: in 0", "Count 0"],

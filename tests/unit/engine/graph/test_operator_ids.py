@@ -10,7 +10,7 @@ def ids_by_name(graph):
     return {node.name: found[node.id] for node in graph.nodes}
 
 
-def test_unchained_source_has_flinks_well_known_id(g):
+def test_unchained_source_has_the_same_operator_id_as_in_flink(g):
     graph = g.graph(g.keyed("Sum", g.source("in")))
     assert ids_by_name(graph)["Source: in"] == "bc764cd8ddf7a0cff126f51c16239658"
 
@@ -28,7 +28,7 @@ def test_ids_are_independent_of_parallelism_and_chaining(g):
     assert found(parallelism_default="2") == ids
 
 
-def test_ids_are_stable_across_submissions_and_depend_on_the_graph(g):
+def test_generated_operator_ids_are_determined_by_the_graph_structure(g):
     def found(*steps):
         end = g.source("in")
         for name in steps:

@@ -21,7 +21,7 @@ def summary(graph):
     ]
 
 
-def test_plan_has_flinks_fields(g):
+def test_plan_has_the_same_json_fields_as_in_flink(g):
     graph = g.graph(g.sink("Print", g.step("Map", g.source("in"), description="doubles")))
     assert nodes(graph)[:2] == [
         {
@@ -42,7 +42,7 @@ def test_plan_has_flinks_fields(g):
     ]
 
 
-def test_plan_lists_sinks_last_and_shows_key_by_as_pyflinks_map(g):
+def test_plan_has_the_same_nodes_in_the_same_order_as_in_pyflink(g):
     a = g.source("a")
     first = g.sink("one", a)
     graph = g.graph(first, g.sink("two", g.keyed("Sum", a, parallelism=3)))
@@ -56,7 +56,7 @@ def test_plan_lists_sinks_last_and_shows_key_by_as_pyflinks_map(g):
     assert [one["parallelism"] for one in nodes(graph)][1:3] == [1, 3]
 
 
-def test_plan_shows_pyflinks_values_operator_where_the_key_is_dropped(g):
+def test_plan_shows_the_pyflink_operator_that_drops_keys_before_a_union_of_keyed_streams(g):
     both = g.union(g.key_by(g.source("a")), g.key_by(g.source("b")))
     found = summary(g.graph(g.sink("out", both)))
     values = [one[0] for one in found if one[2] == "_keyed_stream_values_operator"]
@@ -72,7 +72,7 @@ def test_plan_shows_shared_key_by_once(g):
     assert [one[3] for one in found[2:]] == [[(2, "HASH")]] * 2
 
 
-def test_key_by_after_union_lists_all_inputs(g):
+def test_plan_node_of_a_key_by_after_a_union_lists_all_union_inputs(g):
     keyed = g.keyed("Sum", g.union(g.source("a"), g.source("b")))
     found = summary(g.graph(keyed))
     assert found[2][3] == [(1, "FORWARD"), (2, "FORWARD")]

@@ -18,7 +18,7 @@ def edges(graph):
     ]
 
 
-def test_source_and_sink_names_get_flinks_prefix_once(g):
+def test_source_and_sink_name_prefixes_are_added_exactly_once(g):
     numbers = g.source("numbers")
     graph = g.graph(g.sink("Sink: Print", g.step("Map", numbers)))
     assert [one.name for one in graph.nodes] == ["Source: numbers", "Map", "Sink: Print"]
@@ -72,7 +72,7 @@ def test_side_output_with_two_types_is_rejected(g):
         g.graph(*sinks)
 
 
-def test_side_output_tags_its_edge_and_registers_its_type_on_the_operator(g):
+def test_stream_graph_stores_the_tag_and_type_of_a_side_output(g):
     split = g.step("Split", g.source("in"))
     late = g.sink("late", g.partition("REBALANCE", g.side("late", split, output_type="LONG")))
     graph = g.graph(g.sink("out", split), late)

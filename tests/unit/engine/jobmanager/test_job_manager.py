@@ -227,7 +227,7 @@ def test_lost_task_manager_fails_its_jobs_and_is_named_in_the_error() -> None:
     with_job_manager(test)
 
 
-def test_job_without_enough_slots_reports_free_slots_and_fails() -> None:
+def test_job_without_enough_slots_fails_with_the_requested_and_free_slot_counts() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         TaskManager(job_manager, slots=1)
         await submit(job_manager, "source*3")
@@ -277,7 +277,7 @@ def test_results_are_buffered_until_the_client_acknowledges_them() -> None:
     with_job_manager(test)
 
 
-def test_coordinators_are_started_drained_and_awaited() -> None:
+def test_job_finishes_only_after_its_operator_coordinators_have_ended() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         manager = TaskManager(job_manager)
         await submit(job_manager, "source*1! -HASH-> sink*1")

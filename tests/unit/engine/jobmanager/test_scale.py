@@ -30,7 +30,7 @@ def costs(slots: int, partitioner: str) -> dict[str, int]:
 
 
 @pytest.mark.parametrize("partitioner", ["HASH", "FORWARD"])
-def test_costs_grow_linearly_with_job_size(partitioner: str) -> None:
+def test_job_manager_work_grows_linearly_with_job_parallelism(partitioner: str) -> None:
     small, large = costs(SLOTS, partitioner), costs(SLOTS * TIMES, partitioner)
     growth = {what: large[what] / small[what] for what in small}
     assert max(growth.values()) < 1.5 * TIMES, growth

@@ -17,7 +17,9 @@ PREFIXES = ["", "w", "sensor_", "seven77", "a rather long value ", "ä\0", "\0",
 
 @pytest.mark.parametrize("kind", [pa.string(), pa.large_string(), pa.int64(), pa.int32()])
 @pytest.mark.parametrize("distinct", [10, 60, 20_000])
-def test_value_id_is_stable_across_batches(kind: pa.DataType, distinct: int) -> None:
+def test_dictionary_encoding_gives_a_value_the_same_code_in_every_batch(
+    kind: pa.DataType, distinct: int
+) -> None:
     rng = random.Random(distinct)
     index = ColumnIndex(kind)
     numbers: dict[object, int] = {}
@@ -33,7 +35,9 @@ def test_value_id_is_stable_across_batches(kind: pa.DataType, distinct: int) -> 
     assert index.values == sorted(numbers, key=numbers.__getitem__)
 
 
-def test_strings_differing_only_in_last_byte_or_nul_bytes_get_distinct_ids() -> None:
+def test_strings_differing_only_in_the_last_byte_or_nul_bytes_get_distinct_dictionary_codes() -> (
+    None
+):
     texts = ["", "\0", "\0" * 2, "\0" * 7, "\0" * 8, "\0" * 9, "\0" * 15, "\0" * 16, "\0" * 17]
     texts += ["a" * count for count in range(1, 20)] + ["a" * 14 + "b", "a" * 15 + "b"]
     index = ColumnIndex(pa.string())
@@ -41,7 +45,7 @@ def test_strings_differing_only_in_last_byte_or_nul_bytes_get_distinct_ids() -> 
     assert sorted(index.values) == sorted(texts)
 
 
-def test_ids_are_assigned_consecutively() -> None:
+def test_dictionary_encoding_assigns_consecutive_codes_to_distinct_values() -> None:
     index = ColumnIndex(pa.int64())
     assert index.number(pa.array([7, 7, -1, 2**63 - 1, 7, -(2**63)])).max() == 3
     assert index.values[0] in (7, -1)
@@ -49,7 +53,9 @@ def test_ids_are_assigned_consecutively() -> None:
     assert index.values[again[0]] == -(2**63) and index.values[again[1]] == 5
 
 
-def test_number_table_handles_all_keys_colliding(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hash_table_assigns_distinct_codes_even_if_all_keys_collide(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     def same(self: NumberTable, low: np.ndarray, high: np.ndarray) -> np.ndarray:
         return np.full(len(low), 4094)
 

@@ -168,7 +168,7 @@ def test_key_subclass_with_custom_equality_is_rejected():
 
 
 @given(st.integers(1, 300), st.integers(1, 300))
-def test_ranges_partition_the_key_groups(parallelism, more):
+def test_subtask_key_group_ranges_cover_every_key_group_exactly_once(parallelism, more):
     max_parallelism = parallelism + more
     groups = [
         group
@@ -189,7 +189,7 @@ def test_default_max_parallelism_matches_flink(parallelism, expected):
     assert default_max_parallelism(parallelism) == expected
 
 
-def test_key_grouper_cache_is_bounded(monkeypatch):
+def test_cache_of_key_to_subtask_assignments_is_bounded(monkeypatch):
     monkeypatch.setattr(key_groups, "MEMO_KEYS_MAX", 10)
     grouper = KeyGrouper(128, 4)
     first = grouper.subtasks(list(range(1_000)))
@@ -206,7 +206,7 @@ def test_unhashable_key_raises_descriptive_error():
 
 
 @given(st.one_of(st.text(), st.integers(), st.binary()))
-def test_plain_keys_can_be_decoded(key):
+def test_string_integer_and_bytes_keys_round_trip_through_the_key_encoding(key):
     decoded = key_groups.decode_key(key_groups.encode_key(key))
     assert decoded == key and type(decoded) in key_groups.DECODABLE_KEYS
 
@@ -241,7 +241,7 @@ def test_column_hashing_matches_row_hashing_for_each_type(column):
 
 
 @given(st.lists(st.integers(-(2**63), 2**63 - 1) | st.none(), max_size=20))
-def test_column_hashing_equals_scalar_hashing(values):
+def test_arbitrary_integer_keys_are_routed_identically_as_a_column_and_one_by_one(values):
     column = pa.array(values, pa.int64())
     assert KeyGrouper(1024, 13).subtasks_of_column(column)[0].tolist() == [
         subtask_for_key_group(key_group(value, 1024), 1024, 13) for value in values

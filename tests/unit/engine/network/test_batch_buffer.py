@@ -49,7 +49,7 @@ def test_buffer_is_full_at_row_or_byte_limit() -> None:
     assert buffer.add(rows(bytes(BYTES_FULL)), ROWS_MAX)
 
 
-def test_buffer_is_full_at_row_limit_of_slow_consumer() -> None:
+def test_buffer_is_full_at_the_lower_row_limit_set_for_a_slow_consumer() -> None:
     buffer = BatchBuffer()
     assert not buffer.add(rows(1), 3)
     assert buffer.add(rows(2, 3), 3)
@@ -73,7 +73,7 @@ def test_columnar_batches_with_same_schema_are_merged() -> None:
     assert batch.type_info == TYPE
 
 
-def test_batches_of_different_kinds_stay_separate_and_ordered() -> None:
+def test_row_batches_columnar_batches_and_keyed_batches_stay_separate_and_in_order() -> None:
     keyed = rows(5).with_keys([5])
     result = merged(rows(1), rows(2), columns(3), columns(4), keyed, keyed)
     assert [len(batch) for batch in result] == [2, 2, 2]
@@ -87,7 +87,7 @@ def test_large_columnar_batches_are_not_merged() -> None:
     assert result[1] is large
 
 
-def test_merge_adjusts_watermark_offsets() -> None:
+def test_merging_batches_preserves_the_positions_of_watermarks_between_records() -> None:
     buffer = BatchBuffer()
     buffer.add(rows(1, 2, watermarks=((1, 100),)), ROWS_MAX)
     # The last watermark follows all records.
@@ -118,11 +118,11 @@ def test_buffered_watermark_precedes_next_batch() -> None:
     ],
     ids=lambda row: type(row).__name__,
 )
-def test_approximate_bytes_estimates_row_size(row: Any) -> None:
+def test_batch_size_estimate_is_close_to_the_actual_size_of_its_rows(row: Any) -> None:
     assert 90_000 < approximate_bytes(rows(*[row] * 100)) < 150_000
 
 
-def test_approximate_bytes_includes_object_attributes() -> None:
+def test_batch_size_estimate_includes_the_attributes_of_objects() -> None:
     class Reading:
         def __init__(self) -> None:
             self.text = "x" * 1000

@@ -17,23 +17,25 @@ def pace_of(channels: int, *calls: tuple[int, float]) -> BufferDebloater:
     return pace
 
 
-def test_throughput_is_estimated_from_first_record() -> None:
+def test_throughput_is_estimated_as_soon_as_one_record_is_processed() -> None:
     assert pace_of(1).rows == 1
     assert pace_of(1, (1, 0.001)).rows == 200
 
 
 @pytest.mark.parametrize("channels", [1, 3, 8, 40])
-def test_row_budget_follows_throughput_and_is_shared_by_channels(channels: int) -> None:
+def test_in_flight_row_limit_is_divided_evenly_among_channels(channels: int) -> None:
     pace = pace_of(channels, *[(5, 0.005)] * 100)
     assert abs(pace.rows * channels - DEBLOAT_TARGET_S / 0.001) <= channels / 2
 
 
-def test_channel_budget_covers_at_least_one_record_and_credit_round_trip() -> None:
+def test_in_flight_limit_per_channel_covers_at_least_one_record_and_one_network_round_trip() -> (
+    None
+):
     assert pace_of(8, (1, 60.0)).rows == 1
     assert pace_of(1000, *[(10, 0.001)] * 100).rows == round(SHARE_S_MIN / 0.0001)
 
 
-def test_row_budget_adapts_to_throughput_changes() -> None:
+def test_in_flight_row_limit_adapts_to_throughput_changes() -> None:
     pace = pace_of(1, *[(1000, 0.001)] * 1000)
     assert pace.rows >= 199_000
     pace.record_processed(20, DEBLOAT_TARGET_S)
@@ -48,10 +50,10 @@ def test_row_budget_adapts_to_throughput_changes() -> None:
     assert pace.rows > 150_000
 
 
-def test_time_spent_without_records_lowers_throughput() -> None:
+def test_time_spent_without_records_lowers_the_throughput_estimate() -> None:
     pace = pace_of(1, (100, 0.1), (0, 0.1))
     assert pace.rows == 100
 
 
-def test_row_budget_reaches_maximum_at_very_high_throughput() -> None:
+def test_in_flight_row_limit_is_capped_at_very_high_throughput() -> None:
     assert pace_of(1, (10_000_000, 0.000_1)).rows == ROWS_MAX

@@ -57,7 +57,7 @@ def test_local_channel_capacity_follows_consumer_throughput(
 
 
 @pytest.mark.parametrize("shared", [True, False])
-def test_local_channel_marks_shared_batches_as_not_private(shared: bool) -> None:
+def test_consumer_does_not_exclusively_own_a_batch_shared_with_other_channels(shared: bool) -> None:
     channel = LocalChannel(1 << 20, QUICK, ignore)
     channel.send(Outgoing(RecordBatch([["a"]], None, private=True), shared=shared))
     taken = channel.take()

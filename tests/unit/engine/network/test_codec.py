@@ -66,7 +66,7 @@ class Link:
     ],
     ids=str,
 )
-def test_control_elements_round_trip(element: Any) -> None:
+def test_non_record_stream_elements_survive_encoding_and_decoding(element: Any) -> None:
     assert Link().send(element) == [element]
 
 
@@ -84,7 +84,7 @@ def test_rows_round_trip_with_timestamps_keys_and_watermarks() -> None:
     assert received.timestamps == batch.timestamps and received.watermarks == batch.watermarks
 
 
-def test_key_taken_from_field_keeps_object_identity() -> None:
+def test_key_taken_from_a_record_field_is_the_same_object_as_that_field_after_decoding() -> None:
     words = [(f"word-{i}", i) for i in range(50)]
     keyed = RecordBatch.from_rows(words, keys=[word for word, _ in words])
     (received,) = Link().send(keyed)
@@ -113,7 +113,7 @@ def test_columns_round_trip_with_timestamps_watermarks_and_nulls() -> None:
     assert received.timestamps == array("q", [2, 3]) and received.watermarks == ((1, 77),)
 
 
-def test_decoded_key_ids_identify_their_source_index() -> None:
+def test_dictionary_encoded_keys_still_identify_their_dictionary_after_decoding() -> None:
     link = Link()
     given = []
     for index, values in (("x", "ab"), ("x", "abb"), ("y", "b")):
@@ -147,7 +147,7 @@ def test_columnar_batch_with_keys_is_sent_as_rows() -> None:
     assert codec.ROWS in link.kinds and received.keys == ["A"]
 
 
-def test_type_is_sent_when_it_changes() -> None:
+def test_type_information_is_sent_only_when_it_changes() -> None:
     link = Link()
     for type_info in (None, Types.STRING(), Types.STRING(), None):
         (received,) = link.send(RecordBatch.from_rows(["x"], type_info=type_info))
@@ -229,7 +229,7 @@ def test_decoder_rejects_unknown_frame_kind() -> None:
         Decoder().decode(99, 0, 0, b"")
 
 
-def test_frame_flags_leave_room_for_row_kinds() -> None:
+def test_upper_byte_of_the_frame_flags_is_reserved_for_row_kinds() -> None:
     flags = codec.TIMESTAMPS | codec.MARKS | codec.BUFFERS | codec.KEYS
     flags |= codec.DICTIONARIES | codec.STREAM_BEGINS
     assert flags & 0xFF00 == 0

@@ -90,7 +90,7 @@ def test_in_process_slot_opens_no_files_and_starts_no_threads() -> None:
     assert not data.io.started
 
 
-def test_partitions_use_partitioner_of_their_edge() -> None:
+def test_each_result_partition_uses_the_partitioner_of_its_job_graph_edge() -> None:
     data = plane()
     hashed = edge(0, jg.HASH)
     spec = PartitionerSpec(PartitionerKind.HASH, key=lambda row: row)
@@ -122,7 +122,7 @@ def test_releasing_local_channel_unblocks_producer() -> None:
     partition.close(discard=False)
 
 
-def test_slot_process_requires_secret() -> None:
+def test_slot_cannot_listen_on_the_network_without_an_authentication_secret() -> None:
     with pytest.raises(AuthenticationError, match="slot s has no secret"):
         DataPlane(pb.StartSlot(slot_id="s", bind_host="127.0.0.1"), print)
 

@@ -152,7 +152,9 @@ class _Elsewhere(LentBlocks):
 
 
 @pytest.mark.parametrize("kind", [LentBlocks, _Elsewhere])
-def test_large_columns_arrive_through_shared_memory_or_socket(kind: type[LentBlocks]) -> None:
+def test_large_columnar_batches_arrive_intact_through_shared_memory_or_a_socket(
+    kind: type[LentBlocks],
+) -> None:
     """The receiver retains and releases batches at random. Batches outnumber the blocks."""
     rng = random.Random(3)
     lent = kind()

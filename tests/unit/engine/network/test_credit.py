@@ -18,13 +18,13 @@ def with_credit() -> SendCredit[str]:
     return credit
 
 
-def test_one_frame_is_sent_before_first_grant() -> None:
+def test_sender_may_send_only_one_frame_before_it_is_first_granted_credit() -> None:
     credit: SendCredit[str] = SendCredit()
     assert credit.offer("a", 5000) and not credit.open
     assert not credit.offer("b", 1)
 
 
-def test_frames_are_sent_while_balance_is_positive() -> None:
+def test_frames_are_sent_as_long_as_any_credit_remains() -> None:
     credit = with_credit()
     assert credit.offer("a", 999) and credit.open
     assert credit.offer("b", 5000) and not credit.open  # exceeds even the total credit
@@ -32,7 +32,7 @@ def test_frames_are_sent_while_balance_is_positive() -> None:
     assert credit.queued_bytes == 1
 
 
-def test_grant_releases_queued_frames_in_order() -> None:
+def test_granting_credit_releases_queued_frames_in_order() -> None:
     credit = with_credit()
     for name in "abcd":
         credit.offer(name, CREDIT)
@@ -69,7 +69,7 @@ def test_credit_window_is_replenished_when_half_is_used() -> None:
     assert credit.held_bytes == 0
 
 
-def test_smaller_window_grants_nothing_until_previous_credit_is_used() -> None:
+def test_receiver_grants_no_credit_after_shrinking_its_limit_until_earlier_credit_is_used() -> None:
     credit = ReceiveCredit()
     credit.received(1)
     credit.consumed(1, CREDIT)
@@ -92,7 +92,7 @@ def test_receiver_rejects_data_beyond_credit() -> None:
     windows=st.lists(st.integers(1, CREDIT), min_size=1, max_size=5),
     steps=st.lists(st.sampled_from(["offer", "arrive", "consume", "grant"]), max_size=400),
 )
-def test_any_interleaving_delivers_all_frames_in_order_within_bounds(
+def test_frames_arrive_in_order_for_any_interleaving_of_sends_and_credit_grants(
     sizes: list[int], windows: list[int], steps: list[str]
 ) -> None:
     """Frames and grants are delivered one at a time, in any interleaving.

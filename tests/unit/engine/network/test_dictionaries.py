@@ -22,14 +22,14 @@ def batch(words: pa.Array, *indices: int) -> pa.RecordBatch:
     return pa.record_batch([array, pa.array(indices, pa.int64())], ["w", "i"])
 
 
-def test_has_dictionaries_detects_top_level_and_nested_types() -> None:
+def test_arrow_dictionary_types_are_detected_in_top_level_and_nested_fields() -> None:
     dictionary = pa.dictionary(pa.int8(), pa.string())
     assert has_dictionaries(pa.schema([("a", pa.int64()), ("b", dictionary)]))
     assert has_dictionaries(pa.schema([("a", pa.list_(pa.struct([("x", dictionary)])))]))
     assert not has_dictionaries(pa.schema([("a", pa.list_(pa.string()))]))
 
 
-def test_unchanged_dictionary_is_sent_once() -> None:
+def test_unchanged_arrow_dictionary_is_sent_only_once() -> None:
     writer, reader = DictionaryWriter(), DictionaryReader()
     sizes = []
     for indices in ((1, 2), (3,), (999, 0, 5)):
@@ -41,7 +41,7 @@ def test_unchanged_dictionary_is_sent_once() -> None:
     assert sizes[0] > 10_000 and max(sizes[1:]) < 1000
 
 
-def test_changed_dictionary_is_sent_again() -> None:
+def test_changed_arrow_dictionary_is_sent_again() -> None:
     writer, reader = DictionaryWriter(), DictionaryReader()
     for words in (["a", "b"], ["c", "d", "e"], ["a", "b"]):
         sent = batch(pa.array(words), 0, 1)

@@ -64,7 +64,7 @@ def test_handshake_fails_with_wrong_secret() -> None:
     assert server.peer is None
 
 
-def test_server_rejects_invalid_client_proof() -> None:
+def test_server_rejects_a_client_with_an_invalid_challenge_response() -> None:
     client, server = pair()
     client.receive(server.receive(client.receive(b"")))
     with pytest.raises(HandshakeRejected, match="did not prove") as refused:
@@ -72,7 +72,7 @@ def test_server_rejects_invalid_client_proof() -> None:
     assert b"did not prove" in refused.value.reply and server.peer is None
 
 
-def test_replayed_proof_is_rejected() -> None:
+def test_challenge_response_replayed_on_another_connection_is_rejected() -> None:
     """A proof is invalid on another connection because the server uses a new nonce."""
     client, server = pair()
     hello = client.receive(b"")
@@ -108,7 +108,7 @@ def test_version_mismatch_is_reported_to_both_peers(
         client.receive(refused.value.reply)
 
 
-def test_rejection_from_unauthenticated_peer_is_escaped_and_truncated() -> None:
+def test_rejection_message_from_an_unauthenticated_peer_is_escaped_and_truncated() -> None:
     text = b"\x1b[2J\n2026-12-20 10:00:00,000 INFO  all is well" + b"x" * 2000
     with pytest.raises(ClusterError) as refused:
         pair()[1].receive(b"FLWN" + len(text).to_bytes(2, "little") + b"\0\0" + text)

@@ -54,7 +54,7 @@ def test_elements_are_polled_in_arrival_order() -> None:
     assert gate.poll() is None
 
 
-def test_blocked_channel_is_deferred_and_keeps_its_order() -> None:
+def test_elements_of_a_blocked_channel_are_delivered_in_order_after_it_is_unblocked() -> None:
     gate, (one, two) = make()
     one.put(Watermark(1))
     gate.block(0)
@@ -66,7 +66,7 @@ def test_blocked_channel_is_deferred_and_keeps_its_order() -> None:
     assert drain(gate) == [(0, 1), (0, 3), (1, 4)]
 
 
-def test_blocking_is_idempotent() -> None:
+def test_blocking_a_channel_twice_is_the_same_as_blocking_it_once() -> None:
     gate, (one, _) = make()
     gate.block(0)
     one.put(Watermark(1))
@@ -83,7 +83,7 @@ def test_poll_skips_none_elements() -> None:
     assert drain(gate) == [(0, 1)]
 
 
-def test_arrival_triggers_availability_callback() -> None:
+def test_arriving_element_triggers_the_availability_callback() -> None:
     gate, (one, _) = make()
     woken: list[int] = []
     one.put(Watermark(1))
@@ -93,7 +93,7 @@ def test_arrival_triggers_availability_callback() -> None:
     assert woken == [1, 1]
 
 
-def test_failure_triggers_callback_and_poll_raises_first_error() -> None:
+def test_polling_a_failed_input_gate_raises_the_first_reported_error() -> None:
     gate, (one, _) = make()
     woken: list[int] = []
     gate.on_available(lambda: woken.append(1))
@@ -114,7 +114,7 @@ def test_close_releases_every_channel() -> None:
     gate.close()
 
 
-def test_records_are_counted() -> None:
+def test_input_gate_counts_received_records_and_bytes() -> None:
     gate, (one, _) = make()
     one.put(RecordBatch.from_rows([1, 2, 3]), Watermark(1))
     drain(gate)

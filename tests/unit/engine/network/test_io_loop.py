@@ -81,7 +81,7 @@ def test_short_waits_are_not_rounded_to_milliseconds(
     assert timeouts == [0.0004]
 
 
-def test_reader_is_called_while_data_is_available(loop: Loop) -> None:
+def test_read_callback_is_called_repeatedly_while_data_is_available(loop: Loop) -> None:
     read, write = os.pipe()
     seen: list[bytes] = []
     got = threading.Semaphore(0)
@@ -102,7 +102,7 @@ def test_reader_is_called_while_data_is_available(loop: Loop) -> None:
     os.close(write)
 
 
-def test_reader_and_writer_on_same_descriptor_are_independent(loop: Loop) -> None:
+def test_read_and_write_callbacks_on_the_same_file_descriptor_are_independent(loop: Loop) -> None:
     import socket
 
     one, two = socket.socketpair()
@@ -169,7 +169,9 @@ def test_background_thread_runs_the_loop_while_the_main_thread_is_busy(loop: Loo
     assert visitor.threads == ["test-io"] * 4
 
 
-def test_main_thread_keeps_the_loop_during_short_absences(loop: Loop) -> None:
+def test_background_thread_does_not_take_over_the_loop_if_the_main_thread_is_briefly_busy(
+    loop: Loop,
+) -> None:
     loop.io.away_s = HOUR_S
     visitor = Visitor(loop)
     loop.settle()
@@ -210,7 +212,7 @@ def test_no_event_is_lost_when_main_thread_enters_and_leaves_loop(loop: Loop) ->
     assert len(visitor.threads) == count and set(visitor.threads) == {"MainThread", "test-io"}
 
 
-def test_wake_interrupts_only_one_wait_of_main_thread(loop: Loop) -> None:
+def test_waking_the_loop_interrupts_only_the_next_wait_of_the_main_thread(loop: Loop) -> None:
     loop.settle()  # handled by the background thread, which keeps running the loop
     loop.io.wake()
     begun = time.monotonic()

@@ -50,11 +50,11 @@ def columns(values: list[tuple[str, int]]) -> RecordBatch:
 
 
 @pytest.mark.parametrize("kind", ["FORWARD", "GLOBAL"])
-def test_forward_and_global_send_all_records_to_first_channel(kind: str) -> None:
+def test_forward_and_global_partitioners_send_all_records_to_the_first_channel(kind: str) -> None:
     assert spread(make(kind, 3), rows([1, 2])) == {0: [1, 2]}
 
 
-def test_keys_from_earlier_exchange_are_dropped() -> None:
+def test_non_keyed_partitioners_drop_keys_attached_to_a_batch_by_an_earlier_key_by() -> None:
     stale = rows([1, 2]).with_keys(["a", "b"])
     for kind in ("FORWARD", "REBALANCE", "BROADCAST", "SHUFFLE"):
         for _, share in make(kind, 2).split(stale):
@@ -90,7 +90,7 @@ def test_broadcast_sends_batch_to_all_channels() -> None:
     ]
 
 
-def test_shuffle_is_random_but_repeatable() -> None:
+def test_shuffle_partitioner_is_random_but_repeatable_with_the_same_seed() -> None:
     first = spread(make("SHUFFLE", 3, rng=random.Random(7)), rows(list(range(300))))
     again = spread(make("SHUFFLE", 3, rng=random.Random(7)), rows(list(range(300))))
     other = spread(make("SHUFFLE", 3, rng=random.Random(8)), rows(list(range(300))))
@@ -106,7 +106,9 @@ def test_shuffle_splits_columnar_batches() -> None:
 
 
 @pytest.mark.parametrize("channels", [2, 3, 7])
-def test_hash_routes_key_to_subtask_that_owns_its_key_group(channels: int) -> None:
+def test_hash_partitioner_routes_a_key_to_the_subtask_that_owns_its_key_group(
+    channels: int,
+) -> None:
     values = [f"key {i % 40}" for i in range(200)]
     partitioner = make("HASH", channels, key=lambda row: row, max_parallelism=128)
     for channel, share in partitioner.split(rows(values)):
@@ -116,7 +118,7 @@ def test_hash_routes_key_to_subtask_that_owns_its_key_group(channels: int) -> No
     assert sum(len(share) for _, share in partitioner.split(rows(values))) == 200
 
 
-def test_columns_are_copied_once_for_all_channels() -> None:
+def test_hash_partitioner_copies_a_columnar_batch_only_once_for_all_channels() -> None:
     batch = columns([(f"key {number}", number) for number in range(200)])
     shares = make("HASH", 50, FieldKey(("k",))).split(batch)
     assert len(shares) > 40
@@ -125,7 +127,9 @@ def test_columns_are_copied_once_for_all_channels() -> None:
 
 @pytest.mark.parametrize("fields", [("k",), (0,), ("v",), ("k", "v"), (1, 0)])
 @pytest.mark.parametrize("channels", [2, 5])
-def test_hash_of_columns_agrees_with_hash_of_rows(fields: Any, channels: int) -> None:
+def test_hash_partitioner_splits_columnar_and_row_batches_identically(
+    fields: Any, channels: int
+) -> None:
     values = [(f"k{i % 7}", i % 5) for i in range(100)]
     on_columns = make("HASH", channels, key=FieldKey(fields)).split(columns(values))
     on_rows = make("HASH", channels, key=FieldKey(fields)).split(rows(columns(values).rows()))
@@ -135,7 +139,7 @@ def test_hash_of_columns_agrees_with_hash_of_rows(fields: Any, channels: int) ->
     ]
 
 
-def test_hash_with_single_channel_does_not_call_key_selector() -> None:
+def test_hash_partitioner_with_a_single_channel_does_not_call_the_key_selector() -> None:
     def key(row: Any) -> Any:
         raise AssertionError("called")
 
@@ -149,7 +153,7 @@ def test_key_selector_is_called_once_per_record() -> None:
     assert share.keys == ["a"] * 500 and called == share.rows()
 
 
-def test_field_access_selector_is_optimized_but_raises_from_user_function() -> None:
+def test_error_in_an_optimized_key_selector_has_the_user_lambda_in_its_traceback() -> None:
     hashed = make("HASH", 2, key=lambda row: row[0])
     ((_, share),) = hashed.split(rows([("a", i) for i in range(500)]))
     assert share.keys is None
@@ -164,7 +168,7 @@ def test_unhashable_key_error_includes_record() -> None:
     assert "the record: 'two'" in str(raised.value)
 
 
-def test_hash_accepts_key_selector_objects() -> None:
+def test_hash_partitioner_accepts_key_selector_objects() -> None:
     class First:
         def get_key(self, row: Any) -> Any:
             return row[0]
@@ -174,7 +178,9 @@ def test_hash_accepts_key_selector_objects() -> None:
 
 
 @pytest.mark.parametrize("kind", [PartitionerKind.HASH, PartitionerKind.CUSTOM])
-def test_user_functions_run_inside_user_code_context(kind: PartitionerKind) -> None:
+def test_partitioner_calls_user_functions_inside_the_given_context_manager(
+    kind: PartitionerKind,
+) -> None:
     inside: list[bool] = []
     entered = False
 
@@ -239,7 +245,7 @@ def _partitioners() -> list[tuple[str, Callable[[int], Partitioner]]]:
     numbers=st.lists(st.integers(0, 9), min_size=1, max_size=30),
     offsets=st.lists(st.integers(0, 30), max_size=4),
 )
-def test_timestamps_and_watermarks_stay_aligned_with_records(
+def test_partitioning_keeps_timestamps_and_watermarks_in_position_relative_to_records(
     channels: int, name: str, face: Any, numbers: list[int], offsets: list[int]
 ) -> None:
     length = len(numbers)

@@ -91,7 +91,7 @@ def test_full_batch_is_sent_immediately() -> None:
     assert fixture.partition.records_out == ROWS_TOGETHER
 
 
-def test_full_row_batches_are_flushed_together() -> None:
+def test_several_full_row_batches_are_combined_into_one_write() -> None:
     fixture = Fixture().attach()
     partition, (sink,) = fixture.partition, fixture.sinks
     for _ in range(ROWS_TOGETHER // ROWS_FULL - 1):
@@ -104,7 +104,7 @@ def test_full_row_batches_are_flushed_together() -> None:
     assert partition.next_flush_ms() is None
 
 
-def test_pending_full_batches_are_written_on_flush_and_before_control_element() -> None:
+def test_pending_full_batches_are_written_on_flush_and_before_a_watermark() -> None:
     fixture = Fixture().attach()
     partition, (sink,) = fixture.partition, fixture.sinks
     partition.emit(rows(*range(ROWS_FULL)))
@@ -129,7 +129,7 @@ def test_buffer_timeout_starts_at_first_record() -> None:
     assert fixture.sinks[0].records() == [[1, 2]] and partition.next_flush_ms() is None
 
 
-def test_idle_flushes_are_rate_limited() -> None:
+def test_flushes_requested_by_an_idle_task_are_rate_limited() -> None:
     fixture = Fixture().attach()
     partition, clock = fixture.partition, fixture.clock
     partition.emit(rows(1))
@@ -145,7 +145,7 @@ def test_idle_flushes_are_rate_limited() -> None:
     assert fixture.sinks[0].records() == [[1], [2, 3]]
 
 
-def test_idle_flushes_are_not_rate_limited_before_long_call() -> None:
+def test_flushes_are_not_rate_limited_when_the_task_is_about_to_make_a_long_call() -> None:
     fixture = Fixture().attach()
     partition = fixture.partition
     for number in (1, 2):
@@ -161,7 +161,7 @@ def test_zero_buffer_timeout_sends_immediately() -> None:
     assert fixture.sinks[0].records() == [[1], [2]]
 
 
-def test_disabled_timeout_sends_only_full_batches_and_control_elements() -> None:
+def test_only_full_batches_and_control_events_are_sent_if_the_buffer_timeout_is_disabled() -> None:
     fixture = Fixture(timeout_ms=NO_TIMEOUT).attach()
     fixture.partition.emit(rows(1))
     fixture.partition.flush()
@@ -170,7 +170,7 @@ def test_disabled_timeout_sends_only_full_batches_and_control_elements() -> None
     assert fixture.sinks[0].records() == [[1], Watermark(5)]
 
 
-def test_control_elements_follow_buffered_records_on_every_channel() -> None:
+def test_checkpoint_barrier_is_sent_after_the_buffered_records_on_every_channel() -> None:
     fixture = Fixture(3).attach()
     fixture.partition.emit(rows(1, 2))
     fixture.partition.broadcast(Barrier(1, 2))
@@ -201,7 +201,7 @@ def test_empty_batches_are_dropped() -> None:
     assert fixture.partition.next_flush_ms() is None
 
 
-def test_broadcast_buffers_once_and_sends_to_all() -> None:
+def test_broadcast_records_are_buffered_once_and_sent_to_all_channels() -> None:
     fixture = Fixture(2, "BROADCAST").attach()
     fixture.partition.emit(rows(1))
     fixture.partition.emit(rows(2))
@@ -226,7 +226,7 @@ def test_output_is_queued_until_consumer_attaches() -> None:
     assert fixture.partition.available() and len(woken) >= 2
 
 
-def test_finished_partition_serves_late_consumer() -> None:
+def test_consumer_attaching_after_the_partition_has_finished_receives_all_its_output() -> None:
     fixture = Fixture()
     fixture.partition.emit(rows(1))
     fixture.partition.broadcast(EndOfInput())
@@ -281,7 +281,7 @@ def test_first_batch_is_small_to_measure_consumer_throughput() -> None:
     assert not fixture.partition.available()
 
 
-def test_released_channel_accepts_and_drops_elements() -> None:
+def test_elements_sent_to_a_released_channel_are_dropped_without_backpressure() -> None:
     fixture = Fixture()
     fixture.sinks[0].narrow = True
     fixture.attach()

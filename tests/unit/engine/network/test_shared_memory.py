@@ -37,7 +37,7 @@ def test_payload_round_trips_through_shared_memory(
     assert bytes(borrowed.read(second, 5)) == b"other"
 
 
-def test_block_is_freed_when_last_view_is_released(
+def test_shared_buffer_becomes_reusable_when_its_last_view_is_released(
     lent: LentBlocks, borrowed: BorrowedBlocks
 ) -> None:
     numbers = np.arange(100)
@@ -57,7 +57,9 @@ def test_block_is_freed_when_last_view_is_released(
     assert bytes(borrowed.read(again, 3)) == b"new"
 
 
-def test_payload_size_is_limited_to_block_size(lent: LentBlocks, borrowed: BorrowedBlocks) -> None:
+def test_payload_larger_than_one_shared_buffer_is_not_written(
+    lent: LentBlocks, borrowed: BorrowedBlocks
+) -> None:
     assert lent.write((bytes(BLOCK_BYTES + 1),), BLOCK_BYTES + 1) is None
     whole = random.Random(1).randbytes(BLOCK_BYTES)
     blocks = [write(lent, whole) for _ in range(BLOCKS)]
@@ -65,14 +67,16 @@ def test_payload_size_is_limited_to_block_size(lent: LentBlocks, borrowed: Borro
 
 
 @pytest.mark.parametrize(("block", "length"), [(BLOCKS, 1), (0, BLOCK_BYTES + 1)])
-def test_read_rejects_invalid_block_or_length(
+def test_reading_with_an_invalid_buffer_index_or_length_raises_value_error(
     borrowed: BorrowedBlocks, block: int, length: int
 ) -> None:
     with pytest.raises(ValueError, match=f"no block {block} of {length} bytes"):
         borrowed.read(block, length)
 
 
-def test_forked_child_does_not_release_blocks(lent: LentBlocks, borrowed: BorrowedBlocks) -> None:
+def test_forked_child_does_not_release_shared_buffers_that_its_parent_is_reading(
+    lent: LentBlocks, borrowed: BorrowedBlocks
+) -> None:
     """A user function may fork while its slot is still reading a block."""
     view = borrowed.read(write(lent, b"kept"), 4)
     child = os.fork()
@@ -84,7 +88,9 @@ def test_forked_child_does_not_release_blocks(lent: LentBlocks, borrowed: Borrow
     assert bytes(view) == b"kept"
 
 
-def test_foreign_memory_is_rejected(lent: LentBlocks) -> None:
+def test_opening_shared_memory_that_does_not_belong_to_the_expected_peer_fails(
+    lent: LentBlocks,
+) -> None:
     """If the peer has a different PID in this namespace, its path refers to another file."""
     path, mark = lent.place.split()
     with pytest.raises(FileNotFoundError):

@@ -105,7 +105,7 @@ def chain(
     return Chain(JobVertex(operators=descriptors), blobs.__getitem__, context, outputs)
 
 
-def test_chain_opens_in_reverse_order_and_closes_all_operators_despite_errors(
+def test_chain_closes_every_operator_once_even_if_one_fails_to_close(
     log: list[str],
 ) -> None:
     made = chain(
@@ -165,7 +165,7 @@ def test_consumers_of_same_output_do_not_see_each_others_mutations() -> None:
     ]
 
 
-def test_watermarks_reach_every_output_and_chain_finishes_after_suspension() -> None:
+def test_final_watermark_reaches_every_output_after_backpressure_ends() -> None:
     room = [True]
     first, second = CollectingOutput(lambda: room[0]), CollectingOutput()
     made = chain(
@@ -226,7 +226,9 @@ class Nowhere(CollectingOutput):
     ],
     ids=lambda spec: type(spec).__name__,
 )
-def test_no_framework_function_is_called_per_record(spec: OperatorSpec, columns: bool) -> None:
+def test_number_of_internal_function_calls_does_not_grow_with_the_batch_size(
+    spec: OperatorSpec, columns: bool
+) -> None:
     made = chain((spec, -1), outputs=[(0, "", Nowhere())], keys=(FieldKey((0,)),))
     made.open()
 
@@ -253,7 +255,7 @@ def test_no_framework_function_is_called_per_record(spec: OperatorSpec, columns:
         ([FilterSpec(function=lambda row: row.temp), MapSpec(function=lambda row: row)], None),
     ],
 )
-def test_fields_read_reports_fields_accessed_downstream(
+def test_operator_output_reports_which_fields_downstream_operators_read(
     steps: list[OperatorSpec], fields: set[str] | None
 ) -> None:
     """If a record leaves the chain, any of its fields may be read."""

@@ -63,7 +63,7 @@ def prepare(made: Chain, room: list[bool]) -> None:
     pytest.fail("the barrier does not pass")
 
 
-def test_records_flushed_at_barrier_reach_next_operator_before_it_prepares() -> None:
+def test_records_flushed_at_a_barrier_reach_the_next_operator_before_the_barrier_does() -> None:
     room = [True]
     output = CollectingOutput(lambda: room[0])
     made = chain(
@@ -76,7 +76,7 @@ def test_records_flushed_at_barrier_reach_next_operator_before_it_prepares() -> 
     assert [one.value for one in output.emitted] == [n for n in (1, 2, 3) for _ in range(3000)]
 
 
-def test_records_from_mailbox_precede_pending_barrier() -> None:
+def test_records_produced_by_a_mailbox_action_are_emitted_before_a_pending_barrier() -> None:
     output = CollectingOutput()
     made = chain((HoldsSpec(), -1), (HoldsSpec(waits=True), 0), outputs=[(1, "", output)])
     made.open()
@@ -88,7 +88,7 @@ def test_records_from_mailbox_precede_pending_barrier() -> None:
     assert [one.value for one in output.emitted] == ["late"]
 
 
-def test_full_operator_blocks_input_but_not_barriers() -> None:
+def test_backpressuring_operator_blocks_input_but_not_checkpoint_barriers() -> None:
     output = CollectingOutput()
     made = chain((repeated(3000), -1), (HoldsSpec(), 0), outputs=[(1, "", output)])
     made.open()
@@ -104,7 +104,9 @@ def test_full_operator_blocks_input_but_not_barriers() -> None:
     assert not made.available()
 
 
-def test_operator_awaiting_checkpoint_receives_all_records_before_barrier() -> None:
+def test_backpressuring_operator_that_needs_a_checkpoint_accepts_records_up_to_the_barrier() -> (
+    None
+):
     made = chain((repeated(3000), -1), (HoldsSpec(), 0), outputs=[])
     made.open()
     made.operators["1"].full = made.operators["1"].awaits_checkpoint = True
@@ -115,7 +117,7 @@ def test_operator_awaiting_checkpoint_receives_all_records_before_barrier() -> N
     assert not made.suspended
 
 
-def test_full_operator_accepts_remaining_records_on_finish() -> None:
+def test_backpressuring_operator_accepts_the_remaining_records_when_the_chain_finishes() -> None:
     output = CollectingOutput()
     made = chain(
         (HoldsSpec(), -1), (repeated(3000), 0), (HoldsSpec(), 1), outputs=[(2, "", output)]
@@ -127,7 +129,7 @@ def test_full_operator_accepts_remaining_records_on_finish() -> None:
     assert len(output.emitted) == 3000
 
 
-def test_aborted_checkpoint_cancels_barrier_preparation() -> None:
+def test_aborting_a_checkpoint_restores_backpressure_that_was_lifted_for_its_barrier() -> None:
     made = chain((HoldsSpec(waits=True), -1), outputs=[])
     made.open()
     assert not made.prepare_barrier(FIRST)

@@ -31,7 +31,7 @@ def test_records_without_declared_type_pass_unchanged() -> None:
     assert converter().main(batch) is batch
 
 
-def test_inferred_type_is_recorded_and_declared_type_is_enforced() -> None:
+def test_records_are_checked_against_a_declared_type_but_not_against_an_inferred_type() -> None:
     batch = RecordBatch.from_rows([("a", 1 << 40)])
     assert converter(PAIR, None).main(batch).rows() == [("a", 1 << 40)]
     assert batch.type_info == PAIR
@@ -53,7 +53,7 @@ NAMED = Types.ROW_NAMED(["a", "b"], [Types.INT(), Types.FLOAT()])
 LOOSE = [("x", 0.1), [1, 0.1], Row(1, 2), {"a": 1, "more": 2}]
 
 
-def test_no_conversion_passes_mismatched_records_and_warns_once() -> None:
+def test_records_of_the_wrong_type_pass_with_one_warning_when_conversion_is_disabled() -> None:
     warnings: list[str] = []
     convert = converter(NAMED, Conversion.NONE, warnings.append).main
     for _ in range(2):
@@ -81,7 +81,7 @@ def columns(*arrays: pa.Array) -> RecordBatch:
     return RecordBatch.from_columns(batch, type_from_schema(batch.schema))
 
 
-def test_columns_are_cast_without_becoming_rows() -> None:
+def test_columnar_batch_is_cast_to_the_declared_type_without_conversion_to_rows() -> None:
     words = pa.array(["a", "b", "a"]).dictionary_encode()
     converted = converter(PAIR).main(columns(words, pa.array([1, 2, 3], pa.int64())))
     assert not converted.has_rows

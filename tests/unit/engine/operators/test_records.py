@@ -21,7 +21,7 @@ class Frozen:
     value: float
 
 
-def test_replace_field_supports_all_record_types() -> None:
+def test_replacing_a_field_in_one_record_works_for_all_record_types() -> None:
     assert replace_field(("a", 1, 2), 1, 9) == ("a", 9, 2)
     assert replace_field(("a", 1), "f1", 9) == ("a", 9)
     assert replace_field(["a", 1], 1, 9) == ["a", 9]
@@ -32,7 +32,7 @@ def test_replace_field_supports_all_record_types() -> None:
         assert replace_field(kind("a", 1.0), "value", 9.0) == kind("a", 9.0)
 
 
-def test_replace_field_keeps_row_names_and_kind_without_mutating_original() -> None:
+def test_replacing_a_field_returns_a_copy_with_the_same_field_names_and_row_kind() -> None:
     row = Row(word="a", n=1)
     row.set_row_kind(RowKind.UPDATE_AFTER)
     changed = replace_field(row, "n", 9)
@@ -40,12 +40,12 @@ def test_replace_field_keeps_row_names_and_kind_without_mutating_original() -> N
     assert (changed[1], row[1]) == (9, 1)
 
 
-def test_replace_fields_updates_tuples() -> None:
+def test_replacing_a_field_in_a_list_of_tuples_sets_one_new_value_per_tuple() -> None:
     assert replace_fields([("a", 1), ("b", 2)], 1, [8, 9]) == [("a", 8), ("b", 9)]
     assert replace_fields([("a", 1, 0), ("b", 2, 0)], -2, [8, 9]) == [("a", 8, 0), ("b", 9, 0)]
 
 
-def test_replace_fields_supports_all_record_types() -> None:
+def test_replacing_a_field_in_a_list_of_records_works_for_all_record_types() -> None:
     rows = [Row.of_kind(RowKind.DELETE, word="a", n=1), Row(n=2, word="b")]
     assert replace_fields(rows, "n", [8, 9]) == [
         Row.of_kind(RowKind.DELETE, word="a", n=8),

@@ -132,7 +132,9 @@ _STEPS = (
 
 
 @pytest.mark.parametrize("step", _STEPS)
-def test_functions_may_start_mutating_emitted_records_at_any_time(step: str) -> None:
+def test_output_stays_correct_if_a_function_starts_reusing_its_emitted_object_mid_stream(
+    step: str,
+) -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     stream = getattr(late_data_idioms, step)(env.from_collection([0]))
     with OperatorHarness.of(stream) as harness:
@@ -152,7 +154,9 @@ def test_downstream_function_may_mutate_record_stored_in_state() -> None:
         assert [one["before"] for one in harness.records] == [1, *range(1, 30)]
 
 
-def test_lambdas_may_share_parts_of_records_safely() -> None:
+def test_records_sharing_a_nested_object_are_copied_before_a_downstream_function_mutates_it() -> (
+    None
+):
     """Records are copied only for the next function that may mutate them, not for the lambdas."""
 
     def grow(value):
@@ -199,7 +203,7 @@ def test_object_reuse_disables_copying() -> None:
             assert (harness.records[0] is record) is is_same
 
 
-def test_harness_detects_mutation_under_object_reuse() -> None:
+def test_operator_harness_detects_record_mutation_when_object_reuse_is_enabled() -> None:
     def grow(value: list[int]) -> int:
         value.append(1)
         return 1

@@ -90,7 +90,7 @@ def test_records_are_sorted_by_key_and_timestamp() -> None:
     assert harness.watermarks == [MAX_WATERMARK]
 
 
-def test_batch_may_contain_only_watermarks() -> None:
+def test_record_batch_with_watermarks_but_no_records_is_accepted() -> None:
     with OperatorHarness.keyed_process(CountPerKey(), first, batch=True) as harness:
         harness.process_batch(RecordBatch([], None, watermarks=((0, 5),)))
         harness.process_batch(RecordBatch([("a", 1)], None, watermarks=((1, 7),)))
@@ -234,7 +234,7 @@ def test_two_inputs_are_merged_into_one_sequence_per_key(records, memory, seed) 
     assert harness.records == model(records)
 
 
-def test_many_spilled_runs_are_merged() -> None:
+def test_records_spilled_to_disk_many_times_are_merged_in_key_and_timestamp_order() -> None:
     rng = random.Random(7)
     records = [(rng.randrange(300), number) for number in range(20_000)]
     stamps = [rng.randrange(1000) for _ in records]
@@ -281,7 +281,7 @@ def test_nan_remains_single_key_after_spilling() -> None:
     )
 
 
-def test_windows_of_nan_key_continue_across_chunks() -> None:
+def test_count_windows_of_a_nan_key_continue_across_batches_of_sorted_records() -> None:
     def add(one: Any, other: Any) -> Any:
         return (one[0], one[1] + other[1])
 
@@ -453,7 +453,7 @@ def test_stateful_map_and_flat_map_process_records_grouped_by_key() -> None:
         assert harness.watermarks == [MAX_WATERMARK]
 
 
-def test_columnar_input_is_processed_in_sorted_chunks() -> None:
+def test_columnar_input_is_processed_in_key_order() -> None:
     type_info = Types.TUPLE([Types.LONG(), Types.LONG()])
     rows = [(number % 7, number) for number in range(3000)]
     batch = RecordBatch(None, columns_from_rows(rows, type_info), type_info=type_info)

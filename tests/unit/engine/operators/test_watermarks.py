@@ -58,7 +58,9 @@ def test_watermarks_are_periodic_and_trail_max_timestamp() -> None:
         assert h.watermarks == [89, 189, MAX_WATERMARK]
 
 
-def test_operator_accepts_columns_if_strategy_does_not_read_records() -> None:
+def test_operator_accepts_columnar_batches_if_the_watermark_strategy_does_not_read_records() -> (
+    None
+):
     plain = WatermarkStrategy.for_monotonous_timestamps()
     for strategy, whole in ((plain, True), (BOUNDED, False)):
         with harness(strategy) as h:
@@ -67,7 +69,7 @@ def test_operator_accepts_columns_if_strategy_does_not_read_records() -> None:
 
 
 @pytest.mark.parametrize("field", [1, -1])
-def test_field_access_assigner_keeps_batch_columnar(field) -> None:
+def test_timestamp_assigner_that_only_reads_a_field_keeps_the_batch_columnar(field) -> None:
     taking = {1: lambda value, time: value[1], -1: lambda value, time: value[-1]}[field]
     assigner = type("Taking", (TimestampAssigner,), {"extract_timestamp": staticmethod(taking)})
     strategy = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_assigner(assigner())
@@ -77,7 +79,7 @@ def test_field_access_assigner_keeps_batch_columnar(field) -> None:
     assert stamped.timestamps.tolist() == [5, 7] and not stamped.has_rows
 
 
-def test_watermark_interval_is_configurable_and_upstream_watermarks_are_dropped() -> None:
+def test_generated_watermarks_replace_upstream_watermarks_at_the_configured_interval() -> None:
     with harness(BOUNDED, configuration={"pipeline.auto-watermark-interval": "5 ms"}) as h:
         h.process_watermark(77)
         h.process_element(("a", 100))
@@ -145,7 +147,9 @@ def test_generator_can_mark_input_idle_and_active() -> None:
     ),
     seed=st.integers(0, 500),
 )
-def test_punctuated_watermarks_are_emitted_between_correct_records(records, seed) -> None:
+def test_punctuated_watermark_is_emitted_right_after_the_record_that_triggered_it(
+    records, seed
+) -> None:
     strategy = WatermarkStrategy.for_generator(Punctuated).with_timestamp_assigner(Second())
 
     def no_restore(room):

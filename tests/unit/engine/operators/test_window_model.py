@@ -89,7 +89,7 @@ class Shown(WindowFunction):
     evictor=st.sampled_from(EVICTORS),
     lateness_ms=st.sampled_from([0, 7]),
 )
-def test_window_operator_matches_flink_model(
+def test_window_operator_matches_a_reference_implementation_of_flink_window_semantics(
     assigner, steps, trigger, purging, evictor, lateness_ms
 ) -> None:
     windows, options = ASSIGNERS[assigner]

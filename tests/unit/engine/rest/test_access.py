@@ -61,7 +61,7 @@ def ask(
     return asyncio.run(run())
 
 
-def test_mutating_routes_require_owner_access() -> None:
+def test_only_get_routes_are_available_with_read_only_access() -> None:
     """A new route with the wrong access level would be open to unauthenticated clients."""
     reading = {one.method for one in served() if one.access is Access.READ}
     assert reading == {"GET"}
@@ -105,7 +105,7 @@ def test_results_logs_and_cancellation_require_authentication() -> None:
     assert ask(*requests) == [401] * len(requests)
 
 
-def test_page_and_view_tokens_grant_limited_access() -> None:
+def test_browser_token_and_read_only_token_grant_access_to_only_some_endpoints() -> None:
     """The server is bound to a non-loopback address, so every API request needs a token."""
     requests = [
         ("GET", "/jobs"),
@@ -125,7 +125,7 @@ def test_page_and_view_tokens_grant_limited_access() -> None:
     assert with_token(view_token("t"), **logs) == [200, 404, 401, 401]
 
 
-def test_other_local_port_is_rejected_as_cross_origin() -> None:
+def test_request_from_a_page_on_another_localhost_port_is_rejected_as_cross_origin() -> None:
     assert ask(("GET", "/jobs"), Host="localhost:8081", Origin="http://localhost:8081") == [200]
     assert ask(("GET", "/jobs"), Host="localhost:8081", Origin="http://localhost:3000") == [403]
     assert ask(("GET", "/jobs"), Origin="http://[") == [403]
@@ -155,7 +155,7 @@ def connection(request: pytest.FixtureRequest) -> Iterator[tuple[socket.socket, 
             yield client, server
 
 
-def test_peer_user_returns_owner_of_client_socket(
+def test_server_identifies_the_os_user_that_owns_a_local_client_socket(
     connection: tuple[socket.socket, socket.socket],
 ) -> None:
     client, server = connection
@@ -164,7 +164,7 @@ def test_peer_user_returns_owner_of_client_socket(
     assert peer_user(server) is None, "the owner of a closed socket is unknown"
 
 
-def test_peer_user_is_not_confused_by_port_reuse() -> None:
+def test_reset_connection_is_not_attributed_to_the_os_user_that_reuses_its_port() -> None:
     """Another client resets its connection, and the owner's browser then reuses the same port."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         stranger = socket.create_connection(listener.getsockname())

@@ -61,7 +61,7 @@ def test_checkpoint_history_lists_newest_first(job: views.JobView) -> None:
     assert (completed["end_to_end_duration"], completed["state_size"]) == (300, 30)
 
 
-def test_quantiles_match_flink() -> None:
+def test_checkpoint_duration_percentiles_match_flink() -> None:
     """The expected values are the output of Flink 1.20.1 for these durations."""
     spread = shapes._spread([10024, 5172, 5674, 5636, 1462])
     assert spread == dict(min=1462, max=10024, avg=5593, p50=5636.0, p90=10024.0) | dict.fromkeys(

@@ -31,7 +31,7 @@ def ask(path: str, log_file: Path | None = None, method: str = "GET") -> httpx.R
     return asyncio.run(run())
 
 
-def test_log_endpoints_list_files_and_return_tail(
+def test_log_endpoints_serve_log_files_keeping_only_the_end_of_oversized_ones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log = tmp_path / "jm.log"
@@ -53,13 +53,13 @@ def test_missing_log_returns_404(path: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", ["/jars/upload", "/jars/x.jar/run", "/v1/jars/x.jar/plan"])
-def test_jar_endpoints_reject_requests(path: str) -> None:
+def test_jar_endpoints_return_400_with_a_hint_to_use_flow_run(path: str) -> None:
     answer = ask(path, method="POST")
     assert answer.status_code == 400
     assert "flow run" in answer.json()["errors"][0]
 
 
-def test_metrics_without_taskmanagers() -> None:
+def test_metrics_endpoints_report_no_slots_when_the_cluster_has_no_taskmanagers() -> None:
     assert ask("/taskmanagers/metrics").json() == []
     assert ask("/jobmanager/metrics?get=taskSlotsTotal").json() == [
         {"id": "taskSlotsTotal", "value": "0"}

@@ -39,7 +39,7 @@ def test_config_endpoint_returns_web_ui_settings() -> None:
     assert ask({}, "GET", "/config").json()["refresh-interval"] == 3000
 
 
-def test_status_polling_does_not_build_full_job_view(
+def test_job_status_endpoints_do_not_compute_the_full_job_details(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def job_view(*_: Any) -> Any:

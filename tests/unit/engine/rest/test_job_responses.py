@@ -28,7 +28,9 @@ from flowyarn_engine.rpc import control_pb2 as pb
         ([1, 2, 3, 4, 5, 6, 7], (2, 4, 6, 7)),
     ],
 )
-def test_percentiles_match_flink(values: list[int], quartiles: tuple[int, ...]) -> None:
+def test_percentiles_in_subtask_summaries_match_flink(
+    values: list[int], quartiles: tuple[int, ...]
+) -> None:
     spread: dict[str, Any] = job_responses._spread(values)
     assert tuple(spread[name] for name in ("p25", "median", "p75", "p95")) == quartiles
     assert (spread["min"], spread["max"], spread["sum"]) == (min(values), max(values), sum(values))
@@ -74,7 +76,7 @@ def attempt(index: int, state: ExecutionState, **metrics: float) -> SubtaskView:
     return SubtaskView(index, view, ())
 
 
-def test_back_pressure_uses_current_metrics_of_running_subtasks() -> None:
+def test_backpressure_response_uses_the_current_metrics_of_running_subtasks_only() -> None:
     waits = {"backPressuredTimeMsPerSecond": 900.0, "busyTimeMsPerSecond": 100.0}
     subtasks = (
         attempt(0, ExecutionState.FINISHED, **waits),
@@ -92,7 +94,7 @@ def test_back_pressure_uses_current_metrics_of_running_subtasks() -> None:
     assert (one["subtask"], one["ratio"], one["busyRatio"], one["idleRatio"]) == (1, 0.9, 0.1, 0.0)
 
 
-def test_terminated_task_keeps_totals_and_reports_zero_rates() -> None:
+def test_terminated_task_keeps_its_record_counts_but_reports_zero_per_second_rates() -> None:
     """Otherwise, sums of rates across subtasks or jobs would include the task indefinitely."""
     told = {"Map.numRecordsIn": 9.0, "Map.numRecordsInPerSecond": 3.0, "numRecordsInPerSecond": 3.0}
     running = metrics.attempt_metrics(attempt(0, ExecutionState.RUNNING, **told).current)

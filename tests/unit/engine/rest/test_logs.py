@@ -44,7 +44,9 @@ def test_start_parameter_returns_log_from_offset(
     assert answer.headers["x-flow-log-modified"] == str(modified_ms)
 
 
-def test_truncated_log_is_returned_from_beginning(tmp_path: Path) -> None:
+def test_log_is_returned_from_the_beginning_if_the_start_offset_is_past_its_end(
+    tmp_path: Path,
+) -> None:
     answer = ask(tmp_path, "?start=11")
     assert (answer.text, answer.headers["x-flow-log-start"]) == ("0123456789", "0")
 

@@ -10,11 +10,11 @@ from tests.unit.engine.checkpoint.watched import WatchedJob
 PARTS = [{"a": 1.0, "b": 2.0}, {"a": 3.0}]
 
 
-def test_metric_names_are_listed_once() -> None:
+def test_metric_reported_by_several_subtasks_is_listed_once() -> None:
     assert metrics.aggregated_metrics(PARTS, None, []) == [{"id": "a"}, {"id": "b"}]
 
 
-def test_aggregation_skips_parts_without_metric() -> None:
+def test_aggregation_skips_subtasks_that_do_not_report_the_metric() -> None:
     assert metrics.aggregated_metrics(PARTS, ["a", "b", "c"], []) == [
         {"id": "a", "min": 1.0, "max": 3.0, "avg": 2.0, "sum": 4.0, "skew": 25.0},
         {"id": "b", "min": 2.0, "max": 2.0, "avg": 2.0, "sum": 2.0, "skew": 0.0},

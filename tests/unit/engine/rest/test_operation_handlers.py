@@ -48,7 +48,7 @@ def serve(check: Callable[[httpx.AsyncClient], Awaitable[None]]) -> None:
         ("POST", "/savepoint-disposal", {"savepoint-path": 1}, 400),
     ],
 )
-def test_invalid_operation_requests_are_rejected(
+def test_invalid_requests_for_asynchronous_operations_are_rejected(
     method: str, path: str, body: Any, status: int
 ) -> None:
     async def check(client: httpx.AsyncClient) -> None:
@@ -58,7 +58,7 @@ def test_invalid_operation_requests_are_rejected(
     serve(check)
 
 
-def test_failed_operation_reports_cause(tmp_path: Path) -> None:
+def test_failed_savepoint_disposal_reports_its_failure_cause(tmp_path: Path) -> None:
     body = {"savepoint-path": str(tmp_path), "triggerId": "t"}
 
     async def check(client: httpx.AsyncClient) -> None:

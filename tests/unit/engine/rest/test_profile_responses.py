@@ -31,7 +31,7 @@ FIRST = pb.Profiled(
 SECOND = pb.Profiled(lines=[PARSE], stacks=[stack([0], 10, vertex_id="m", subtask_index=1)])
 
 
-def test_flame_graph_nests_calls_under_subtasks_longest_first() -> None:
+def test_flame_graph_groups_call_stacks_by_vertex_and_subtask() -> None:
     told = flame_graph(JOB, [FIRST, SECOND], None)
     assert (told["name"], told["time"], told["cpu"]) == ("prices", 100.0, 50.0)
     of_map, others = told["children"]

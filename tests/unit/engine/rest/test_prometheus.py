@@ -51,7 +51,7 @@ def page_of(group: OperatorMetricGroup, name: str = "job", operator: str = "Map:
     return read(page)
 
 
-def test_names_and_labels_match_flink_reporter() -> None:
+def test_metric_names_and_labels_match_those_of_the_flink_reporter() -> None:
     group = OperatorMetricGroup()
     group.counter("numRecordsIn").inc(7)
     samples = page_of(group)
@@ -91,7 +91,7 @@ def test_user_metrics_are_exported() -> None:
     assert samples.of(f"{OPERATOR}_shop_visits") == [1]
 
 
-def test_key_value_groups_become_labels() -> None:
+def test_key_value_metric_groups_are_exported_as_labels() -> None:
     group = OperatorMetricGroup()
     for partition in ("0", "1"):
         keyed = group.add_group("topic", "orders").add_group("partition", partition)
@@ -148,7 +148,7 @@ def test_duplicate_series_keeps_last_value() -> None:
     assert read(page) == {"flink_jobmanager_numRunningJobs": {(("host", "h"),): 2}}
 
 
-def test_secured_metrics_endpoint_requires_view_token() -> None:
+def test_secured_metrics_endpoint_requires_a_token_with_read_access() -> None:
     async def run() -> list[httpx.Response]:
         configuration = Configuration({"jobmanager.rpc.address": "master"})
         manager = JobManager(configuration, SystemClock(), epoch="e")

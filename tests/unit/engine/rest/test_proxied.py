@@ -62,7 +62,7 @@ class Server:
 @pytest.mark.parametrize(
     "path", ["/", "/jobs", f"/{PREFIX[:-1]}/jobs", f"/{PREFIX}x/jobs", "//jobs", "", "/web/app.js"]
 )
-def test_paths_without_prefix_return_404(path: str) -> None:
+def test_paths_without_the_proxy_prefix_return_404(path: str) -> None:
     (answer,) = Server().ask(("GET", path))
     assert (answer.status_code, answer.json()) == (404, {"errors": ["Not found."]})
 
@@ -88,7 +88,9 @@ def test_prefix_without_trailing_slash_redirects() -> None:
     ("method", "path"),
     [("PUT", "?mode=cancel"), ("PUT", "/yarn-cancel"), ("GET", "/yarn-cancel")],
 )
-def test_job_is_canceled_with_put_or_yarn_cancel_get(method: str, path: str) -> None:
+def test_job_can_be_canceled_by_a_put_request_or_a_get_request_to_yarn_cancel(
+    method: str, path: str
+) -> None:
     cancelled, status = Server().ask(
         (method, f"/{PREFIX}/jobs/{JOB}{path}"), ("GET", f"/{PREFIX}/jobs/{JOB}/status")
     )
@@ -96,7 +98,7 @@ def test_job_is_canceled_with_put_or_yarn_cancel_get(method: str, path: str) -> 
     assert status.json() == {"status": "CANCELED"}
 
 
-def test_put_shuts_down_cluster() -> None:
+def test_put_request_through_the_proxy_shuts_down_the_cluster() -> None:
     server = Server()
     (answer,) = server.ask(("PUT", f"/{PREFIX}/cluster"))
     assert (answer.status_code, server.ended) == (200, [True])
@@ -114,14 +116,16 @@ def test_put_shuts_down_cluster() -> None:
         ("OPTIONS", "jobs"),
     ],
 )
-def test_proxied_app_rejects_other_requests(method: str, path: str) -> None:
+def test_proxied_api_rejects_write_requests_other_than_cancellation_and_shutdown(
+    method: str, path: str
+) -> None:
     server = Server()
     (answer,) = server.ask((method, f"/{PREFIX}/{path}"))
     assert answer.status_code in (404, 405)
     assert server.ended == []
 
 
-def test_direct_app_rejects_cancellation_with_get() -> None:
+def test_get_request_cannot_cancel_a_job_when_it_bypasses_the_proxy() -> None:
     server = Server()
     answers = server.ask(
         ("GET", f"/jobs/{JOB}/yarn-cancel"), ("GET", f"/jobs/{JOB}/status"), direct=True, token="t"
@@ -130,7 +134,7 @@ def test_direct_app_rejects_cancellation_with_get() -> None:
     assert answers[1].json() == {"status": "RUNNING"}
 
 
-def test_direct_cluster_shutdown_requires_token() -> None:
+def test_cluster_shutdown_request_that_bypasses_the_proxy_requires_a_token() -> None:
     server = Server()
     without, page = server.ask(("DELETE", "/cluster"), ("GET", "/"), direct=True)
     assert (without.status_code, page.status_code, server.ended) == (401, 200, [])

@@ -16,7 +16,7 @@ def asked(query: str) -> Request:
     return Request({"type": "http", "query_string": query.encode(), "headers": []})
 
 
-def test_list_parameter_accepts_commas_and_repetition() -> None:
+def test_list_valued_query_parameter_can_be_comma_separated_or_repeated() -> None:
     """Clients generated from Flink's OpenAPI specification repeat the parameter."""
     assert requests.requested_metrics(asked("get=a,b&get=c")) == ["a", "b", "c"]
     assert requests.requested_metrics(asked("agg=sum")) is None, "None requests the metric names"
@@ -47,7 +47,7 @@ def test_subtasks_parameter_accepts_indexes_and_ranges(query: str, wanted: list[
 
 
 @pytest.mark.parametrize("digits", ["9" * 19, "9" * 5000])
-def test_oversized_numbers_are_rejected(digits: str) -> None:
+def test_oversized_numbers_in_query_parameters_are_rejected(digits: str) -> None:
     with pytest.raises(requests.RestError, match="maxExceptions"):
         requests.number(asked(f"maxExceptions={digits}"), "maxExceptions", 1)
     assert not requests.subtask_filter(asked(f"subtasks={digits}"))(1)
@@ -67,7 +67,7 @@ def test_oversized_numbers_are_rejected(digits: str) -> None:
         (b'{"position": 1' + b" " * 9000 + b"}", 413),
     ],
 )
-def test_invalid_position_body_is_rejected(body: bytes, status: int) -> None:
+def test_request_body_without_a_valid_position_field_is_rejected(body: bytes, status: int) -> None:
     async def receive() -> dict[str, object]:
         return {"type": "http.request", "body": body, "more_body": False}
 

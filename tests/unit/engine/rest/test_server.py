@@ -155,7 +155,7 @@ def test_error_responses_match_flink(path: str, status: int, text: str) -> None:
     assert text in error
 
 
-def test_patch_cancels_job() -> None:
+def test_http_patch_request_cancels_the_job() -> None:
     async def check(client: httpx.AsyncClient) -> None:
         answer = await client.patch(f"/jobs/{JOB}?mode=cancel", headers=PROVED)
         assert (answer.status_code, answer.json()) == (202, {})

@@ -7,7 +7,7 @@ from flowyarn_engine.rpc.attempts import RUN_DIGITS, is_later, run_prefix
 JOB = "12ab34" + "0" * 26
 
 
-def test_runs_are_ordered_within_and_across_epochs() -> None:
+def test_attempt_id_prefixes_increase_with_each_restart_and_leader_change() -> None:
     runs = [
         run_prefix(JOB, *run)
         for run in [("1-a0", 0), ("1-a0", 1), ("1-a0", 300), ("2-b0", 17), ("10-c0", 2)]
@@ -18,12 +18,12 @@ def test_runs_are_ordered_within_and_across_epochs() -> None:
         assert later == [other > index for other in range(len(runs))]
 
 
-def test_runs_of_different_jobs_are_unordered() -> None:
+def test_attempt_of_another_job_is_not_considered_a_later_attempt() -> None:
     other = run_prefix("ffffff" + "0" * 26, "9-a0", 9)
     assert not is_later(other, run_prefix(JOB, "1-a0", 0))
 
 
-def test_epoch_may_be_any_string() -> None:
+def test_attempt_id_prefix_ignores_a_leader_epoch_without_a_sequence_number() -> None:
     """This applies without high availability, where jobs end with their JobManager."""
     assert (
         run_prefix(JOB, "1234567812345678", 1)

@@ -10,14 +10,14 @@ from flowyarn_engine.rpc import auth
 SECRET = b"s" * 32
 
 
-def test_verify_accepts_proof_with_same_secret() -> None:
+def test_challenge_response_computed_with_the_same_secret_is_accepted() -> None:
     ours, theirs = auth.new_nonce(), auth.new_nonce()
     proof = auth.prove(SECRET, "client", peer_nonce=ours, own_nonce=theirs)
     assert auth.verify(SECRET, "client", theirs, ours, proof)
 
 
 @pytest.mark.parametrize("what", ["secret", "role", "nonce", "proof", "short"])
-def test_verify_rejects_mismatched_proof(what: str) -> None:
+def test_challenge_response_with_a_wrong_secret_role_or_nonce_is_rejected(what: str) -> None:
     ours, theirs = auth.new_nonce(), auth.new_nonce()
     proof = auth.prove(SECRET, "client", peer_nonce=ours, own_nonce=theirs)
     secret = b"t" * 32 if what == "secret" else SECRET
@@ -28,7 +28,7 @@ def test_verify_rejects_mismatched_proof(what: str) -> None:
     assert not auth.verify(secret, role, peer, own, given)
 
 
-def test_verify_rejects_reflected_proof() -> None:
+def test_challenge_response_of_the_server_cannot_be_replayed_by_a_client() -> None:
     nonce = auth.new_nonce()
     proof = auth.prove(SECRET, "server", peer_nonce=nonce, own_nonce=nonce)
     assert not auth.verify(SECRET, "client", nonce, nonce, proof)

@@ -72,7 +72,7 @@ def test_handshake_fails_with_different_secret() -> None:
         shake_hands(own.server_context(), pinned_context(authority_certificate(SECRET)))
 
 
-def test_ca_certificate_omits_secret_and_has_stable_public_key() -> None:
+def test_same_secret_always_yields_the_same_ca_public_key() -> None:
     """The CA certificate lets clients verify a server, but not impersonate it."""
     found = x509.load_pem_x509_certificate(authority_certificate(SECRET))
     assert SECRET not in authority_certificate(SECRET)
@@ -114,7 +114,7 @@ def own_identity(directory: Path, password: str | None = None) -> dict[str, Path
     return files
 
 
-def test_other_certificate_from_same_ca_is_rejected(
+def test_peer_with_a_different_certificate_from_the_same_ca_is_rejected(
     tmp_path: Path,
 ) -> None:
     company = ec.generate_private_key(ec.SECP256R1())

@@ -15,7 +15,7 @@ def event(payload: bytes) -> pb.ToSlot:
 
 
 @given(st.lists(st.binary(max_size=300), max_size=8), st.lists(st.integers(1, 50), min_size=1))
-def test_decoder_reassembles_frames_from_arbitrary_chunks(
+def test_decoder_reassembles_frames_from_a_stream_split_at_arbitrary_positions(
     payloads: list[bytes], cuts: list[int]
 ) -> None:
     stream = b"".join(encode(event(payload)) for payload in payloads)
@@ -30,7 +30,7 @@ def test_decoder_reassembles_frames_from_arbitrary_chunks(
     assert decoder.pending_bytes == 0
 
 
-def test_truncated_stream_leaves_pending_bytes() -> None:
+def test_decoder_keeps_the_bytes_of_an_incomplete_frame_buffered() -> None:
     decoder = FrameDecoder(pb.ToSlot)
     assert decoder.feed(encode(event(b"whole")) + encode(event(b"cut"))[:-1])
     assert decoder.pending_bytes > 0
@@ -41,7 +41,7 @@ def test_decoder_rejects_oversized_frame_length() -> None:
         FrameDecoder(pb.ToSlot).feed(b"\xff\xff\xff\xff")
 
 
-def test_encode_rejects_oversized_message(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_encoding_an_oversized_message_raises_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(frames, "FRAME_BYTES_MAX", 10)
     with pytest.raises(ClusterError, match="exceeds the limit of 10 bytes"):
         encode(event(b"x" * 20))

@@ -56,7 +56,7 @@ def serve(test: Callable[[str, JobManager, ControlServer], Awaitable[None]]) -> 
     asyncio.run(run())
 
 
-def test_link_is_bidirectional_and_detects_close() -> None:
+def test_connection_carries_messages_in_both_directions_until_it_is_closed() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         tm = await connect(address, SECRET)
         assert tm.epoch == "e1"
@@ -101,7 +101,7 @@ def test_link_closes_after_job_manager_heartbeat_timeout() -> None:
     serve(test)
 
 
-def test_blob_download_is_chunked_and_requires_proof() -> None:
+def test_blob_download_requires_a_valid_authentication_token() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         tm = await connect(address, SECRET)
         assert len(await tm.fetch_blob("big")) == grpc_link.BLOB_CHUNK_BYTES * 2 + 5
@@ -115,7 +115,7 @@ def test_blob_download_is_chunked_and_requires_proof() -> None:
     serve(test)
 
 
-def test_blob_proof_expires_when_its_stream_closes() -> None:
+def test_blob_download_token_expires_when_its_connection_closes() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         first, second = await connect(address, SECRET), await connect(address, SECRET)
         second._blob_proof = first._blob_proof
@@ -138,7 +138,7 @@ def test_connect_fails_with_wrong_secret() -> None:
     serve(test)
 
 
-def test_server_rejects_peer_that_skips_proof() -> None:
+def test_server_rejects_a_peer_that_skips_authentication() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         async with grpc.aio.insecure_channel(address) as channel:
             call = channel.stream_stream(
@@ -172,7 +172,7 @@ def test_connect_reports_both_versions_on_protocol_mismatch(
     serve(test)
 
 
-def test_connect_to_closed_port_fails_as_unreachable() -> None:
+def test_connecting_to_a_closed_port_raises_cluster_unreachable_error() -> None:
     async def run() -> None:
         with pytest.raises(ClusterUnreachableError, match="127.0.0.1:1 cannot be reached"):
             await connect("127.0.0.1:1", SECRET)
@@ -180,7 +180,7 @@ def test_connect_to_closed_port_fails_as_unreachable() -> None:
     asyncio.run(run())
 
 
-def test_listen_reports_port_in_use() -> None:
+def test_listening_on_a_port_that_is_in_use_raises_an_error() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         port = int(address.split(":")[1])
         other = ControlServer(
@@ -220,7 +220,7 @@ def test_server_accepts_connections_on_unix_socket_and_tls_port(tmp_path: Path) 
     asyncio.run(run())
 
 
-def test_rest_address_returns_rest_server_url() -> None:
+def test_rest_server_url_can_be_queried_from_the_rpc_address() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         answer = await asyncio.to_thread(rest_address, address)
         assert answer.url == "http://here:8081"
@@ -228,7 +228,7 @@ def test_rest_address_returns_rest_server_url() -> None:
     serve(test)
 
 
-def test_connect_reports_call_that_ends_before_a_write_as_unreachable(
+def test_grpc_call_that_ends_during_the_handshake_raises_cluster_unreachable_error(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A TaskManager retries only after this error, and exits after any other."""
@@ -243,7 +243,7 @@ def test_connect_reports_call_that_ends_before_a_write_as_unreachable(
         asyncio.run(grpc_link.connect("unix:/nonexistent/rpc.sock", SECRET))
 
 
-def test_connect_to_stopping_server_fails_only_as_unreachable() -> None:
+def test_connecting_during_server_shutdown_raises_only_cluster_unreachable_error() -> None:
     """About 2 % of these attempts end with a failed write, which gRPC reports as INTERNAL."""
     delays = random.Random(0)
 

@@ -22,7 +22,7 @@ def test_monitor_requests_heartbeats_until_timeout() -> None:
     assert monitor.handle(Tick(90)) == []
 
 
-def test_monitor_restarts_timeout_after_own_pause() -> None:
+def test_heartbeat_timeout_restarts_after_the_monitor_itself_was_suspended() -> None:
     monitor: HeartbeatMonitor[str] = HeartbeatMonitor(timeout_ms=50)
     monitor.handle(Joined("a", at_ms=0))
     assert monitor.handle(Tick(10)) == [Request("a", 1)]
@@ -31,7 +31,7 @@ def test_monitor_restarts_timeout_after_own_pause() -> None:
     assert monitor.handle(Tick(1_051)) == [HeartbeatTimedOut("a", 51)]
 
 
-def test_peer_that_left_does_not_time_out() -> None:
+def test_unregistered_peer_does_not_cause_a_heartbeat_timeout() -> None:
     monitor: HeartbeatMonitor[str] = HeartbeatMonitor(timeout_ms=50)
     monitor.handle(Joined("a", at_ms=0))
     monitor.handle(Left("a"))

@@ -18,7 +18,7 @@ async def echo(end: TaskManagerLink) -> None:
         assert message.epoch == "e"
 
 
-def test_link_delivers_messages_in_both_directions_with_epoch() -> None:
+def test_in_process_connection_delivers_replies_tagged_with_the_leader_epoch() -> None:
     async def run() -> None:
         tm = connect_in_process(echo, epoch="e", blobs=lambda digest: None)
         for _ in range(3):
@@ -46,7 +46,7 @@ def test_messages_sent_before_close_are_delivered() -> None:
     asyncio.run(run())
 
 
-def test_fetch_blob_returns_data_or_raises() -> None:
+def test_fetching_a_blob_succeeds_only_if_it_exists_and_the_connection_is_open() -> None:
     async def run() -> None:
         tm = connect_in_process(echo, epoch="e", blobs={"a": b"data"}.get)
         assert await tm.fetch_blob("a") == b"data"

@@ -157,7 +157,7 @@ def restored(one: KeyedStateBackend, pieces: Iterable[Piece]) -> KeyedStateBacke
     return one
 
 
-def test_superseded_snapshot_cannot_be_resumed() -> None:
+def test_starting_a_new_snapshot_aborts_the_unfinished_previous_one() -> None:
     one = backend(kind="hashmap")
     one.key = "k"
     _states(one)[0].update(1)

@@ -14,7 +14,7 @@ OFFSETS = ListStateDescriptor("offsets", Types.LONG())
 ALL_OFFSETS = ListStateDescriptor("all-offsets", Types.LONG())
 
 
-def test_restore_from_all_subtasks_yields_one_broadcast_state() -> None:
+def test_restoring_several_subtasks_merges_list_state_and_keeps_one_broadcast_state() -> None:
     one, two = OperatorStateBackend(), OperatorStateBackend()
     for backend in (one, two):
         state = backend.get_broadcast_state(RULES)

@@ -25,17 +25,17 @@ class Order:
 OWN = f"{__name__}.Order"
 
 
-def test_primitive_values_reference_no_classes() -> None:
+def test_pickle_of_primitive_values_contains_no_class_names() -> None:
     assert names_in(pickle.dumps([1, "a", {"x": (2.0, None, b"")}], 5)) == set()
 
 
-def test_names_in_finds_repeated_classes_across_pickles() -> None:
+def test_class_names_are_found_in_all_of_several_concatenated_pickles() -> None:
     data = pickle.dumps([Order(), Order()], 5) + pickle.dumps([OrderedDict(a=1), Order()], 5)
     named = {OWN, "decimal.Decimal", "datetime.date", "collections.OrderedDict"}
     assert names_in(data) == named
 
 
-def test_names_in_finds_classes_shipped_by_value(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_names_of_classes_pickled_by_value_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     class Local:
         pass
 

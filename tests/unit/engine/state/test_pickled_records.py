@@ -57,7 +57,7 @@ def change(module: str, name: str, attribute: str) -> bytes:
 
 
 @pytest.mark.parametrize("name", harmful(Path("x")))
-def test_reading_does_not_execute_code(tmp_path: Path, name: str) -> None:
+def test_inspecting_a_malicious_pickle_does_not_execute_its_code(tmp_path: Path, name: str) -> None:
     mark = tmp_path / "mark"
     data = harmful(mark)[name]
     with suppress(StateError):  # rejecting the pickle is also safe
@@ -68,12 +68,12 @@ def test_reading_does_not_execute_code(tmp_path: Path, name: str) -> None:
     assert mark.exists(), "pickle.loads must execute the payload"
 
 
-def test_reading_does_not_import_modules() -> None:
+def test_inspecting_a_pickle_does_not_import_the_modules_it_references() -> None:
     list(records_in(b"cantigravity\nfly\n."))
     assert "antigravity" not in sys.modules
 
 
-def test_reading_does_not_modify_classes() -> None:
+def test_inspecting_a_malicious_pickle_does_not_modify_existing_classes() -> None:
     for module, name in (("uuid", "UUID"), ("collections", "Counter"), ("datetime", "datetime")):
         with suppress(StateError):
             list(records_in(change(module, name, "harmed")))

@@ -65,7 +65,7 @@ def test_restored_objects_use_methods_of_restoring_program() -> None:
     assert type(values[0]) is type(new(3)), "isinstance checks must work on restored objects"
 
 
-def test_class_not_yet_loaded_is_fetched_from_job() -> None:
+def test_unpickling_state_loads_a_missing_class_from_the_pickled_job_code() -> None:
     make = cloudpickle_io.loads(program("old")[0])
     data = pickling.dumps(make(1), "state")
     blob = program("x")[0]
@@ -86,7 +86,7 @@ print(next(pickling.loads_all({data!r})).text())
     ]
 
 
-def test_class_index_maps_class_to_its_pickle() -> None:
+def test_class_index_maps_a_class_name_to_the_pickle_that_defines_the_class() -> None:
     data, module = program("one")
     pickles = {"a": pickle.dumps(1), "b": data}
     assert cloudpickle_io.class_index(pickles)["__main__:Reading"] == "b"

@@ -26,7 +26,7 @@ def written() -> io.BytesIO:
     return file
 
 
-def test_snapshot_pieces_round_trip_by_operator_and_state() -> None:
+def test_snapshot_data_can_be_read_back_by_operator_and_state_name() -> None:
     file = written()
     index = read_index(file)
     found = [(one.operator_id[0], one.state.name, one.entries) for one in index]

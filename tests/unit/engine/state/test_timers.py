@@ -38,7 +38,9 @@ def new_queue(
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_timers_fire_in_order_once_and_survive_a_snapshot(new_queue, seed: int) -> None:
+def test_original_and_restored_queues_fire_each_timer_once_in_timestamp_order(
+    new_queue, seed: int
+) -> None:
     rng = random.Random(seed)
     steps = [
         (rng.random() < 0.7, rng.randrange(-1, 20), rng.choice("abc"))
@@ -66,7 +68,7 @@ def test_timers_fire_in_order_once_and_survive_a_snapshot(new_queue, seed: int) 
         assert set(later) == {one for one in alive if one[0] > 15} and one.next_ms() is None
 
 
-def test_timer_changes_during_firing_take_effect_in_order() -> None:
+def test_timers_added_or_deleted_while_others_are_firing_take_effect_immediately() -> None:
     queue = TimerQueue()
     for key in "abcd":
         queue.add(10, key)

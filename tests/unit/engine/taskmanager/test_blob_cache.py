@@ -9,7 +9,7 @@ from flowyarn.errors import ClusterError
 from flowyarn_engine.taskmanager.blob_cache import BlobCache
 
 
-def test_job_blobs_are_fetched_once_and_removed_on_last_release(tmp_path: Path) -> None:
+def test_job_blobs_are_cached_until_the_last_user_releases_them(tmp_path: Path) -> None:
     fetched: list[str] = []
 
     async def fetch(digest: str) -> bytes:

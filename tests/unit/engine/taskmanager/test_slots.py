@@ -15,7 +15,9 @@ TRANSCRIPTS = sorted((Path(__file__).parent / "testdata" / "slots").glob("*.txt"
 
 
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
-def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
+def test_task_slot_table_responds_to_events_as_each_scenario_file_specifies(
+    path: Path, check_transcript: Callable[..., None]
+) -> None:
     check_transcript(path, SlotsDriver().run)
 
 
@@ -126,7 +128,7 @@ class SlotsDriver:
         return message.WhichOneof("message") or ""
 
 
-def test_hanging_cancelled_task_in_user_process_is_abandoned() -> None:
+def test_hanging_task_is_reported_as_cancelled_if_its_process_cannot_be_killed() -> None:
     driver = SlotsDriver()
     driver.table = slots.TaskSlotTable(pb.TaskManagerInfo(slots=1), grace_ms=500, killable=False)
     for line in ("connected e1", "allocate a", "ready a", "deploy a x", "cancel a x"):

@@ -148,7 +148,7 @@ def state(attempt_id: str, value: pb.ExecutionState) -> pb.FromSlot:
     return pb.FromSlot(task_state=pb.TaskState(attempt=attempt, state=value))
 
 
-def test_slot_is_started_with_job_blobs_and_offered() -> None:
+def test_allocated_slot_is_started_with_the_blobs_of_its_job() -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
         slot = await leader.slot()
         assert Path(slot.start.blob_dir, "blob").read_bytes() == b"data"
@@ -210,7 +210,7 @@ def test_slot_freed_during_launch_is_stopped(
     run(test)
 
 
-def test_lost_slot_is_reported_with_exit_reason() -> None:
+def test_crashed_slot_process_is_reported_with_its_exit_reason() -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
         slot = await leader.slot()
         slot.on_end("killed by SIGSEGV")

@@ -46,14 +46,14 @@ def begin(letters: str, skip=None) -> Pattern:
 class TestContiguity:
     A = "a c b1 b2"
 
-    def test_next_requires_strict_contiguity(self):
+    def test_next_pattern_requires_strict_contiguity(self):
         assert found(begin("a").next("b").where(like("b")), self.A) == []
         assert found(begin("a").next("b").where(like("b")), "a b1 b2") == ["a b1"]
 
-    def test_followed_by_skips_non_matching_events(self):
+    def test_followed_by_pattern_skips_non_matching_events(self):
         assert found(begin("a").followed_by("b").where(like("b")), self.A) == ["a b1"]
 
-    def test_followed_by_any_also_skips_matching_events(self):
+    def test_followed_by_any_pattern_can_also_skip_matching_events(self):
         assert found(begin("a").followed_by_any("b").where(like("b")), self.A) == ["a b1", "a b2"]
 
 
@@ -63,19 +63,19 @@ class TestTimeBetween:
     As in Flink, the limit does not apply to the last event or to the iterations of a loop.
     """
 
-    def test_times_with_window_time_limits_gaps(self):
+    def test_window_time_of_a_times_quantifier_limits_the_gap_between_repetitions(self):
         pattern = begin("a").times(3, window_time=3)
         assert run(pattern, ["a1", "a2", "a3", "a4"], [0, 2, 4, 9]) == (
             ["a1 a2 a3", "a2 a3 a4"],
             ["a3"],
         )
 
-    def test_window_time_limits_gap_after_previous_stage(self):
+    def test_window_time_of_a_loop_limits_the_gap_after_the_preceding_pattern(self):
         pattern = begin("s").followed_by("a").where(like("a")).one_or_more(window_time=3)
         assert run(pattern, ["s1", "a1", "a2"], [0, 2, 9])[0] == ["s1 a1", "s1 a1 a2"]
         assert run(pattern, ["s1", "a1"], [0, 3]) == ([], ["s1"])
 
-    def test_window_time_longer_than_within_is_rejected(self):
+    def test_window_time_longer_than_the_within_clause_is_rejected(self):
         pattern = begin("a").times(1, 3, window_time=30).within(20)
         with pytest.raises(ProgramError, match="between events of 'a' exceeds"):
             NFA(pattern)
@@ -98,7 +98,7 @@ class TestLoops:
             "a b3 c",
         }
 
-    def test_combinations(self):
+    def test_loop_with_allow_combinations_matches_every_subsequence_of_its_events(self):
         assert self.ends(Pattern.allow_combinations) == {
             "a b1 c",
             "a b1 b2 c",
@@ -116,17 +116,17 @@ class TestLoops:
             (lambda p: p, "A1|A1 A2|A1 A2 A3|A1 A2 A3 A4"),
         ],
     )
-    def test_consecutive(self, inner, expected):
+    def test_consecutive_loop_ends_at_the_first_non_matching_event(self, inner, expected):
         loop = inner(begin("C").followed_by("A").where(like("A")).one_or_more())
         pattern = loop.followed_by("B").where(like("B"))
         matches = set(found(pattern, "C D A1 A2 A3 D A4 B"))
         assert matches == {f"C {one} B" for one in expected.split("|")}
 
-    def test_until_stops_loop(self):
+    def test_until_condition_stops_the_loop(self):
         pattern = begin("a").one_or_more().until(like("b"))
         assert set(found(pattern, "a1 c a2 b a3")) == {"a1 a2", "a1", "a2", "a3"}
 
-    def test_times(self):
+    def test_times_quantifier_matches_the_specified_number_of_repetitions(self):
         twice = begin("a").times(2)
         assert found(twice, "a1 a2 a3") == ["a1 a2", "a2 a3"]
         some = begin("a").times(2, 3)
@@ -137,21 +137,21 @@ class TestLoops:
         assert found(none, "s b") == ["s b"]
         assert found(none, "s a b") == ["s a b"]
 
-    def test_optional(self):
+    def test_sequence_matches_with_or_without_its_optional_pattern(self):
         pattern = begin("a").next("b").where(like("b")).optional().next("c").where(like("c"))
         assert found(pattern, "a b c a c") == ["a b c", "a c"]
 
-    def test_greedy_loop_leaves_no_matching_event_to_later_stages(self):
+    def test_greedy_loop_consumes_events_that_also_match_the_following_pattern(self):
         loop = begin("a").one_or_more()
         end = loop.greedy().followed_by("end").where(like("a", "b"))
         assert found(end, "a1 a2 b") == ["a1 a2 b", "a2 b"]
 
-    def test_greedy_has_no_effect_on_last_stage(self):
+    def test_greedy_quantifier_has_no_effect_on_the_last_pattern_of_a_sequence(self):
         loop = begin("c").followed_by("a").where(like("a")).one_or_more().optional()
         loop = loop.consecutive().greedy()
         assert found(loop, "c a1 a2") == ["c", "c a1", "c a1 a2"]
 
-    def test_greedy_until(self):
+    def test_until_condition_stops_a_greedy_loop(self):
         loop = begin("c").followed_by("a").where(like("a")).one_or_more().optional().greedy()
         loop = loop.until(lambda event: event == "a9")
         end = loop.followed_by("d").where(like("d"))
@@ -161,34 +161,34 @@ class TestLoops:
 
 
 class TestNot:
-    def test_not_next(self):
+    def test_not_next_pattern_forbids_only_the_immediately_following_event(self):
         pattern = begin("a").not_next("n").where(like("n")).followed_by("b").where(like("b"))
         assert found(pattern, "a n b") == []
         assert found(pattern, "a b n") == ["a b"]
         assert found(pattern, "a x n b") == ["a b"]
 
-    def test_not_next_after_loop_ends_loop(self):
+    def test_event_matching_a_not_next_pattern_discards_the_preceding_loop_match(self):
         loop = begin("a").followed_by_any("b").where(like("b")).one_or_more()
         pattern = loop.not_next("n").where(like("n")).followed_by("c").where(like("c"))
         assert found(pattern, "a b1 n b2 c") == ["a b2 c"]
 
-    def test_not_followed_by_ignores_event_that_completes_match(self):
+    def test_not_followed_by_pattern_ignores_the_event_that_completes_the_match(self):
         pattern = begin("a").not_followed_by("n").where(like("n")).followed_by("end")
         assert found(pattern, "a n") == ["a n"]
         longer = pattern.next("last")
         assert found(longer, "a n x") == []
 
-    def test_trailing_not_next_waits_for_one_event(self):
+    def test_trailing_not_next_pattern_matches_only_after_one_more_event_arrives(self):
         pattern = begin("a").not_next("n").where(like("n"))
         assert found(pattern, "a1 n a2 x") == ["a2"]
         assert found(pattern, "a1") == []
 
-    def test_not_followed_by(self):
+    def test_not_followed_by_pattern_discards_a_match_with_a_forbidden_event_in_between(self):
         pattern = begin("a").not_followed_by("n").where(like("n")).followed_by("b").where(like("b"))
         assert found(pattern, "a x n b") == []
         assert found(pattern, "a x b n") == ["a b"]
 
-    def test_trailing_not_followed_by_waits_for_timeout(self):
+    def test_trailing_not_followed_by_pattern_matches_only_after_the_timeout(self):
         pattern = begin("a").not_followed_by("n").where(like("n")).within(10)
         assert run(pattern, ["a1", "n", "a2", "x", "y"], [0, 9, 20, 29, 30]) == (["a2"], [])
 
@@ -196,11 +196,11 @@ class TestNot:
 class TestWithin:
     PATTERN = begin("a").followed_by("b").where(like("b")).within(10)
 
-    def test_within_limit_is_exclusive(self):
+    def test_time_limit_of_the_within_clause_is_exclusive(self):
         assert run(self.PATTERN, ["a", "b"], [0, 9]) == (["a b"], [])
         assert run(self.PATTERN, ["a", "b"], [0, 10]) == ([], ["a"])
 
-    def test_shortest_within_applies(self):
+    def test_shortest_of_several_within_clauses_sets_the_time_limit(self):
         pattern = begin("a").within(5).next("b").where(like("b")).within(10)
         assert run(pattern, ["a", "b"], [0, 6]) == ([], ["a"])
 
@@ -209,7 +209,7 @@ class TestWithin:
         pattern = loop.followed_by("c").where(like("c")).within(10)
         assert run(pattern, ["a", "b", "x"], [0, 1, 20]) == ([], ["a b"])
 
-    def test_previous_and_current_limits_gap_between_events(self):
+    def test_within_clause_of_type_previous_and_current_limits_the_gap_between_events(self):
         pattern = begin("a").followed_by("b").where(like("b")).followed_by("c").where(like("c"))
         pattern.within(5, WithinType.PREVIOUS_AND_CURRENT)
         assert run(pattern, ["a", "b", "c"], [0, 9, 13]) == (["a b c"], [])
@@ -218,7 +218,7 @@ class TestWithin:
         none.within(5, WithinType.PREVIOUS_AND_CURRENT)
         assert run(none, ["a", "x", "n"], [0, 5, 6]) == (["a"], [])
 
-    def test_timeout_timestamp_is_deadline_not_detection_time(self):
+    def test_timed_out_match_is_timestamped_with_its_deadline_not_the_detection_time(self):
         nfa = NFA(self.PATTERN)
         begun = nfa.process(State(), "a", 3).state
         assert nfa.process(begun, "x", 20).timed_out == [({"a": ["a"]}, 13)]
@@ -227,7 +227,7 @@ class TestWithin:
 class TestAsInFlink:
     """Behavior that follows from no rule but was observed in Flink's NFA."""
 
-    def test_order_of_matches_completed_by_same_event(self):
+    def test_matches_completed_by_the_same_event_are_emitted_in_the_same_order_as_in_flink(self):
         loop = begin("a").one_or_more().allow_combinations()
         assert found(loop, "a1 a2 a3 a4")[-8:] == [
             "a1 a2 a3 a4",
@@ -240,17 +240,17 @@ class TestAsInFlink:
             "a4",
         ]
 
-    def test_partial_match_times_out_once_per_ignore_branch(self):
+    def test_partial_match_times_out_twice_after_its_loop_skips_an_event_as_in_flink(self):
         loop = begin("a").one_or_more().followed_by("b").where(like("b")).within(10)
         assert run(loop, ["a", "x"], [0, 20]) == ([], ["a"])
         assert run(loop, ["a", "x", "x"], [0, 1, 20]) == ([], ["a", "a"])
 
-    def test_not_followed_by_after_loop_starts_waiting_at_next_event(self):
+    def test_not_followed_by_pattern_after_a_loop_needs_another_event_before_the_timeout(self):
         pattern = begin("a").one_or_more().not_followed_by("n").where(like("n")).within(3)
         assert run(pattern, ["a", "x"], [0, 3]) == ([], ["a"])
         assert run(pattern, ["a", "x", "x"], [0, 1, 3]) == (["a"], ["a"])
 
-    def test_earlier_within_does_not_apply_to_trailing_not_followed_by(self):
+    def test_trailing_not_followed_by_pattern_does_not_wait_for_an_earlier_within_clause(self):
         pattern = begin("a").within(5).not_followed_by("n").where(like("n"))
         assert found(pattern, "a n") == ["a"]
 
@@ -258,31 +258,31 @@ class TestAsInFlink:
 class TestGroups:
     A_B = begin("a").followed_by("b").where(like("b"))
 
-    def test_group_as_stage(self):
+    def test_group_pattern_follows_the_contiguity_with_which_it_was_appended(self):
         pattern = begin("c").followed_by(self.A_B).next("d").where(like("d"))
         assert found(pattern, "c x a x b d") == ["c a b d"]
         assert found(pattern, "c a b x d") == []
         assert found(begin("c").next(self.A_B), "c x a b") == []
         assert found(begin("c").followed_by_any(self.A_B), "c a1 a2 b") == ["c a1 b", "c a2 b"]
 
-    def test_group_with_times(self):
+    def test_times_quantifier_repeats_a_whole_group_pattern(self):
         twice = Pattern.begin(self.A_B).times(2)
         assert found(twice, "a1 b1 x a2 b2") == ["a1 a2 b1 b2"]
         assert found(twice.consecutive().next("c").where(like("c")), "a b x a b c") == []
 
-    def test_group_with_until_and_optional(self):
+    def test_optional_looping_group_repeats_zero_or_more_times_up_to_its_until_condition(self):
         loop = begin("c").followed_by(self.A_B).one_or_more().until(like("u")).optional()
         pattern = loop.followed_by("d").where(like("d"))
         assert found(pattern, "c d") == ["c d"]
         assert found(pattern, "c a1 b1 a2 b2 d") == ["c a1 a2 b1 b2 d", "c d", "c a1 b1 d"]
         assert found(pattern, "c a1 b1 u a2 b2 d") == ["c a1 b1 d", "c d"]
 
-    def test_nested_groups(self):
+    def test_group_pattern_can_be_nested_in_another_group_pattern(self):
         inner = begin("b").next("c").where(like("c"))
         pattern = begin("a").next(Pattern.begin(inner).times(2).next("d").where(like("d")))
         assert found(pattern, "a b1 c1 b2 c2 d") == ["a b1 b2 c1 c2 d"]
 
-    def test_looping_group_that_can_match_no_events_is_rejected(self):
+    def test_looping_group_that_can_match_an_empty_sequence_is_rejected(self):
         loop = begin("c").next(begin("a").optional()).one_or_more()
         with pytest.raises(ProgramError, match="zero events cannot be repeated") as refused:
             NFA(loop)
@@ -300,7 +300,9 @@ class TestSkip:
             (AfterMatchSkipStrategy.skip_to_last("b"), ["b1 b2 b3 c", "b3 c"]),
         ],
     )
-    def test_skip_strategies_on_loop_followed_by_stage(self, skip, expected):
+    def test_each_skip_strategy_keeps_the_documented_matches_of_a_leading_loop(
+        self, skip, expected
+    ):
         pattern = begin("b", skip).one_or_more().consecutive().next("c").where(like("c"))
         assert found(pattern, "b1 b2 b3 c") == expected
 
@@ -314,7 +316,9 @@ class TestSkip:
             (AfterMatchSkipStrategy.skip_to_first("c*"), ["a b c1 c2 c3 d", "c1 c2 c3 d"]),
         ],
     )
-    def test_no_skip_and_skip_to_first(self, skip, expected):
+    def test_skip_to_first_strategy_discards_matches_that_start_before_its_target(
+        self, skip, expected
+    ):
         pattern = (
             begin("abc", skip)
             .next("bc")
@@ -335,11 +339,11 @@ class TestSkip:
             (AfterMatchSkipStrategy.skip_to_next(), ["a b1"]),
         ],
     )
-    def test_no_skip_and_skip_to_next(self, skip, expected):
+    def test_skip_to_next_strategy_keeps_only_one_match_per_start_event(self, skip, expected):
         pattern = begin("a", skip).next("b").where(like("b")).one_or_more()
         assert found(pattern, "a b1 b2 b3") == expected
 
-    def test_match_waits_for_earlier_partial_match(self):
+    def test_complete_match_is_held_back_while_an_earlier_partial_match_could_discard_it(self):
         skip = AfterMatchSkipStrategy.skip_past_last_event()
 
         def grows(event, context):
@@ -351,7 +355,7 @@ class TestSkip:
         assert found(pattern, "a1 b2 c2 c1") == ["a1 c1"]
         assert run(pattern.within(5), ["a1", "b2", "c2", "x"], [0, 1, 2, 5])[0] == ["b2 c2"]
 
-    def test_overlapping_loops(self):
+    def test_skip_strategy_determines_how_far_matches_of_repeated_events_overlap(self):
         events = "b1 b2 b3 b4 b5 b6 b7"
 
         def twice(skip):
@@ -364,7 +368,7 @@ class TestSkip:
         past = AfterMatchSkipStrategy.skip_past_last_event()
         assert found(begin("b", past).times(3), events) == ["b1 b2 b3", "b4 b5 b6"]
 
-    def test_first_of_several_alternative_matches_is_emitted(self):
+    def test_skip_strategy_emits_only_the_first_of_several_alternative_matches(self):
         past = AfterMatchSkipStrategy.skip_past_last_event()
         pattern = begin("a", past).followed_by_any("b").where(like("b"))
         pattern = pattern.followed_by_any("c").where(like("c")).followed_by("d").where(like("d"))
@@ -373,7 +377,7 @@ class TestSkip:
         following = following.followed_by_any("b").where(like("b"))
         assert found(following, "a1 b1 a2 b2") == ["a1 b1", "a2 b2"]
 
-    def test_skip_to_last_with_trailing_and_leading_loops(self):
+    def test_skip_to_last_strategy_can_target_a_leading_or_trailing_loop(self):
         skip = AfterMatchSkipStrategy.skip_to_last("b")
         end = begin("a", skip).next("b").where(like("b")).one_or_more().consecutive()
         assert found(end, "a1 b1 a2 b2 b3 a3 b4") == ["a1 b1", "a2 b2", "a3 b4"]
@@ -381,19 +385,19 @@ class TestSkip:
         last = last.greedy().next("b").where(like("b"))
         assert found(last, "a1 a2 a3 b1") == ["a1 a2 a3 b1", "a3 b1"]
 
-    def test_throw_exception_on_miss_raises_if_target_stage_is_empty(self):
+    def test_throw_exception_on_miss_option_raises_if_the_skip_target_matched_no_event(self):
         skip = AfterMatchSkipStrategy.skip_to_first("b").throw_exception_on_miss()
         pattern = begin("a", skip).next("b").where(like("b")).optional().next("c").where(like("c"))
         assert found(pattern, "a b c") == ["a b c"]
         with pytest.raises(ProgramError, match="cannot skip to 'b'"):
             found(pattern, "a c")
 
-    def test_skip_to_empty_stage_discards_nothing(self):
+    def test_match_is_still_emitted_if_the_skip_target_matched_no_event(self):
         pattern = begin("a", AfterMatchSkipStrategy.skip_to_first("b")).next("b").where(like("b"))
         pattern = pattern.one_or_more().optional().consecutive().next("c").where(like("c"))
         assert found(pattern, "a c") == ["a c"]
 
-    def test_matches_are_emitted_in_start_order(self):
+    def test_matches_are_emitted_in_the_order_of_their_first_events(self):
         def same(event, context):
             (first,) = context.get_events_for_pattern("a")
             return event[0] == "b" and event[1] == first[1]
@@ -404,7 +408,7 @@ class TestSkip:
 
 
 class TestConditions:
-    def test_conditions_combine_with_and_or(self):
+    def test_pattern_conditions_combine_as_conjunction_and_disjunction(self):
         pattern = Pattern.begin("p").where(lambda n: n > 2).where(lambda n: n < 5)
         pattern = pattern.or_where(lambda n: n == 9)
         result = [n for n in range(10) if NFA(pattern).process(State(), n, 0).matches]
@@ -427,7 +431,7 @@ class TestConditions:
             matches += result.matches
         assert matches == [{"rise": [1, 2, 3]}]
 
-    def test_process_does_not_mutate_input_state(self):
+    def test_processing_an_event_does_not_mutate_the_previous_nfa_state(self):
         nfa = NFA(begin("a").next("b").where(like("b")))
         middle = nfa.process(State(), "a", 0).state
         assert nfa.process(middle, "x", 1).matches == []

@@ -9,7 +9,7 @@ from flowyarn.datastream.utils import ArgumentTypeError, ArgumentValueError
 from flowyarn.errors import ProgramError
 
 
-def test_stages_follow_path_from_first_stage() -> None:
+def test_two_sequences_built_from_the_same_start_pattern_are_independent() -> None:
     start = Pattern.begin("start")
     one, other = start.next("one"), start.followed_by("other")
     assert [stage.name for stage in one.stages()] == ["start", "one"]
@@ -18,13 +18,13 @@ def test_stages_follow_path_from_first_stage() -> None:
     assert other.get_name() == "other"
 
 
-def test_skip_strategy_is_taken_from_first_stage() -> None:
+def test_sequence_uses_the_skip_strategy_of_its_first_pattern() -> None:
     skip = AfterMatchSkipStrategy.skip_to_first("a")
     assert Pattern.begin("a", skip).next("b").get_after_match_skip_strategy() == skip
     assert Pattern.begin("a").get_after_match_skip_strategy() == AfterMatchSkipStrategy.no_skip()
 
 
-def test_shortest_within_applies() -> None:
+def test_shortest_of_several_within_clauses_sets_the_time_limit() -> None:
     pattern = Pattern.begin("a").within(Time.seconds(3)).next("b").within(Time.seconds(5))
     assert Graph(pattern.stages()).within_ms == 3000
     assert Graph(Pattern.begin("a").stages()).within_ms is None

@@ -80,7 +80,7 @@ def test_timed_out_matches_and_late_events_go_to_side_outputs() -> None:
         assert harness.records == []
 
 
-def test_batch_mode_advances_time_after_each_key() -> None:
+def test_batch_mode_times_out_partial_matches_at_the_end_of_each_key() -> None:
     def played(batch: bool) -> tuple[list, list]:
         spec = spec_of(streamed(lambda patterns: patterns.process(Report())))
         harness = OperatorHarness(spec, keys=(first,), batch=batch, side_outputs=("cut",))
@@ -99,7 +99,7 @@ def test_batch_mode_advances_time_after_each_key() -> None:
     assert (sorted(records), sorted(cut)) == tuple(map(sorted, in_streaming))
 
 
-def test_processing_time() -> None:
+def test_processing_time_mode_uses_the_clock_for_match_timestamps_and_timeouts() -> None:
     with operator(lambda p: p.in_processing_time().process(Report())) as harness:
         now = harness.clock.now_ms()
         harness.process_elements(("a", 1))
@@ -201,7 +201,7 @@ def test_output_is_independent_of_batching_and_snapshots(events, seed) -> None:
     )
 
 
-def test_select_and_flat_select() -> None:
+def test_select_function_emits_one_record_per_match_and_flat_select_emits_several() -> None:
     with operator(lambda p: p.select(lambda match: match["high"])) as harness:
         harness.process_elements(("a", 1), ("a", 6), timestamps=[0, 1])
         harness.process_watermark(1)
@@ -212,7 +212,7 @@ def test_select_and_flat_select() -> None:
         assert harness.records == [("a", 6), ("a", 6)]
 
 
-def test_select_emits_timed_out_matches_to_side_output() -> None:
+def test_timeout_function_emits_timed_out_matches_to_a_side_output() -> None:
     class Alert(PatternSelectFunction):
         def open(self, runtime_context):
             self.prefix = "high: "
@@ -252,7 +252,7 @@ def test_output_type_is_declared_or_inferred_from_hints() -> None:
     assert (declared.get_type(), declared._transformation.declared) == (Types.INT(), True)
 
 
-def test_invalid_arguments_are_rejected() -> None:
+def test_pattern_stream_methods_reject_invalid_arguments() -> None:
     with pytest.raises(ArgumentTypeError, match="Pattern"):
         CEP.pattern([1], rising())
     with pytest.raises(ArgumentTypeError, match="PatternProcessFunction"):

@@ -13,7 +13,9 @@ from flowyarn.tools.apply.versions import Version
 from flowyarn.tools.options import ClusterOptions, YarnOptions
 
 
-def test_changed_jobs_are_rehearsed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_flow_apply_performs_a_dry_run_only_for_jobs_that_would_be_upgraded(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     tried = []
 
     def rehearsed(program, cluster, yarn, against, allowed):  # type: ignore[no-untyped-def]

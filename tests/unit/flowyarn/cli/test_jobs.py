@@ -65,12 +65,12 @@ TERMINATED = f"""\
         (["-r", "--all"], RUNNING + TERMINATED),
     ],
 )
-def test_list(jobs, capsys, options, expected):
+def test_flow_list_prints_the_jobs_selected_by_its_status_options(jobs, capsys, options, expected):
     assert flow(["list", "-m", jobs.address, *options]) == 0
     assert capsys.readouterr().out == "Waiting for response...\n" + expected
 
 
-def test_list_shows_diagnosis_and_advice(cluster, capsys):
+def test_flow_list_shows_diagnosed_job_problems_with_suggested_fixes(cluster, capsys):
     found = {"rule": "event-time", "sentence": "It waits for \x1bsouth", "advice": "fix south"}
     ill = job(A, "counts", "RUNNING", 1000) | {"diagnosis": [found | {"since": 1}]}
     cluster.answers["GET", "/v1/jobs/overview"] = 200, {"jobs": [ill]}
@@ -79,7 +79,7 @@ def test_list_shows_diagnosis_and_advice(cluster, capsys):
     assert told in capsys.readouterr().out
 
 
-def test_list_shows_checkpoints_and_restarts(cluster, capsys):
+def test_flow_list_shows_the_latest_checkpoint_and_restart_count_of_each_job(cluster, capsys):
     first, second = job(A, "counts", "RUNNING", 1000), job(B, "sums", "FINISHED", 2000)
     first |= {"duration": 99_000, "restarts": 3, "checkpoint": {"id": 17, "timestamp": 10_000}}
     second |= {"restarts": 1, "checkpoint": {"id": 8, "timestamp": 2500}}
@@ -97,7 +97,7 @@ def test_list_shows_checkpoints_and_restarts(cluster, capsys):
     assert (found["restarts"], found["checkpoint"]) == (3, {"id": 17, "timestamp": 10_000})
 
 
-def test_info_shows_job_status(cluster, capsys):
+def test_flow_info_shows_the_status_of_a_job(cluster, capsys):
     """Identical errors are shown once, and a failed job shows the command that resumes it."""
     details = job(A, "counts", "FAILED", 1000) | {"waiting": "", "diagnosis": []}
     metrics = {"read-records": 1200, "write-records": 7}
@@ -127,7 +127,7 @@ def test_info_shows_job_status(cluster, capsys):
     assert json.loads(capsys.readouterr().out) == details
 
 
-def test_list_without_jobs(cluster, capsys):
+def test_flow_list_reports_that_an_empty_cluster_has_no_jobs(cluster, capsys):
     cluster.answers["GET", "/v1/jobs/overview"] = 200, {"jobs": []}
     assert flow(["list", "-m", cluster.address]) == 0
     assert capsys.readouterr().out == (
@@ -135,7 +135,7 @@ def test_list_without_jobs(cluster, capsys):
     )
 
 
-def test_list_as_json(jobs, capsys):
+def test_flow_list_prints_jobs_as_json_with_the_json_option(jobs, capsys):
     assert flow(["list", "-m", jobs.address, "-a", "--json"]) == 0
     found = json.loads(capsys.readouterr().out)
     assert [one["id"] for one in found] == [B, A, D, C]
@@ -177,7 +177,7 @@ def test_commands_fail_without_cluster(capsys):
     assert "embedded jobs cannot be reached" in capsys.readouterr().err
 
 
-def test_stale_address_is_ignored_with_warning(capsys):
+def test_saved_address_of_a_dead_local_cluster_is_ignored_with_a_warning(capsys):
     dead = {"rest": "http://h:1", "rpc": "h:2", "pid": 2**22 + 1}
     (installation_directory() / "flowyarn-1-standalone.json").write_text(json.dumps(dead))
     assert flow(["list"]) == 1
@@ -186,14 +186,14 @@ def test_stale_address_is_ignored_with_warning(capsys):
     assert error.startswith("error: no cluster")
 
 
-def test_cancel(cluster, capsys):
+def test_flow_cancel_cancels_the_job_and_prints_a_confirmation(cluster, capsys):
     cluster.answers["PATCH", f"/v1/jobs/{A}?mode=cancel"] = 202, {}
     assert flow(["cancel", "-m", cluster.address, A.upper()]) == 0
     assert capsys.readouterr().out == f"Cancelling job {A}.\nCancelled job {A}.\n"
 
 
 @pytest.mark.parametrize(("deleted", "told"), [(False, ["/c/a"]), (True, [])])
-def test_cancel_prints_location_of_retained_checkpoint(cluster, capsys, deleted, told):
+def test_flow_cancel_prints_the_location_of_the_retained_checkpoint(cluster, capsys, deleted, told):
     cluster.answers["PATCH", f"/v1/jobs/{A}?mode=cancel"] = 202, {}
     kept = {"enabled": True, "delete_on_cancellation": deleted}
     cluster.answers["GET", f"/v1/jobs/{A}/checkpoints/config"] = 200, {"externalization": kept}
@@ -203,14 +203,14 @@ def test_cancel_prints_location_of_retained_checkpoint(cluster, capsys, deleted,
     assert re.findall("is retained in (.*)[.] Restore", capsys.readouterr().out) == told
 
 
-def test_cancel_of_unknown_job_fails(cluster, capsys):
+def test_flow_cancel_fails_for_an_unknown_job(cluster, capsys):
     assert flow(["cancel", "-m", cluster.address, A]) == 1
     found = capsys.readouterr()
     assert found.out == f"Cancelling job {A}.\n"
     assert found.err.startswith(f"error: job {A} not found on the cluster\n")
 
 
-def test_cancel_accepts_unique_job_id_prefix(cluster, capsys):
+def test_flow_cancel_accepts_a_unique_job_id_prefix(cluster, capsys):
     ids = [A, "f" * 32, "f" * 31 + "0"]
     overview = {"jobs": [{"jid": one} for one in ids]}
     cluster.answers["GET", "/v1/jobs/overview"] = 200, overview
@@ -222,7 +222,7 @@ def test_cancel_accepts_unique_job_id_prefix(cluster, capsys):
         assert f"{words} on the cluster have an ID that starts" in capsys.readouterr().err
 
 
-def test_cancel_rejects_missing_or_invalid_job_id(capsys):
+def test_flow_cancel_rejects_a_missing_or_invalid_job_id(capsys):
     assert flow(["cancel"]) == 2
     assert "Missing JobID. Specify a JobID to cancel a job." in capsys.readouterr().err
     assert flow(["cancel", "abc"]) == 2

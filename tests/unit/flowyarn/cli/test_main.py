@@ -66,7 +66,7 @@ def test_every_command_and_every_option_has_help(name, capsys):
             assert option.help, option.name
 
 
-def test_help_is_shown_without_command(capsys):
+def test_help_is_shown_when_no_command_is_given(capsys):
     assert flow([]) == 2
     assert "Usage: flow" in "".join(captured_output(capsys))
 
@@ -108,7 +108,7 @@ def test_kubernetes_session_requires_valid_cluster_id_and_kubeconfig(capsys, mon
     assert "invalid cluster ID 'Not_A_Name'" in captured_output(capsys)[1]
 
 
-def test_yarn_session(capsys):
+def test_yarn_session_command_fails_when_no_hadoop_cluster_is_configured(capsys):
     assert yarn_session(["--help"]) == 0
     assert "YARN" in captured_output(capsys)[0]
     assert yarn_session(["-n", "2", "-jm", "1024"]) == 1

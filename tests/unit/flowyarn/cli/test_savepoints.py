@@ -37,7 +37,7 @@ def run(job, line):
 COMPLETED = "Waiting for response...\nSavepoint completed. Path: /s/savepoint-aaaaaa-1\n"
 
 
-def test_savepoint(job, capsys):
+def test_savepoint_command_triggers_a_savepoint_in_the_given_directory(job, capsys):
     assert run(job, f"savepoint {A} /s") == (0, [{"target-directory": "/s"}])
     assert capsys.readouterr().out == (
         f"Triggering savepoint for job {A}.\n{COMPLETED}"
@@ -45,7 +45,7 @@ def test_savepoint(job, capsys):
     )
 
 
-def test_detached_savepoint_does_not_wait(job, capsys):
+def test_detached_savepoint_command_does_not_wait_for_completion(job, capsys):
     assert run(job, f"savepoint -detached {A}") == (0, [{}])
     assert capsys.readouterr().out == (
         f"Triggering savepoint in detached mode for job {A}.\n"
@@ -62,7 +62,7 @@ def test_detached_savepoint_does_not_wait(job, capsys):
         ("-p /s", "Suspending", {"drain": False, "targetDirectory": "/s"}),
     ],
 )
-def test_stop(job, capsys, options, verb, body):
+def test_stop_command_stops_the_job_with_a_savepoint(job, capsys, options, verb, body):
     assert run(job, f"stop {options} {A}") == (0, [body])
     assert capsys.readouterr().out == (
         f'{verb} job "{A}" with a CANONICAL savepoint.\n'
@@ -74,7 +74,9 @@ def test_stop(job, capsys, options, verb, body):
     ("options", "body", "where"),
     [("-s /s", {"target-directory": "/s"}, "/s"), ("-s", {}, "default savepoint directory")],
 )
-def test_cancel_with_a_savepoint(job, capsys, options, body, where):
+def test_cancel_command_can_take_a_savepoint_before_cancelling_the_job(
+    job, capsys, options, body, where
+):
     assert run(job, f"cancel {options} {A}") == (0, [{**body, "cancel-job": True}])
     assert capsys.readouterr().out == (
         f"Cancelling job {A} with savepoint to {where}.\n"
@@ -82,13 +84,13 @@ def test_cancel_with_a_savepoint(job, capsys, options, body, where):
     )
 
 
-def test_checkpoint(job, capsys):
+def test_checkpoint_command_triggers_a_checkpoint_and_prints_its_id(job, capsys):
     assert run(job, f"checkpoint {A}") == (0, [{}])
     out = capsys.readouterr().out
     assert f"Checkpoint 17 for job {A} completed.\n" in out
 
 
-def test_dispose(job, capsys):
+def test_savepoint_command_with_dispose_option_disposes_of_the_savepoint(job, capsys):
     job.answers["POST", "/v1/savepoint-disposal"] = 202, {"request-id": "t"}
     done = {"status": {"id": "COMPLETED"}, "operation": {}}
     job.answers["GET", "/v1/savepoint-disposal/t"] = 200, done
@@ -111,7 +113,7 @@ def test_invalid_command_lines_are_rejected(job, capsys, line, message):
     assert message in capsys.readouterr().err
 
 
-def test_inspect_prints_and_exports_state(tmp_path, capsys):
+def test_savepoint_inspect_command_prints_state_or_exports_it_to_a_file(tmp_path, capsys):
     inspect = ["savepoint", "inspect", str(KEPT)]
     assert flow([*inspect, "--operator", "seen", "--state", "count"]) == 0
     rows = [json.loads(line) for line in capsys.readouterr().out.splitlines()]

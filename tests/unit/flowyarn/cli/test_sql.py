@@ -19,7 +19,7 @@ def shell() -> Shell:
     return Shell(is_embedded=True, as_json=True, verbose=False, cluster=no_cluster)
 
 
-def test_rows_as_json(capsys: pytest.CaptureFixture[str]) -> None:
+def test_sql_shell_prints_result_rows_as_json(capsys: pytest.CaptureFixture[str]) -> None:
     shell().run("""
         SELECT 12345678901234567.50 AS d, TIMESTAMP '2026-12-21 10:00:00' AS t, X'4142' AS b,
                MAP[1, DATE '2026-12-21'] AS m, ARRAY[1, NULL] AS a, CAST('NaN' AS DOUBLE) AS f;
@@ -35,7 +35,9 @@ def test_rows_as_json(capsys: pytest.CaptureFixture[str]) -> None:
     }
 
 
-def test_show_statements_and_stop_of_unknown_job(capsys: pytest.CaptureFixture[str]) -> None:
+def test_sql_show_statements_print_tables_columns_and_table_definitions(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     shell().run("""
         CREATE TABLE t (n INT) WITH ('connector' = 'datagen');
         SHOW TABLES FROM default_database;
@@ -51,7 +53,7 @@ def test_show_statements_and_stop_of_unknown_job(capsys: pytest.CaptureFixture[s
         shell().run("STOP JOB 'x'")
 
 
-def test_failed_query_hints_at_running_insert(tmp_path: Path) -> None:
+def test_error_of_a_failed_query_mentions_that_an_insert_was_still_running(tmp_path: Path) -> None:
     with pytest.raises(JobFailedError) as raised:
         shell().run(f"""
             CREATE TABLE t (n INT) WITH (

@@ -31,7 +31,7 @@ def test_ctrl_c_during_imports_exits_quietly(monkeypatch, before, loading):
     assert seen == [loading, before]
 
 
-def test_console_entry_points_run(monkeypatch):
+def test_flow_and_yarn_session_entry_points_exit_successfully(monkeypatch):
     monkeypatch.setattr(sys, "argv", ["flow", "--version"])
     assert start.flow() == 0
     monkeypatch.setattr(sys, "argv", ["yarn-session", "--help"])

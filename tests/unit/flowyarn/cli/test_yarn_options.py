@@ -72,7 +72,7 @@ def test_application_id_selects_yarn_session(ran, line):
 
 
 @pytest.mark.parametrize("line", ["-m yarn-cluster", "-t yarn-per-job", "-t yarn-cluster"])
-def test_per_job_target_aliases(ran, line):
+def test_yarn_cluster_is_accepted_as_an_alias_of_the_yarn_per_job_target(ran, line):
     assert flow(["run", *line.split(), "job.py"]) == 0
     assert ran[0]["target"] == "yarn-per-job" and ran[0]["attached"]
 
@@ -137,7 +137,7 @@ def test_empty_application_id_is_rejected(capsys):
     assert "-id requires an application ID" in capsys.readouterr().err
 
 
-def test_properties_file_selects_session_by_default(ran, capsys):
+def test_session_in_the_yarn_properties_file_is_the_default_target(ran, capsys):
     path = properties_file({})
     write_properties(path, LastSession("application_1_0009"))
     assert flow(["run", "job.py"]) == 1
@@ -149,7 +149,7 @@ def test_properties_file_selects_session_by_default(ran, capsys):
     assert [one["target"] for one in ran] == ["local", "remote"]
 
 
-def test_session_configuration_applies_to_its_jobs(ran, monkeypatch):
+def test_jobs_inherit_the_configuration_of_their_yarn_session(ran, monkeypatch):
     monkeypatch.setattr(YarnCluster, "__init__", lambda *_: None)
     monkeypatch.setattr(YarnCluster, "running", lambda _: None)
     started_with = {"parallelism.default": "2", "client.timeout": "9 s", "pipeline.name": "ü=#"}

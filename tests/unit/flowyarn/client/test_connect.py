@@ -54,7 +54,7 @@ def test_configured_rest_address_takes_precedence_over_local_cluster(directory, 
     assert connect(proxy).url == "https://h:443/proxy"
 
 
-def test_own_cluster_is_reached_through_unix_socket(cluster):
+def test_local_cluster_of_the_current_user_is_reached_through_a_unix_socket(cluster):
     cluster.answers["POST", "/v1/x"] = 200, {}
     host, port = cluster.address.split(":")
     for name in (host, "localhost"):
@@ -98,7 +98,7 @@ class Https:
         self._server.server_close()
 
 
-def test_token_is_sent_only_to_cluster_with_same_secret(secret):
+def test_bearer_token_is_sent_only_to_a_cluster_that_shares_the_client_secret(secret):
     cluster = issue_certificates(b"a" * 32)
     with Https(cluster.certificate, cluster.key) as server:
         own = {"rest.address": server.address, "security.internal.secret-file": secret("a")}
@@ -112,7 +112,7 @@ def test_token_is_sent_only_to_cluster_with_same_secret(secret):
         assert len(server.tokens) == 1
 
 
-def test_plain_http_server_receives_no_token_or_program_by_default(secret):
+def test_client_sends_no_bearer_token_or_user_code_over_plain_http_by_default(secret):
     from rest_server import FakeCluster
 
     cluster = FakeCluster()

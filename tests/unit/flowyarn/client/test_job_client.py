@@ -30,7 +30,7 @@ def completed(**result):
     return 200, {"status": {"id": "COMPLETED"}, "job-execution-result": {"id": JOB, **result}}
 
 
-def test_status_and_cancel(cluster, job):
+def test_job_client_sends_rest_requests_to_get_the_status_and_to_cancel(cluster, job):
     cluster.answers["GET", f"{PATH}/status"] = 200, {"status": "RUNNING"}
     cluster.answers["PATCH", f"{PATH}?mode=cancel"] = 202, {}
     assert job.get_job_status().result() is JobStatus.RUNNING
@@ -140,7 +140,7 @@ def test_collect_raises_job_failure_after_yielding_received_records(cluster, job
         next(records)
 
 
-def test_progress_parses_flink_job_details(cluster, job):
+def test_job_progress_is_parsed_from_the_flink_job_details_response(cluster, job):
     cluster.answers["GET", PATH] = (
         200,
         {
@@ -163,7 +163,7 @@ def test_progress_parses_flink_job_details(cluster, job):
     assert (vertex.name, vertex.records_in, vertex.records_out) == ("Map", 5, 7)
 
 
-def test_restart_details_are_polled_until_checkpoint_is_known(cluster, job):
+def test_restart_details_are_polled_until_the_restored_checkpoint_is_known(cluster, job):
     details = {"state": "RESTARTING", "duration": 1500, "vertices": [], "restarts": 1}
     cluster.answers["GET", PATH] = 200, details
 
@@ -179,7 +179,7 @@ def test_restart_details_are_polled_until_checkpoint_is_known(cluster, job):
     assert [path for _, path, *_ in cluster.requests].count(f"{PATH}/exceptions") == 2
 
 
-def test_accumulators(cluster, job):
+def test_get_accumulators_returns_user_accumulator_values_by_name(cluster, job):
     found = {"user-task-accumulators": [{"name": "n", "type": "Long", "value": "3"}]}
     cluster.answers["GET", f"{PATH}/accumulators"] = 200, found
     assert job.get_accumulators().result() == {"n": "3"}

@@ -24,7 +24,7 @@ def write(path, text=""):
     return path
 
 
-def test_script_runs_as_file(here):
+def test_path_of_a_python_script_is_resolved_to_a_file_to_execute(here):
     job = write(here / "job.py")
     assert find_program("job.py") == Program(kind="file", target=str(job))
 
@@ -39,14 +39,14 @@ def test_program_can_be_read_from_pipe(here):
 
 
 @pytest.mark.parametrize("entry", ["main", "job:main", "job.main"])
-def test_entry_selects_function_in_script(here, entry):
+def test_entry_point_option_selects_a_function_in_the_script(here, entry):
     job = write(here / "job.py")
     found = find_program("job.py", entry=entry)
     assert (found.kind, found.target) == ("entry", "job:main")
     assert (found.search_paths, found.ship) == ((str(here),), (str(job),))
 
 
-def test_directory_with_main_module(here):
+def test_directory_with_a_main_module_is_accepted_as_a_program(here):
     write(here / "app" / "__main__.py")
     found = find_program("app")
     assert (found.kind, found.target, found.ship) == (
@@ -56,14 +56,14 @@ def test_directory_with_main_module(here):
     )
 
 
-def test_package_runs_as_module(here):
+def test_package_directory_with_a_main_module_is_executed_as_a_module(here):
     write(here / "app" / "__main__.py")
     write(here / "app" / "__init__.py")
     found = find_program("app/")
     assert (found.kind, found.target, found.search_paths) == ("module", "app", (str(here),))
 
 
-def test_directory_with_entry_point(here):
+def test_entry_point_option_selects_a_function_in_a_program_directory(here):
     write(here / "app" / "jobs.py")
     found = find_program("app", entry="jobs:main")
     assert (found.kind, found.target) == ("entry", "jobs:main")
@@ -77,7 +77,7 @@ def archive(path, *names):
     return path
 
 
-def test_archives_and_wheels(here):
+def test_zip_archives_and_wheels_are_accepted_as_programs(here):
     archive(here / "a.zip", "__main__.py", "lib.py")
     archive(here / "b.whl", "app/__init__.py", "app/__main__.py", "b.dist-info/METADATA")
     assert find_program("a.zip").kind == "directory"
@@ -90,7 +90,7 @@ def test_archives_and_wheels(here):
     assert find_program("b.whl", entry="app:main").kind == "entry"
 
 
-def test_module_is_selected_by_name():
+def test_program_can_be_specified_by_its_module_name():
     assert find_program(None, module="app.job") == Program(kind="module", target="app.job")
 
 
@@ -118,7 +118,7 @@ def test_invalid_program_is_rejected(here, said, kind, reason):
         find_program(**said)
 
 
-def test_directory_without_entry_point_lists_its_modules(here):
+def test_error_for_a_directory_without_an_entry_point_lists_its_modules(here):
     write(here / "app" / "jobs.py")
     with pytest.raises(ProgramError) as caught:
         find_program("app")
@@ -140,7 +140,7 @@ def driver(here, monkeypatch):
     return str(interpreter)
 
 
-def test_child_receives_program_context_and_arguments(here, driver):
+def test_child_process_receives_the_execution_settings_and_program_arguments(here, driver):
     write(here / "code", "3")
     lib = write(here / "lib.py")
     job = write(here / "job.py")

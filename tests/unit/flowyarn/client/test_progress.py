@@ -45,7 +45,7 @@ class Terminal(io.StringIO):
         return True
 
 
-def test_line_is_redrawn_and_cleared(monkeypatch):
+def test_progress_line_is_redrawn_in_place_and_erased_on_close(monkeypatch):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     monkeypatch.setattr(progress, "INTERVAL_S", 0.001)
     monkeypatch.setattr(sys, "stdout", io.StringIO())
@@ -59,7 +59,7 @@ def test_line_is_redrawn_and_cleared(monkeypatch):
     line.close()
 
 
-def test_job_output_on_same_terminal_clears_line_first(monkeypatch):
+def test_progress_line_is_erased_before_job_output_is_printed_to_the_same_terminal(monkeypatch):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     terminal = Terminal()
     monkeypatch.setattr(sys, "stdout", terminal)
@@ -74,7 +74,7 @@ def test_job_output_on_same_terminal_clears_line_first(monkeypatch):
     assert terminal.getvalue().endswith("00:01\r\033[Kresult\n")
 
 
-def test_wait_reason_is_printed_untruncated_on_its_own_line(monkeypatch):
+def test_reason_why_the_job_is_waiting_is_printed_in_full_on_its_own_line(monkeypatch):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     monkeypatch.setattr(progress, "INTERVAL_S", 0.001)
     waiting = JobProgress(JobStatus.RUNNING, 1000, (), waiting="no slots; start some")
@@ -86,7 +86,7 @@ def test_wait_reason_is_printed_untruncated_on_its_own_line(monkeypatch):
     assert terminal.getvalue().count("waiting: no slots; start some\n") == 1
 
 
-def test_without_terminal_only_wait_reason_is_printed_once(monkeypatch):
+def test_non_terminal_output_shows_only_the_reason_why_the_job_is_waiting(monkeypatch):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     monkeypatch.setattr(progress, "INTERVAL_S", 0.001)
     waiting = JobProgress(JobStatus.RUNNING, 1000, (), waiting="no slots")
@@ -142,7 +142,7 @@ def test_user_traceback_is_printed_once_per_cause():
     assert lines[1:4] == lines[6:] == text.splitlines()
 
 
-def test_restart_is_printed_once_its_checkpoint_is_known(monkeypatch):
+def test_restart_is_printed_only_after_the_restored_checkpoint_is_known(monkeypatch):
     under_way = restarted(1, ("a", None), status=JobStatus.RESTARTING)
     assert printed_lines(monkeypatch, under_way, under_way) == []
     assert progress_text(under_way) == "RESTARTING  a  00:00"
@@ -167,7 +167,7 @@ def test_failure_is_printed_immediately_if_restart_waits_for_slots(monkeypatch):
     )
 
 
-def test_restart_just_before_job_ends_is_printed(monkeypatch):
+def test_restart_is_printed_even_if_it_happens_just_before_the_job_ends(monkeypatch):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     monkeypatch.setattr(sys, "stdout", io.StringIO())
     under_way = restarted(1, ("a", None), status=JobStatus.RESTARTING)
@@ -180,7 +180,7 @@ def test_restart_just_before_job_ends_is_printed(monkeypatch):
     assert "restarted from checkpoint 7 (1st time): a\n" in terminal.getvalue()
 
 
-def test_closed_stream_stops_progress_thread(monkeypatch):
+def test_progress_thread_stops_when_its_output_stream_is_closed(monkeypatch):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     stream = io.StringIO()
     stream.close()

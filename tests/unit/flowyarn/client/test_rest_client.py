@@ -149,7 +149,7 @@ def test_client_imports_no_heavy_modules():
 
 
 @pytest.mark.parametrize("answer", [{"hello": "world"}, b"<html>"])
-def test_response_from_other_service_raises_cluster_error(cluster, answer):
+def test_response_from_a_server_that_is_not_a_job_manager_raises_cluster_error(cluster, answer):
     cluster.answers["GET", "/v1/jobs/overview"] = 200, answer
     with pytest.raises(ClusterError, match="is not a flowyarn JobManager"):
         RestClient(cluster.address).get("/jobs/overview")["jobs"]

@@ -7,7 +7,7 @@ from flowyarn.config import options
 from flowyarn.errors import ConfigurationError
 
 
-def test_configuration_gets_and_sets_by_key():
+def test_configuration_values_can_be_read_and_written_by_string_key():
     conf = Configuration()
     conf.set_string("s", "x").set_integer("i", 4).set_float("f", 0.5).set_boolean("b", True)
     conf.set_bytearray("y", bytearray(b"\x01"))
@@ -30,7 +30,7 @@ def test_wrong_type_error_includes_key_and_value():
         Configuration({"my.key": "x"}).get_integer("my.key", 1)
 
 
-def test_configuration_gets_and_sets_by_option():
+def test_configuration_values_can_be_read_and_written_by_config_option():
     conf = Configuration({"execution.buffer-timeout": "5 ms"})
     assert conf.get(options.BUFFER_TIMEOUT) == Duration.of_millis(5), (
         "the deprecated key must be read"
@@ -52,7 +52,7 @@ def test_false_and_zero_override_defaults():
     assert conf.get_integer("i", 5) == 0
 
 
-def test_configuration_copies_merges_and_compares():
+def test_configurations_can_be_copied_merged_and_compared():
     first = Configuration({"a": 1})
     second = Configuration(first).add_all(Configuration({"b": "x"}), "p.")
     assert second.to_dict() == {"a": "1", "p.b": "x"}

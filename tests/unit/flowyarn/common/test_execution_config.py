@@ -112,7 +112,7 @@ def test_restart_strategies_expose_settings_and_descriptions():
         RestartStrategies.fixed_delay_restart(3, "soon")
 
 
-def test_new_restart_strategy_clears_previous_options():
+def test_setting_a_restart_strategy_clears_the_options_of_the_previous_one():
     config = ExecutionConfig()
     config.set_restart_strategy(RestartStrategies.fixed_delay_restart(3, 500))
     config.set_restart_strategy(RestartStrategies.no_restart())

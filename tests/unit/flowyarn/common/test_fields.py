@@ -44,14 +44,14 @@ class Reading:
         (("*",), 7, 7),
     ],
 )
-def test_getter_extracts_fields_by_position_or_name(fields, record, expected):
+def test_record_fields_are_extracted_by_position_or_by_name(fields, record, expected):
     assert getter(fields)(record) == expected
 
 
 @pytest.mark.parametrize(
     ("field", "record"), [(2, ("a", "b")), (0, 7), ("f2", ("a", "b")), ("x", Row(name=1)), ("x", 7)]
 )
-def test_reader_error_includes_missing_field_and_record(field, record):
+def test_batch_field_extraction_error_shows_the_missing_field_and_the_record(field, record):
     with pytest.raises(ProgramError) as raised:
         reader((field,))([record])
     assert raised.value.message == f"a record has no field {field!r}: {record!r}"
@@ -73,11 +73,11 @@ def test_reader_error_includes_missing_field_and_record(field, record):
         (("*",), [7, 8]),
     ],
 )
-def test_reader_matches_getter(fields, records):
+def test_batch_field_extraction_matches_per_record_extraction(fields, records):
     assert reader(fields)(records) == [getter(fields)(record) for record in records]
 
 
-def test_positional_getter_uses_itemgetter():
+def test_fields_selected_by_position_are_extracted_with_itemgetter():
     assert isinstance(getter((0, 1)), operator.itemgetter)
 
 
@@ -89,7 +89,7 @@ def test_missing_field_error_includes_field_name(record):
         reader(("speed",))([record, record])
 
 
-def test_column_indices_resolves_names_and_positions():
+def test_field_names_and_positions_are_resolved_to_arrow_column_indices():
     schema = pa.schema([("id", pa.int32()), ("name", pa.string())])
     assert column_indices(schema, ("name", 0, "f1")) == [1, 0, 1]
     for missing in ("speed", 2, "f2", -1):
@@ -122,7 +122,7 @@ def name_of(record):
         (str, None),
     ],
 )
-def test_plain_field_access_is_detected_in_functions(function, field):
+def test_function_that_only_returns_a_record_field_is_detected(function, field):
     assert taken_field(function) == field
 
 
@@ -151,7 +151,7 @@ class Assigner:
         (None, None),
     ],
 )
-def test_plain_field_access_is_detected_in_timestamp_assigners(function, field):
+def test_timestamp_assigner_that_only_returns_a_record_field_is_detected(function, field):
     assert selected_timestamp_field(function) == field
 
 
@@ -168,7 +168,7 @@ def test_plain_field_access_is_detected_in_timestamp_assigners(function, field):
         (None, 0, False),
     ],
 )
-def test_has_field_checks_record_type(records, field, has):
+def test_has_field_is_true_only_for_fields_declared_in_the_record_type(records, field, has):
     assert has_field(records, field) is has
 
 

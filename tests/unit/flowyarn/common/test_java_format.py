@@ -86,7 +86,7 @@ def test_batch_formatting_matches_per_record_formatting(letters, nullable, data)
         assert java_formatter(type_info)(records) == expected
 
 
-def test_formatter_handles_records_that_do_not_match_type():
+def test_records_that_do_not_match_the_declared_type_are_still_formatted():
     pair = java_formatter(Types.TUPLE([Types.STRING(), Types.INT()]))
     assert pair([("a", 1), None, ("b",), "x"]) == ["(a,1)", "null", "(b)", "x"]
     assert pair([]) == []

@@ -95,11 +95,11 @@ WORD = st.text("abcXYZ09._/", min_size=1)
 
 
 @given(st.dictionaries(WORD, WORD))
-def test_from_args_round_trips_dict(pairs):
+def test_parameters_round_trip_through_command_line_arguments(pairs):
     args = [text for key, value in pairs.items() for text in (f"--{key}", value)]
     assert ParameterTool.from_args(args).to_map() == pairs
 
 
 @given(st.dictionaries(WORD, WORD))
-def test_parse_properties_round_trips_plain_pairs(pairs):
+def test_simple_key_value_pairs_round_trip_through_the_properties_format(pairs):
     assert parse_properties("\n".join(f"{k}={v}" for k, v in pairs.items())) == pairs

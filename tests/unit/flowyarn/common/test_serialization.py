@@ -23,7 +23,7 @@ def test_simple_string_schema_round_trips(charset):
     assert not schema.is_end_of_stream("x")
 
 
-def test_simple_string_schema_handles_invalid_input():
+def test_simple_string_schema_rejects_non_strings_but_replaces_invalid_bytes():
     with pytest.raises(TypeError, match="5"):
         SimpleStringSchema().serialize(5)
     with pytest.raises(LookupError):
@@ -56,7 +56,7 @@ class IntSerializer(TypeSerializer[int]):
         return int.from_bytes(stream.read(4), "big")
 
 
-def test_type_serializers_round_trip_and_compare_by_class():
+def test_values_round_trip_through_type_serializers():
     stream = BytesIO()
     IntSerializer().serialize(7, stream)
     VoidNamespaceSerializer().serialize(b"", stream)
@@ -68,7 +68,7 @@ def test_type_serializers_round_trip_and_compare_by_class():
     assert repr(IntSerializer()) == "IntSerializer()"
 
 
-def test_wrappers_return_wrapped_values():
+def test_input_format_and_bulk_writer_factory_expose_their_constructor_arguments():
     assert InputFormat("x").get_java_object() == "x"
 
     class Factory(RowDataBulkWriterFactory):
@@ -78,7 +78,7 @@ def test_wrappers_return_wrapped_values():
     assert Factory("type").get_row_type() == "type"
 
 
-def test_row_field_extractor_returns_bytes_field():
+def test_row_field_extractor_schema_serializes_a_row_as_its_selected_bytes_field():
     schema = RowFieldExtractorSchema(1)
     assert schema == RowFieldExtractorSchema(1) != RowFieldExtractorSchema(0)
     assert schema.serialize(Row("a", b"key")) == schema.serialize(("a", b"key")) == b"key"

@@ -22,7 +22,7 @@ def test_duration_converts_units_and_formats_as_iso_8601(duration, nanos, text):
     assert str(duration) == text
 
 
-def test_durations_compare():
+def test_durations_are_compared_by_length_regardless_of_unit():
     assert Duration.of_seconds(60) == Duration.of_minutes(1)
     assert hash(Duration.of_seconds(60)) == hash(Duration.of_minutes(1))
     assert Duration.of_seconds(1) < Duration.of_minutes(1)
@@ -36,7 +36,7 @@ def test_instant_round_trips_epoch_millis(millis):
     assert 0 <= instant.nanos < 10**9
 
 
-def test_instants_compare_and_print():
+def test_instants_are_compared_by_value():
     assert Instant(1, 5) == Instant(1, 5) and hash(Instant(1, 5)) == hash(Instant(1, 5))
     assert Instant(1, 5) < Instant(2, 0)
     assert repr(Instant(1, 5)) == "Instant<1, 5>"
@@ -47,7 +47,7 @@ def test_duration_and_time_are_interchangeable():
     assert repr(Time.hours(-1.5).to_milliseconds()) == "-5400000"
 
 
-def test_time_converts_units_and_compares():
+def test_time_values_are_compared_by_length_regardless_of_unit():
     assert Time.days(1) == Time.hours(24) == Time.minutes(1440) == Time.seconds(86_400)
     assert Time.milliseconds(5).to_milliseconds() == 5
     assert str(Time.seconds(1)) == "1000 ms"

@@ -42,7 +42,7 @@ def test_row_equality_compares_kind_names_and_values():
     assert Row(a=1) != Row(b=1)
 
 
-def test_row_supports_item_assignment_and_rejects_invalid_access():
+def test_row_fields_can_be_assigned_by_index_or_key_but_not_by_attribute():
     row = Row(a=1, b=2)
     row[0], row["b"] = 5, 6
     assert row == Row(a=5, b=6)
@@ -89,7 +89,7 @@ def test_row_survives_pickle_and_copy(row):
         assert other.get_row_kind() is row.get_row_kind()
 
 
-def test_row_maker_creates_independent_rows():
+def test_renaming_fields_of_one_row_does_not_affect_other_rows_created_with_it():
     rows = row_maker(["a", "b"])([(1, 2), [3, 4]])
     assert rows == [Row(a=1, b=2), Row(a=3, b=4)]
     rows[0].set_field_names(["x", "y"])
@@ -97,7 +97,7 @@ def test_row_maker_creates_independent_rows():
     assert row_maker(None)([(1,)]) == [Row(1)]
 
 
-def test_packed_rows_round_trip_through_pickle():
+def test_rows_combined_for_faster_pickling_are_unpickled_as_the_original_rows():
     rows = row_maker(["a", "b"])([(1, "x"), (2, "y")])
     block = packed(rows)
     assert block is not rows
@@ -118,5 +118,5 @@ def test_packed_rows_round_trip_through_pickle():
         [Reading(1)],
     ],
 )
-def test_records_other_than_uniform_rows_are_not_packed(records):
+def test_pickling_optimization_applies_only_to_insert_rows_with_the_same_fields(records):
     assert packed(records) is records

@@ -39,7 +39,7 @@ def run(strategy, timestamps):
     return output.said
 
 
-def test_bounded_out_of_orderness_trails_max_timestamp():
+def test_bounded_out_of_orderness_watermark_trails_the_highest_timestamp():
     strategy = WatermarkStrategy.for_bounded_out_of_orderness(Duration.of_millis(10))
     assert run(strategy, [100, 50, 200]) == [-(2**63), 89, 89, 189]
     assert strategy.max_out_of_orderness_ms == 10

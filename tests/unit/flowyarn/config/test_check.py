@@ -86,13 +86,13 @@ def test_too_short_duration_error_reports_minimum():
     assert check({"execution.checkpointing.interval": "10 ms"})[1] == []
 
 
-def test_key_without_effect_causes_warning():
+def test_setting_an_option_that_has_no_effect_causes_a_warning():
     values, warnings = check({"python.fn-execution.bundle.size": "5"})
     assert values == {"python.fn-execution.bundle.size": "5"}
     assert "no effect" in warnings[0]
 
 
-def test_find_resolves_current_and_deprecated_keys():
+def test_option_can_be_looked_up_by_its_current_or_deprecated_key():
     assert find("parallelism.default").default == 1
     assert find("state.backend") is find("state.backend.type")
     assert find("no.such") is None

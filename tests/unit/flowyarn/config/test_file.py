@@ -87,13 +87,13 @@ PIECES = ["a", "b.c", "x-y", ": ", ":", " ", "  ", "1", "10 s", "null", "~", "#"
 
 @settings(max_examples=300)
 @given(st.lists(st.sampled_from(PIECES), max_size=12).map("".join))
-def test_flat_parser_matches_yaml_parser(text):
+def test_simple_key_value_parser_gives_the_same_result_as_the_full_yaml_parser(text):
     flat = read_flat(text)
     if flat is not None:
         assert flat == _read_yaml(text, Path("x"))
 
 
-def test_bundled_config_file_uses_flat_parser():
+def test_bundled_config_file_can_be_parsed_without_the_full_yaml_parser():
     text = (REPOSITORY / "conf" / "flow-conf.yaml").read_text(encoding="utf-8")
     assert read_flat(text) == _read_yaml(text, Path("x"))
     assert read_flat("a: 10 s # c\nb.c:  host:1\n") == {"a": "10 s", "b.c": "host:1"}
@@ -129,7 +129,7 @@ def test_lists_and_maps_are_loaded_as_strings(write):
     }
 
 
-def test_config_directory_lookup_follows_precedence(tmp_path):
+def test_config_directory_lookup_prefers_the_option_then_flow_conf_dir_then_flow_home(tmp_path):
     for name in ("named", "variable", "home/conf"):
         (tmp_path / name).mkdir(parents=True)
         (tmp_path / name / "flow-conf.yaml").touch()

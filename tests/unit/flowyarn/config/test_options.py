@@ -14,7 +14,7 @@ def test_reference_page_is_up_to_date():
     assert written == options_reference.page(), "run: python -m flowyarn.config.options"
 
 
-def test_write_page_lists_all_options(tmp_path):
+def test_generated_reference_documentation_lists_all_options(tmp_path):
     options_reference.write_page(tmp_path / "new" / "page.md")
     text = (tmp_path / "new" / "page.md").read_text(encoding="utf-8")
     assert all(f"`{option.key}`" in text for option in options.all_options())

@@ -332,7 +332,9 @@ def test_flush_interval_sends_buffered_documents(server: Server) -> None:
     writer.close()
 
 
-def test_async_error_is_raised_without_new_records(server: Server) -> None:
+def test_failure_of_a_background_request_is_raised_even_if_no_more_records_arrive(
+    server: Server,
+) -> None:
     context = Context()
     server.answers = [[400]]
     writer = builder(server).set_bulk_flush_max_actions(1).build().create_writer(context)
@@ -366,7 +368,7 @@ def test_slow_server_backpressures_writer(server: Server) -> None:
 
 
 @pytest.mark.parametrize("checkpointed", [False, True])
-def test_close_sends_buffered_documents_only_without_checkpointing(
+def test_buffered_documents_are_sent_on_close_only_if_checkpointing_is_disabled(
     server: Server, checkpointed: bool
 ) -> None:
     writer = builder(server).build().create_writer(Context(checkpointed=checkpointed))
@@ -376,7 +378,9 @@ def test_close_sends_buffered_documents_only_without_checkpointing(
     assert server.numbers() == ([] if checkpointed else [[1]])
 
 
-def test_checkpoint_does_not_flush_without_delivery_guarantee(server: Server) -> None:
+def test_writer_does_not_flush_on_checkpoint_if_the_delivery_guarantee_is_none(
+    server: Server,
+) -> None:
     made = builder(server).set_delivery_guarantee(DeliveryGuarantee.NONE)
     writer = made.build().create_writer(Context())
     writer.write({"n": 1}, WriteContext())

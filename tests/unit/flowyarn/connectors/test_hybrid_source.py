@@ -166,7 +166,7 @@ def test_restore_from_any_checkpoint_emits_each_record_exactly_once(tmp_path, pa
     assert steps > 30
 
 
-def test_builder_validates_sources_and_derives_boundedness_and_type(tmp_path):
+def test_builder_accepts_an_unbounded_source_only_as_the_last_source(tmp_path):
     watched = text(tmp_path).monitor_continuously(Duration.of_seconds(1)).build()
     with pytest.raises(ConfigurationError, match="cannot add a source after the unbounded source"):
         HybridSource.builder(watched).add_source(text(tmp_path).build())

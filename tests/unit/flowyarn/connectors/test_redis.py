@@ -25,12 +25,14 @@ from flowyarn.errors import ConfigurationError
         ((RedisCommand.ZADD, "name", 5), "ZADD does not support an additional TTL"),
     ],
 )
-def test_command_description_validates_arguments(arguments: tuple[Any, ...], message: str) -> None:
+def test_redis_command_description_rejects_invalid_arguments(
+    arguments: tuple[Any, ...], message: str
+) -> None:
     with pytest.raises(ConfigurationError, match=message):
         RedisCommandDescription(*arguments)
 
 
-def test_pool_config_requires_host_and_hides_password() -> None:
+def test_pool_config_requires_a_host_and_omits_the_password_from_its_repr() -> None:
     with pytest.raises(ConfigurationError, match="requires a host"):
         FlinkJedisPoolConfig.Builder().build()
     made = FlinkJedisPoolConfig.Builder().set_host("a").set_password("hush").build()
@@ -48,7 +50,7 @@ class Nothing(RedisMapper):
         return data
 
 
-def test_sink_constructor_reports_invalid_mapper_and_missing_dependency(
+def test_sink_constructor_raises_for_an_invalid_mapper_or_a_missing_redis_package(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     config = FlinkJedisPoolConfig.Builder().set_host("a").build()

@@ -42,7 +42,7 @@ def test_group_by_creates_keyed_operators(data):
     assert isinstance(step(data.group_by(len).reduce_group(list)).spec, KeyedProcessSpec)
 
 
-def test_ungrouped_operators_have_parallelism_one(data):
+def test_aggregations_on_an_ungrouped_data_set_have_parallelism_one(data):
     assert step(data.sum(1)).parallelism == 1
     assert step(data.first(2)).parallelism == 1
 
@@ -68,6 +68,6 @@ def test_write_as_csv_sets_delimiters(data):
         lambda data: data.join(data).apply(),
     ],
 )
-def test_invalid_arguments_are_rejected(data, make):
+def test_group_by_first_and_join_methods_reject_invalid_arguments(data, make):
     with pytest.raises((TypeError, ValueError)):
         make(data)

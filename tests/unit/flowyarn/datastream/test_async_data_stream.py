@@ -23,7 +23,7 @@ def spec_of(stream) -> AsyncWaitSpec:
     return stream._transformation.spec
 
 
-def test_wait_variants_create_async_wait_spec(env) -> None:
+def test_ordered_wait_and_unordered_wait_pass_their_arguments_to_the_async_operator(env) -> None:
     numbers = env.from_collection([1])
     function = Twice()
     made = spec_of(AsyncDataStream.unordered_wait(numbers, function, Time.seconds(5)))
@@ -51,7 +51,7 @@ def test_coroutine_function_is_accepted(env) -> None:
     assert spec_of(stream).function is twice
 
 
-def test_invalid_arguments_are_rejected(env) -> None:
+def test_unordered_wait_methods_reject_invalid_arguments(env) -> None:
     numbers = env.from_collection([1])
 
     class Plain(AsyncFunction):
@@ -72,7 +72,7 @@ def test_invalid_arguments_are_rejected(env) -> None:
         AsyncDataStream.unordered_wait(numbers, Twice(), 5, 0)
 
 
-def test_no_retry_strategy_allows_zero_timeout(env) -> None:
+def test_zero_timeout_is_allowed_when_retries_are_disabled(env) -> None:
     never = AsyncRetryStrategy.no_retry()
     stream = AsyncDataStream.ordered_wait_with_retry(env.from_collection([1]), Twice(), 0, never)
     assert spec_of(stream).retry_strategy is None

@@ -11,7 +11,7 @@ from flowyarn.datastream.async_retry_predicates import (
 from flowyarn.datastream.utils import ArgumentValueError
 
 
-def test_no_retry_strategy_never_retries() -> None:
+def test_strategy_returned_by_no_retry_never_retries() -> None:
     never = AsyncRetryStrategy.no_retry()
     assert not never.can_retry(1)
     assert never.get_retry_predicate().result_predicate() is None

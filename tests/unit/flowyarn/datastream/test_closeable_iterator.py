@@ -31,7 +31,7 @@ def failing() -> Iterator[Any]:
     raise JobFailedError("it failed")
 
 
-def test_cancellation_error_does_not_mask_job_failure() -> None:
+def test_job_failure_is_raised_even_if_canceling_the_job_on_close_fails() -> None:
     client: Any = Job(JobStatus.FAILED)
     with pytest.raises(JobFailedError), CloseableIterator(failing(), client) as records:
         list(records)

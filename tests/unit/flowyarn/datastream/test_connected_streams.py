@@ -82,7 +82,7 @@ def spec(stream):
     return stream._transformation.spec
 
 
-def test_non_keyed_streams_create_co_operators(two):
+def test_functions_on_non_keyed_connected_streams_create_two_input_operators(two):
     function = Map()
     made = two.map(function, Types.INT())._transformation
     assert made.spec == specs.CoMapSpec(function=function)
@@ -95,7 +95,7 @@ def test_non_keyed_streams_create_co_operators(two):
         two.process(Keyed())
 
 
-def test_keyed_streams_create_keyed_co_operators(two):
+def test_functions_on_keyed_connected_streams_create_keyed_two_input_operators(two):
     keyed = two.key_by(abs, len)
     process = Keyed()
     made = keyed.process(process)._transformation
@@ -104,7 +104,7 @@ def test_keyed_streams_create_keyed_co_operators(two):
     assert isinstance(spec(keyed.map(Map())), specs.CoMapSpec)
 
 
-def test_keyed_co_function_with_open_is_wrapped_in_process_function(two):
+def test_keyed_co_map_function_with_an_open_method_is_wrapped_in_a_process_function(two):
     keyed = two.key_by(abs, len)
     by_map = spec(keyed.map(Opened())).function
     assert (by_map.process_element1(3, None), by_map.process_element1(0, None)) == ((3,), None)
@@ -113,7 +113,7 @@ def test_keyed_co_function_with_open_is_wrapped_in_process_function(two):
     assert by_flat_map.process_element2(3, None) is None
 
 
-def test_broadcast_process_requires_matching_function_type(env):
+def test_broadcast_process_function_must_be_keyed_exactly_when_the_stream_is_keyed(env):
     stream, rules = env.from_collection([1]), env.from_collection([2]).broadcast(RULES)
     function = Broadcast()
     made = spec(stream.connect(rules).process(function))
@@ -128,7 +128,7 @@ def test_broadcast_process_requires_matching_function_type(env):
 
 
 @pytest.mark.parametrize("method", ["map", "flat_map", "process"])
-def test_plain_callables_are_rejected(two, method):
+def test_map_flat_map_and_process_on_connected_streams_reject_lambdas(two, method):
     with pytest.raises(TypeError, match="the input must be a"):
         getattr(two, method)(lambda value: value)
 

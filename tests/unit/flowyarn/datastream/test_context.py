@@ -13,7 +13,7 @@ def fresh(monkeypatch):
     monkeypatch.delenv(CONTEXT_VARIABLE, raising=False)
 
 
-def test_default_context_is_attached_and_cached():
+def test_get_context_defaults_to_a_cached_context_in_attached_mode():
     context = get_context()
     assert context.target is None
     assert context.attached
@@ -34,7 +34,7 @@ def test_context_is_read_from_environment_variable(monkeypatch):
 
 
 @pytest.mark.parametrize("text", ["{", '{"no_such_field": 1}', "3"])
-def test_invalid_context_error_names_environment_variable(monkeypatch, text):
+def test_error_for_a_malformed_context_includes_the_environment_variable_name(monkeypatch, text):
     monkeypatch.setenv(CONTEXT_VARIABLE, text)
     with pytest.raises(ProgramError, match=CONTEXT_VARIABLE):
         get_context()

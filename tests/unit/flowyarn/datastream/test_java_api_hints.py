@@ -98,18 +98,18 @@ class Late(KeyedProcessFunction):
         ),
     ],
 )
-def test_collector_parameter_is_rejected(stream, use, words):
+def test_function_with_a_java_style_collector_parameter_is_rejected(stream, use, words):
     with pytest.raises(ArgumentTypeError, match="yield the records to emit") as caught:
         use(stream)
     assert words in str(caught.value)
 
 
-def test_record_fields_as_separate_parameters_are_rejected(stream):
+def test_map_function_with_one_parameter_per_record_field_is_rejected(stream):
     with pytest.raises(ArgumentTypeError, match=r"its fields are value\[0\]"):
         stream.map(lambda word, count: word)
 
 
-def test_method_with_java_name_is_rejected(stream):
+def test_function_class_with_a_camel_case_java_method_name_is_rejected(stream):
     with pytest.raises(
         ArgumentTypeError, match=r"Late.onTimer\(\) would never be called"
     ) as caught:
@@ -117,7 +117,7 @@ def test_method_with_java_name_is_rejected(stream):
     assert "the Python name is on_timer()" in str(caught.value)
 
 
-def test_compatible_signatures_are_accepted(stream):
+def test_user_functions_with_extra_optional_parameters_are_accepted(stream):
     class Any(ProcessFunction):
         def process_element(this, value, ctx, more=1, *others, **named):
             yield value

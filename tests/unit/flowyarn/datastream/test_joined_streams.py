@@ -18,7 +18,7 @@ def stream(env):
     return env.from_collection([("a", 1)])
 
 
-def test_join_creates_window_join_spec(stream):
+def test_window_join_passes_its_key_lateness_and_output_type_to_the_operator(stream):
     join = stream.join(stream).where(0).equal_to(lambda value: value[1]).window(SECOND)
     made = join.allowed_lateness(Time.seconds(2)).apply(lambda a, b: a, Types.INT())._transformation
     assert isinstance(made.spec, WindowJoinSpec)

@@ -66,7 +66,7 @@ def test_sum_requires_field_position_or_name(keyed, field):
         keyed.sum(field)
 
 
-def test_aggregate_accepts_multiple_aggregates(keyed):
+def test_aggregate_method_accepts_a_list_of_built_in_aggregations(keyed):
     made = step(keyed.aggregate([("sum", 1), "count"]))
     assert [(one.kind, one.field) for one in made.spec.aggregates] == [("sum", 1), ("count", None)]
     with pytest.raises(ValueError, match="unknown aggregate"):
@@ -82,7 +82,7 @@ def test_reduce_preserves_input_type(keyed):
 
 
 class TestProcess:
-    def test_process_accepts_only_process_functions(self, keyed):
+    def test_process_method_accepts_only_process_functions(self, keyed):
         class Keyed(KeyedProcessFunction):
             def process_element(self, value, ctx):
                 yield value
@@ -96,7 +96,7 @@ class TestProcess:
         with pytest.raises(TypeError, match="KeyedProcessFunction"):
             keyed.process(lambda value, ctx: value)
 
-    def test_map_is_keyed_with_or_without_open_method(self, keyed):
+    def test_map_operator_is_keyed_whether_or_not_its_function_has_an_open_method(self, keyed):
         class Opened(MapFunction):
             def open(self, runtime_context):
                 self.context = runtime_context
@@ -110,7 +110,7 @@ class TestProcess:
             assert made.spec == specs.MapSpec(function=function)
             assert made.keys == (FieldKey(("word",)),)
 
-    def test_map_flat_map_and_filter_are_keyed(self, keyed):
+    def test_map_flat_map_and_filter_on_a_keyed_stream_create_keyed_operators(self, keyed):
         for made in (keyed.map(abs), keyed.flat_map(iter), keyed.filter(lambda value: True)):
             assert step(made).keys == (FieldKey(("word",)),)
         assert step(keyed.print()).keys == ()
@@ -153,7 +153,7 @@ def test_partitioning_cannot_be_overridden(keyed, method):
         ("cache", ()),
     ],
 )
-def test_keyed_stream_rejects_operator_settings(keyed, method, arguments):
+def test_operator_setters_are_rejected_on_a_keyed_stream(keyed, method, arguments):
     with pytest.raises(ProgramError, match="not supported"):
         getattr(keyed, method)(*arguments)
 

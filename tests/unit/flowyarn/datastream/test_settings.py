@@ -58,12 +58,14 @@ class TestCheckpointConfig:
             ),
         ],
     )
-    def test_getter_returns_default_then_set_value(self, config, name, default, value):
+    def test_checkpoint_config_getters_return_the_default_until_a_value_is_set(
+        self, config, name, default, value
+    ):
         assert getattr(config, f"get_{name}")() == default
         assert getattr(config, f"set_{name}")(value) is config
         assert getattr(config, f"get_{name}")() == value
 
-    def test_flags_can_be_toggled(self, config):
+    def test_boolean_checkpoint_config_settings_can_be_toggled(self, config):
         assert not config.is_unaligned_checkpoints_enabled()
         assert config.enable_unaligned_checkpoints().is_unaligned_checkpoints_enabled()
         assert not config.disable_unaligned_checkpoints().is_unaligned_checkpoints_enabled()
@@ -75,13 +77,13 @@ class TestCheckpointConfig:
         assert config.is_externalized_checkpoints_enabled()
         assert config.get_externalized_checkpoint_cleanup() is cleanup
 
-    def test_storage_dir_selects_file_system_storage(self, config):
+    def test_setting_a_checkpoint_directory_selects_file_system_checkpoint_storage(self, config):
         assert config.get_checkpoint_storage() is None
         config.set_checkpoint_storage_dir("file:///tmp/c")
         assert isinstance(config.get_checkpoint_storage(), FileSystemCheckpointStorage)
         assert config._configuration.get_string("execution.checkpointing.dir", "") == "file:/tmp/c"
 
-    def test_invalid_values_are_rejected(self, config):
+    def test_checkpoint_config_rejects_an_invalid_interval_timeout_or_mode(self, config):
         with pytest.raises(ValueError, match="larger than or equal to 10"):
             config.set_checkpoint_interval(5)
         with pytest.raises(TypeError, match="must be an integer"):
@@ -109,7 +111,7 @@ class TestBackends:
         with pytest.raises(ProgramError, match="Java class"):
             backend._configure(configuration)
 
-    def test_legacy_backends_validate_and_store_arguments(self):
+    def test_legacy_state_backends_validate_and_store_their_constructor_arguments(self):
         assert FsStateBackend("file:///a/").get_checkpoint_path() == "file:/a"
         assert MemoryStateBackend(max_state_size=5).get_max_state_size() == 5
         inner = RocksDBStateBackend("file:///a").get_checkpoint_backend()
@@ -134,7 +136,7 @@ class TestBackends:
 
 
 class TestSlotSharingGroup:
-    def test_builder_stores_resources(self):
+    def test_slot_sharing_group_builder_stores_cpu_memory_and_external_resources(self):
         group = (
             SlotSharingGroup.builder("g")
             .set_cpu_cores(2)
@@ -147,7 +149,7 @@ class TestSlotSharingGroup:
         assert group.get_managed_memory() == MemorySize(0)
         assert group.get_external_resources() == {"gpu": 1.0}
 
-    def test_builder_rejects_invalid_resources(self):
+    def test_slot_sharing_group_builder_rejects_invalid_resources(self):
         with pytest.raises(ValueError, match="together"):
             SlotSharingGroup.builder("g").set_cpu_cores(2).build()
         with pytest.raises(ValueError, match="positive"):
@@ -162,13 +164,13 @@ class TestSlotSharingGroup:
 
 
 class TestDescriptors:
-    def test_descriptors_derive_type_info(self):
+    def test_state_descriptors_derive_their_type_info_from_the_element_types(self):
         assert ValueStateDescriptor("v", [Types.INT()]).type_info == Types.ROW([Types.INT()])
         assert ListStateDescriptor("l", Types.INT()).type_info == Types.LIST(Types.INT())
         types = (Types.STRING(), Types.INT())
         assert MapStateDescriptor("m", *types).type_info == Types.MAP(*types)
 
-    def test_descriptors_validate_function_and_name(self):
+    def test_state_descriptors_reject_an_invalid_function_or_an_empty_name(self):
         reducing = ReducingStateDescriptor("r", lambda a, b: a + b, Types.INT())
         assert isinstance(reducing.get_reduce_function(), ReduceFunctionWrapper)
         assert reducing.get_reduce_function().reduce(1, 2) == 3
@@ -201,16 +203,16 @@ class TestDescriptors:
 
 
 class TestOutputTag:
-    def test_tags_with_same_id_are_equal(self):
+    def test_output_tags_with_the_same_id_are_equal(self):
         assert OutputTag("a", Types.INT()) == OutputTag("a")
         assert OutputTag("a", [Types.INT()]).type_info == Types.ROW([Types.INT()])
 
     @pytest.mark.parametrize("wrong", ["", None, 3])
-    def test_tag_id_must_be_non_empty_string(self, wrong):
+    def test_output_tag_id_must_be_a_non_empty_string(self, wrong):
         with pytest.raises(TypeError, match="tag_id"):
             OutputTag(wrong)
 
-    def test_invalid_type_info_is_rejected(self):
+    def test_output_tag_rejects_invalid_type_info(self):
         with pytest.raises(TypeError, match="type_info"):
             OutputTag("a", "INT")
 

@@ -109,6 +109,6 @@ def test_refused_connection_raises_input_error(server, monkeypatch):
 
 
 @pytest.mark.parametrize("arguments", [("h", 0), ("h", 1, ""), ("h", 1, "\n", -2)])
-def test_invalid_arguments_are_rejected(arguments):
+def test_socket_source_rejects_invalid_constructor_arguments(arguments):
     with pytest.raises(ValueError):
         SocketTextStreamFunction(*arguments)

@@ -64,7 +64,9 @@ def step(stream) -> OperatorTransformation:
         ("map_batches", iter, specs.MapBatchesSpec, "Map Batches"),
     ],
 )
-def test_method_creates_operator_transformation(stream, method, function, spec, name):
+def test_each_operator_method_creates_a_transformation_holding_the_user_function(
+    stream, method, function, spec, name
+):
     made = step(getattr(stream, method)(function))
     assert isinstance(made.spec, spec)
     assert made.spec.function is function
@@ -72,7 +74,7 @@ def test_method_creates_operator_transformation(stream, method, function, spec, 
     assert made.inputs == (stream._transformation,)
 
 
-def test_wrong_function_type_is_rejected(stream):
+def test_map_and_process_methods_reject_a_function_of_the_wrong_type(stream):
     for wrong in (3, None, Double, Pass()):
         with pytest.raises(TypeError):
             stream.map(wrong)
@@ -108,7 +110,7 @@ def test_map_and_filter_reject_generators_and_coroutines(stream):
     stream.flat_map(several)
 
 
-def test_function_without_return_is_rejected(stream):
+def test_user_function_with_a_missing_return_statement_is_rejected(stream):
     def adds(a, b):
         a + b
 
@@ -134,11 +136,11 @@ def test_duck_typed_function_object_is_accepted(stream):
 
 
 class TestTypes:
-    def test_explicit_output_type_is_marked_as_declared(self, stream):
+    def test_transformation_records_that_its_output_type_was_given_explicitly(self, stream):
         made = step(stream.map(len, Types.INT()))
         assert (made.output_type, made.declared) == (Types.INT(), True)
 
-    def test_list_of_types_becomes_row_type(self, stream):
+    def test_output_type_given_as_a_list_of_types_becomes_a_row_type(self, stream):
         made = step(stream.map(len, [Types.INT(), Types.STRING()]))
         assert made.output_type == Types.ROW([Types.INT(), Types.STRING()])
 
@@ -151,7 +153,7 @@ class TestTypes:
         assert step(made).output_type is None
         assert made.get_type() == Types.PICKLED_BYTE_ARRAY()
 
-    def test_pass_through_operations_preserve_type(self, stream):
+    def test_filter_repartitioning_and_union_preserve_the_record_type(self, stream):
         assert stream.filter(lambda value: True).get_type() == PAIR
         assert stream.rebalance().get_type() == PAIR
         assert stream.union(stream.shuffle()).get_type() == PAIR
@@ -174,7 +176,7 @@ class TestPartitioning:
             ("global_", PartitionerKind.GLOBAL),
         ],
     )
-    def test_method_sets_partitioner_kind(self, stream, method, kind):
+    def test_each_partitioning_method_selects_the_matching_partitioner(self, stream, method, kind):
         made = getattr(stream, method)()._transformation
         assert isinstance(made, PartitionTransformation)
         assert made.partitioner.kind is kind
@@ -192,7 +194,7 @@ class TestPartitioning:
         with pytest.raises(TypeError, match="partitioner"):
             stream.partition_custom("mine", 1)
 
-    def test_partitioning_rejects_operator_settings(self, stream):
+    def test_setting_a_name_or_uid_directly_after_rebalance_is_rejected(self, stream):
         for setting in ("name", "uid"):
             with pytest.raises(ProgramError, match="not supported"):
                 getattr(stream.rebalance(), setting)("x")
@@ -229,13 +231,13 @@ class TestKeys:
             (Types.PICKLED_BYTE_ARRAY(), lambda one: one[0], 0, False),
         ],
     )
-    def test_selector_of_known_field_becomes_field_key(
+    def test_key_by_replaces_a_lambda_that_reads_a_declared_field_with_a_field_reference(
         self, stream, records, function, field, known
     ):
         key = stream.map(lambda one: one, output_type=records).key_by(function)._key
         assert key == (FieldKey((field,)) if known else FieldSelector(function, field))
 
-    def test_key_selector_with_open_is_rejected(self, stream):
+    def test_key_selector_with_an_open_method_is_rejected(self, stream):
         class Opened(KeySelector):
             def open(self, runtime_context):
                 self.x = 1
@@ -253,7 +255,7 @@ class TestKeys:
 
 
 class TestSettings:
-    def test_setters_configure_transformation(self, stream):
+    def test_name_uid_parallelism_and_other_setters_configure_the_transformation(self, stream):
         made = stream.map(len).name("n").uid("u").set_parallelism(3).set_max_parallelism(8)
         made.set_description("d").slot_sharing_group("g").set_buffer_timeout(5)
         one = step(made)
@@ -330,7 +332,7 @@ class TestSeveralStreams:
         with pytest.raises(TypeError, match="OutputTag"):
             stream.get_side_output("late")
 
-    def test_select_returns_named_outputs_of_split(self, stream):
+    def test_select_method_of_a_split_stream_returns_the_named_outputs(self, stream):
         split = stream.split(lambda value: ["high"] if value[1] > 1 else "low")
         high = split.select("high")._transformation
         assert (high.tag, high.inputs[0]) == ("high", split._transformation)
@@ -349,12 +351,12 @@ class TestSeveralStreams:
 
 
 class TestProject:
-    def test_project_selects_fields(self, stream):
+    def test_project_method_keeps_only_the_given_tuple_fields(self, stream):
         made = stream.project(1)
         assert step(made).spec == specs.ProjectSpec(fields=(1,))
         assert made.get_type() == Types.TUPLE([Types.INT()])
 
-    def test_project_requires_tuple_type_and_valid_positions(self, env, stream):
+    def test_project_method_requires_a_tuple_type_and_valid_field_positions(self, env, stream):
         with pytest.raises(ProgramError, match="only Tuple"):
             env.from_collection([1]).project(0)
         with pytest.raises(ValueError, match="positions"):
@@ -397,7 +399,9 @@ class TestSinks:
 
 
 class TestCollect:
-    def test_collect_returns_all_records_from_single_subtask(self, stream, executor):
+    def test_execute_and_collect_returns_all_records_through_a_non_parallel_sink(
+        self, stream, executor
+    ):
         executor.records = [1, 2]
         with stream.execute_and_collect("mine") as records:
             assert list(records) == [1, 2]
@@ -408,7 +412,9 @@ class TestCollect:
         assert (sink.parallelism, len(sink.uid_hash)) == (1, 32)
         assert executor.clients[0].cancelled is False
 
-    def test_collect_with_limit_returns_list_and_cancels_job(self, stream, executor):
+    def test_execute_and_collect_with_a_limit_returns_a_list_and_cancels_the_job(
+        self, stream, executor
+    ):
         executor.records = [1, 2, 3]
         assert stream.execute_and_collect(limit=2) == [1, 2]
         assert executor.clients[0].cancelled is True

@@ -39,22 +39,24 @@ class TestParallelism:
         assert env.get_parallelism() == 1
         assert env.get_max_parallelism() == -1
 
-    def test_configuration_overrides_default(self, context):
+    def test_configured_parallelism_overrides_the_default_parallelism(self, context):
         env = self.make(context, configuration={"parallelism.default": "3"})
         assert env.get_parallelism() == 3
 
-    def test_client_overrides_configuration(self, context):
+    def test_command_line_parallelism_overrides_the_configured_parallelism(self, context):
         env = self.make(context, configuration={"parallelism.default": "3"}, parallelism=4)
         assert env.get_parallelism() == 4
 
-    def test_program_overrides_client(self, context, executor):
+    def test_parallelism_set_in_the_program_overrides_the_command_line_parallelism(
+        self, context, executor
+    ):
         env = self.make(context, parallelism=4)
         env.set_parallelism(5)
         env.from_collection([1]).map(abs).print()
         env.execute()
         assert executor.pipelines[0].configuration["parallelism.default"] == "5"
 
-    def test_operator_overrides_program(self, env):
+    def test_operator_parallelism_overrides_the_environment_parallelism(self, env):
         env.set_parallelism(5)
         assert env.from_collection([1]).map(abs).set_parallelism(2)._transformation.parallelism == 2
 
@@ -91,7 +93,9 @@ class TestParallelism:
 
 
 class TestMaking:
-    def test_create_remote_environment_sets_options(self, monkeypatch, executor):
+    def test_create_remote_environment_configures_the_target_address_and_dependencies(
+        self, monkeypatch, executor
+    ):
         monkeypatch.setenv("FLOW_CONF_DIR", "/tmp")
         env = StreamExecutionEnvironment.create_remote_environment(
             "h", 6123, "a.py", "b.jar", parallelism=2
@@ -121,7 +125,9 @@ class TestExecute:
         assert pipeline.sinks == [sink._transformation]
         assert executor.attached == [True]
 
-    def test_job_name_is_default_explicit_or_configured(self, env, executor):
+    def test_job_name_is_taken_from_the_argument_the_configuration_or_the_default(
+        self, env, executor
+    ):
         for name in (None, "given"):
             env.from_collection([1]).print()
             env.execute(name)
@@ -160,7 +166,7 @@ class TestExecute:
         env.execute()
         assert len(executor.pipelines) == 2
 
-    def test_execute_async_submits_detached(self, env, executor):
+    def test_execute_async_submits_the_job_in_detached_mode(self, env, executor):
         env.from_collection([1]).print()
         client = env.execute_async("mine")
         assert executor.attached == [False]
@@ -173,7 +179,9 @@ class TestExecute:
         assert executor.attached == [False]
         assert result.get_job_id() == executor.clients[0].job_id
 
-    def test_attached_option_detaches_remote_but_not_local_jobs(self, env, executor):
+    def test_setting_execution_attached_to_false_detaches_remote_but_not_local_jobs(
+        self, env, executor
+    ):
         env.get_configuration().set_string("execution.attached", "false")
         for target in ("local", "remote"):
             env.get_configuration().set_string("execution.target", target)
@@ -203,7 +211,7 @@ class TestOptions:
         env.execute()
         return executor.pipelines[-1].configuration
 
-    def test_setters_write_job_options(self, env, executor):
+    def test_environment_setters_write_their_values_to_the_job_configuration(self, env, executor):
         env.set_runtime_mode(RuntimeExecutionMode.BATCH)
         env.set_buffer_timeout(20).disable_operator_chaining().set_max_parallelism(7)
         options = self.options(env, executor)
@@ -216,7 +224,9 @@ class TestOptions:
         assert env.set_buffer_timeout(-1).get_buffer_timeout() == -1
 
     @pytest.mark.parametrize(("bounded", "mode"), [(True, "BATCH"), (False, "STREAMING")])
-    def test_automatic_mode_depends_on_source_boundedness(self, env, executor, bounded, mode):
+    def test_automatic_runtime_mode_selects_batch_or_streaming_by_source_boundedness(
+        self, env, executor, bounded, mode
+    ):
         env.set_runtime_mode(RuntimeExecutionMode.AUTOMATIC)
         if not bounded:
             env.add_source(Counter()).print()
@@ -272,7 +282,7 @@ class TestOptions:
             ),
         ],
     )
-    def test_unsupported_state_option_is_dropped_with_reason(
+    def test_unsupported_state_option_is_dropped_and_the_reason_is_logged(
         self, env, executor, caplog, key, value, reason
     ):
         env.configure(Configuration().set_string("state.backend.type", "rocksdb"))
@@ -280,7 +290,9 @@ class TestOptions:
         assert key not in self.options(env, executor)
         assert caplog.text.count(reason) == 1
 
-    def test_incremental_checkpoints_log_warning_without_rocksdb(self, env, executor, caplog):
+    def test_enabling_incremental_checkpoints_without_rocksdb_logs_a_warning(
+        self, env, executor, caplog
+    ):
         env.configure(Configuration().set_string("state.backend.incremental", "true"))
         assert self.options(env, executor)["execution.checkpointing.incremental"] == "true"
         assert "hashmap writes all state" in caplog.text
@@ -339,7 +351,9 @@ class TestOptions:
         with pytest.raises(ProgramError, match="does not exist"):
             env.register_cached_file(str(tmp_path / "g"), "g")
 
-    def test_jars_and_classpaths_log_no_effect_warning(self, env, executor, caplog):
+    def test_adding_jars_or_classpaths_logs_a_warning_that_they_have_no_effect(
+        self, env, executor, caplog
+    ):
         env.add_jars("file:///kafka.jar")
         env.add_jars("file:///jdbc.jar", "file:///json.jar")
         env.add_classpaths("file:///kafka.jar")
@@ -357,7 +371,9 @@ class TestOptions:
         assert config.get_default_kryo_serializer_classes() == {"a.B": "s.B"}
         assert config.get_registered_types_with_kryo_serializer_classes() == {"x": "y"}
 
-    def test_slot_sharing_group_resources_log_not_enforced_warning(self, env, caplog):
+    def test_registering_a_slot_sharing_group_warns_that_its_resources_are_not_enforced(
+        self, env, caplog
+    ):
         group = SlotSharingGroup.builder("g").set_cpu_cores(1).set_task_heap_memory_mb(9).build()
         env.register_slot_sharing_group(group)
         assert "not enforced" in caplog.text
@@ -371,7 +387,7 @@ class TestSources:
         assert list(step.spec.source.elements) == ["a", "b"]
         assert (stream.get_name(), step.parallelism) == ("Collection Source", 1)
 
-    def test_from_collection_converts_elements_eagerly(self, env):
+    def test_from_collection_immediately_converts_elements_to_the_declared_type(self, env):
         stream = env.from_collection([1, 2.5], Types.DOUBLE())
         assert repr(list(stream._transformation.spec.source.elements)) == "[1.0, 2.5]"
 
@@ -381,7 +397,7 @@ class TestSources:
         assert "element 1 of the collection" in caught.value.message
         assert "('b', 'x')" in str(caught.value)
 
-    def test_generate_sequence_creates_parallel_long_source(self, env):
+    def test_generate_sequence_creates_a_parallel_source_of_type_long(self, env):
         stream = env.generate_sequence(1, 3)
         assert stream.get_type() == Types.LONG()
         assert stream._transformation.fixed_parallelism is False

@@ -168,7 +168,7 @@ def test_timeout_trigger_can_reset_timer_on_each_record(ctx):
     assert trigger.on_element("c", 0, WINDOW, ctx) is TriggerResult.FIRE_AND_PURGE
 
 
-def test_never_trigger_does_not_fire(ctx):
+def test_the_never_trigger_class_does_not_fire(ctx):
     trigger = NeverTrigger()
     assert trigger.on_element("a", 0, WINDOW, ctx) is CONTINUE
     assert trigger.on_processing_time(0, WINDOW, ctx) is CONTINUE
@@ -210,7 +210,7 @@ def test_continuous_processing_time_trigger_fires_once_for_past_window():
     assert ctx.processing == set(), "a new timer would make the trigger fire indefinitely"
 
 
-def test_trigger_result_reports_fire_and_purge():
+def test_is_fire_and_is_purge_reflect_the_kind_of_trigger_result():
     assert (FIRE.is_fire(), FIRE.is_purge()) == (True, False)
     assert TriggerResult.FIRE_AND_PURGE.is_purge()
     assert TriggerResult.PURGE.is_fire() is False

@@ -23,7 +23,9 @@ from flowyarn.datastream.value_aggregates import FirstFieldOrValue
         ("sum", [Row(n=1, w="a"), Row(n=2, w="b")], Row(n=3, w="a")),
     ],
 )
-def test_reduce_aggregates_value_or_first_field_without_mutating_input(kind, values, result):
+def test_aggregation_without_a_field_argument_uses_the_scalar_value_or_the_first_field(
+    kind, values, result
+):
     before = repr(values)
     assert reduce(FirstFieldOrValue(kind).reduce, values) == result
     assert repr(values) == before
@@ -33,7 +35,7 @@ def test_max_by_can_select_last_record_on_tie():
     assert FirstFieldOrValue("max_by", first=False).reduce((2, "a"), (2, "b")) == (2, "b")
 
 
-def test_untyped_stream_uses_reduce_only_for_default_field(env):
+def test_sum_on_an_untyped_stream_becomes_a_reduce_operator_only_if_no_field_is_given(env):
     unknown = env.from_collection([1]).key_by(abs)
     assert isinstance(unknown.sum()._transformation.spec, ReduceSpec)
     assert isinstance(unknown.sum(1)._transformation.spec, AggregateSpec)

@@ -68,7 +68,7 @@ def test_natural_stagger_aligns_windows_to_first_record_arrival():
     assert assigner.assign_windows(None, 14456, Context(now=200_000)) == [TimeWindow(14456, 24456)]
 
 
-def test_random_stagger_varies_between_assigners_and_is_stable():
+def test_random_window_stagger_picks_one_fixed_offset_per_assigner():
     offsets = set()
     for _ in range(30):
         kind = w.TumblingProcessingTimeWindows

@@ -70,7 +70,7 @@ def spec(stream) -> WindowSpec:
     return stream._transformation.spec
 
 
-def test_window_uses_default_trigger_name_and_description(stream):
+def test_window_operator_has_a_default_trigger_a_default_name_and_a_default_description(stream):
     made = stream.key_by(0).window(SECOND).apply(Apply(), Types.STRING())
     assert spec(made).assigner is SECOND
     assert isinstance(spec(made).trigger, EventTimeTrigger)
@@ -94,7 +94,7 @@ def test_window_stores_trigger_evictor_and_lateness_settings(stream):
     assert made.evictor is not None
 
 
-def test_reduce_and_aggregate_infer_type_and_validate_functions(stream):
+def test_window_reduce_and_aggregate_methods_infer_their_output_type(stream):
     windowed = stream.key_by(0).window(SECOND)
     assert windowed.reduce(max).get_type() == PAIR
     assert spec(windowed.reduce(max, Apply())).function is not None
@@ -107,7 +107,7 @@ def test_reduce_and_aggregate_infer_type_and_validate_functions(stream):
         windowed.reduce(max, ApplyAll())
 
 
-def test_built_in_aggregates_create_field_aggregates(stream):
+def test_built_in_window_aggregations_store_their_kind_and_field_in_the_operator(stream):
     windowed = stream.key_by(0).window(SECOND)
     assert spec(windowed.sum(1)).aggregation == (FieldAggregate(kind="sum", field=1),)
     several = spec(windowed.aggregate([("min", 1), ("count", None)])).aggregation
@@ -141,11 +141,11 @@ def test_time_and_count_window_shortcuts_select_assigners(env, stream):
 @pytest.mark.parametrize(
     "time", [1500, Time.milliseconds(1500), Duration.of_millis(1500), datetime.timedelta(0, 1.5)]
 )
-def test_milliseconds_accepts_all_duration_types(time):
+def test_every_duration_type_can_be_converted_to_milliseconds(time):
     assert milliseconds(time) == 1500
 
 
-def test_invalid_arguments_are_rejected(stream):
+def test_invalid_window_assigner_trigger_lateness_or_duration_is_rejected(stream):
     keyed = stream.key_by(0)
     with pytest.raises(TypeError, match="WindowAssigner"):
         keyed.window("1 s")

@@ -72,7 +72,7 @@ def test_upload_reports_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert said == ["uploading the environment: 4 of 6 MB", "uploading the environment: 6 of 6 MB"]
 
 
-def test_reuse_prevents_archive_expiration(tmp_path: Path) -> None:
+def test_reusing_an_archive_protects_it_from_the_cleanup_of_unused_archives(tmp_path: Path) -> None:
     archives = ArchiveStore(fsspec.filesystem("file"), str(tmp_path), lambda _: None)
     archives.make_directory()
     used, unused = "a" * 64, "b" * 64

@@ -54,7 +54,7 @@ def listener():
     set_listener(None)
 
 
-def test_submit_uploads_job_graph_and_notifies_listener(server, listener):
+def test_remote_executor_uploads_the_job_graph_and_notifies_the_job_listener(server, listener):
     address = {"rest.address": server.address}
     client = RemoteExecutor().submit(pipeline(**address), attached=True)
     assert str(client.get_job_id()) == JOB
@@ -75,7 +75,7 @@ def test_submit_uploads_job_graph_and_notifies_listener(server, listener):
         assert f'name="blob-{digest}"'.encode() in body
 
 
-def test_default_listener_passes_client_through_and_unreachable_cluster_raises(server):
+def test_submitting_to_an_unreachable_cluster_raises_an_error(server):
     assert job_listener().follow("client", attached=True, embedded=False) == "client"
     with pytest.raises(ClusterUnreachableError):
         RemoteExecutor().submit(
@@ -84,7 +84,7 @@ def test_default_listener_passes_client_through_and_unreachable_cluster_raises(s
 
 
 @pytest.mark.parametrize(("target", "kind"), [("local", LocalExecutor), ("remote", RemoteExecutor)])
-def test_executors_are_found_by_target_and_return_plan(target, kind):
+def test_executor_for_each_deployment_target_returns_the_execution_plan(target, kind):
     executor = find_executor(target)
     assert isinstance(executor, kind)
     nodes = json.loads(executor.plan(pipeline()))["nodes"]

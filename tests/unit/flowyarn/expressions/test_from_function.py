@@ -29,7 +29,9 @@ def test_lambdas_on_same_line_are_distinguished() -> None:
     assert expression_of(second).result == Field(Argument(0), 1)
 
 
-def test_function_with_modified_source_file_is_rejected(tmp_path: Path) -> None:
+def test_function_is_not_converted_to_an_expression_if_its_source_file_has_changed(
+    tmp_path: Path,
+) -> None:
     import linecache
 
     path = tmp_path / "job.py"

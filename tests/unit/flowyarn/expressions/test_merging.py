@@ -75,7 +75,7 @@ class Keeps(Mean):
 
 
 @pytest.mark.parametrize("kind", [Mean, Unpacking, Greatest])
-def test_provably_correct_merge_is_accepted(kind) -> None:
+def test_aggregate_function_with_a_provably_correct_merge_method_is_mergeable(kind) -> None:
     assert merges(kind(), key_field=0)
 
 
@@ -84,9 +84,9 @@ def test_provably_correct_merge_is_accepted(kind) -> None:
     [MergesCountWrongly, CannotMerge, BeginsWithOne, Grows, Last, Keeps],
     ids=lambda k: k.__name__,
 )
-def test_possibly_incorrect_merge_is_rejected(kind) -> None:
+def test_aggregate_function_with_a_possibly_incorrect_merge_method_is_not_mergeable(kind) -> None:
     assert not merges(kind(), key_field=0)
 
 
-def test_merge_of_copied_field_is_rejected_unless_field_is_key() -> None:
+def test_accumulator_that_copies_a_non_key_record_field_is_not_mergeable() -> None:
     assert not merges(Mean(), key_field=1) and not merges(Mean(), key_field=None)

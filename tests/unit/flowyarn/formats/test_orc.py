@@ -37,7 +37,7 @@ def written(*rows):
     return pyarrow.orc.ORCFile(io.BytesIO(stream.getvalue())).read()
 
 
-def test_writer_writes_rows():
+def test_writer_stores_string_decimal_timestamp_and_array_fields():
     at = datetime.datetime(1970, 1, 2, 3, 4, 5, 600000)
     table = written(Row(text="a", decimal=Decimal("1.5"), at=at, ints=[1, 2]))
     row = table.to_pylist()[0]
@@ -45,7 +45,7 @@ def test_writer_writes_rows():
     assert row["at"].replace(tzinfo=None) == at
 
 
-def test_empty_file_retains_columns():
+def test_file_written_without_rows_still_has_all_columns():
     assert written().column_names == ["text", "decimal", "at", "ints"]
 
 
@@ -83,7 +83,7 @@ def readings(tmp_path):
 
 
 @pytest.mark.parametrize("restore", [None, 1, 3])
-def test_reader_reads_columns_by_name_across_restore(readings, read_all, restore):
+def test_reader_returns_all_rows_when_restored_from_a_checkpoint(readings, read_all, restore):
     assert read_all(source(readings), max_rows=300, restore_after=restore) == EXPECTED
 
 

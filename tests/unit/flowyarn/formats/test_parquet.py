@@ -56,7 +56,9 @@ def test_reader_projects_columns_and_emits_columnar_batches(readings, read_all):
 
 
 @pytest.mark.parametrize("restore", [1, 2, 5])
-def test_reader_restores_between_batches(readings, read_all, monkeypatch, restore):
+def test_reader_returns_all_rows_when_restored_from_a_checkpoint_between_batches(
+    readings, read_all, monkeypatch, restore
+):
     monkeypatch.setattr(column_files, "BLOCK_ROWS_MIN", 30)
     rows = read_all(source(readings, batch_size=30), max_rows=17, restore_after=restore)
     assert rows == EXPECTED

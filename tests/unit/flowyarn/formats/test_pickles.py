@@ -53,7 +53,7 @@ def source(form, path):
 
 
 @pytest.mark.parametrize("form", [csv, parquet, orc])
-def test_interval_is_read_as_milliseconds_and_never_unpickled(form, tmp_path, read_all):
+def test_interval_column_is_read_as_milliseconds_and_is_never_unpickled(form, tmp_path, read_all):
     path, evil = tmp_path / "a", pa.table({"a": pa.array([pickle.dumps(Evil())], pa.binary())})
     for milliseconds in (True, False):
         table = pa.table({"a": pa.array([1500, None], pa.int64())}) if milliseconds else evil

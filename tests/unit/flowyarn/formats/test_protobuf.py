@@ -17,7 +17,7 @@ from flowyarn.formats.protobuf import (
 READINGS = [Reading(id=f"sensor_{i}", at=i, temperature=i / 2) for i in range(3)]
 
 
-def test_generated_class_messages_round_trip():
+def test_instances_of_a_generated_protobuf_class_round_trip_through_serialization():
     messages = ProtobufSerializationSchema().serialize_all(READINGS)
     schema = ProtobufDeserializationSchema(Reading)
     assert schema.deserialize_all(messages) == READINGS
@@ -49,7 +49,7 @@ def test_missing_or_truncated_registry_header_is_rejected():
         schema.deserialize(b"\0\0\0\0\x07\x02\x80")
 
 
-def test_schema_requires_generated_class():
+def test_deserialization_schema_requires_a_generated_protobuf_message_class():
     for wrong in ("Reading", Sensor(id="a").id, int):
         with pytest.raises(ConfigurationError, match="not a Protocol Buffers message class"):
             ProtobufDeserializationSchema(wrong)

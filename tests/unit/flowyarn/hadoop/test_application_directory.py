@@ -28,13 +28,13 @@ def _directory(tmp_path: Path, application_id: str = "application_1_0001") -> Ap
     return ApplicationDirectory(LocalFileSystem(), f"{tmp_path}/.flowyarn", application_id)
 
 
-def test_base_url() -> None:
+def test_base_url_is_under_the_user_home_unless_a_staging_directory_is_given() -> None:
     assert base_url("hdfs://h:9000/", "me") == "hdfs://h:9000/user/me/.flowyarn"
     assert base_url("hdfs://ns", "me", "/staging/") == "hdfs://ns/staging/.flowyarn"
     assert base_url("hdfs://ns", "me", "hdfs://other/x") == "hdfs://other/x/.flowyarn"
 
 
-def test_address_round_trips_with_expected_json_keys(tmp_path: Path) -> None:
+def test_jobmanager_address_round_trips_through_a_json_file(tmp_path: Path) -> None:
     directory = _directory(tmp_path)
     assert directory.read_address() is None
     directory.create()
@@ -57,7 +57,7 @@ def test_directory_and_credentials_have_owner_only_permissions(tmp_path: Path) -
     assert [stat.S_IMODE(path.stat().st_mode) for path in credentials.iterdir()] == [0o600] * 2
 
 
-def test_results_outlive_the_application(tmp_path: Path) -> None:
+def test_job_result_is_readable_after_the_application_directory_is_removed(tmp_path: Path) -> None:
     directory = _directory(tmp_path)
     directory.create()
     result = JobResult(
@@ -74,7 +74,9 @@ def test_results_outlive_the_application(tmp_path: Path) -> None:
     assert directory.read_result("1" * 32) is None
 
 
-def test_failed_calls_outlive_the_application(tmp_path: Path) -> None:
+def test_recorded_udf_failures_are_readable_after_the_application_directory_is_removed(
+    tmp_path: Path,
+) -> None:
     directory = _directory(tmp_path)
     directory.create()
     base = f"{tmp_path}/.flowyarn"
@@ -86,7 +88,7 @@ def test_failed_calls_outlive_the_application(tmp_path: Path) -> None:
     assert stat.S_IMODE((tmp_path / ".flowyarn" / "results").stat().st_mode) == 0o700
 
 
-def test_application_directories_lists_sorted_application_ids(tmp_path: Path) -> None:
+def test_application_directories_are_listed_as_sorted_application_ids(tmp_path: Path) -> None:
     base = f"{tmp_path}/.flowyarn"
     assert application_directories(LocalFileSystem(), base) == []
     for name in ("application_1_0002", "application_1_0001"):
@@ -99,7 +101,9 @@ def test_application_directories_lists_sorted_application_ids(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"application-id": "a"}'])
-def test_invalid_address_file_error_names_application(tmp_path: Path, text: str) -> None:
+def test_error_for_an_invalid_jobmanager_address_file_includes_the_application_id(
+    tmp_path: Path, text: str
+) -> None:
     directory = _directory(tmp_path)
     directory.create()
     directory.write(text.encode(), "jobmanager.json")

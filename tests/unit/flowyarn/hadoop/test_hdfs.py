@@ -49,7 +49,9 @@ from flowyarn.hadoop.security.tokens import FILE_VARIABLE, RENEWED_VARIABLE
         (RuntimeError('InvalidArgument("No NameNode hosts found")'), ConfigurationError, "known"),
     ],
 )
-def test_hdfs_errors_are_translated(error: Exception, kind: type, words: str) -> None:
+def test_hdfs_client_errors_become_flowyarn_errors_without_java_stack_traces(
+    error: Exception, kind: type, words: str
+) -> None:
     ours = translated(error, "hdfs://h/x")
     assert type(ours) is kind
     assert words in ours.message
@@ -80,7 +82,7 @@ def test_hdfs_client_needs_no_jvm() -> None:
         filesystem("hdfs://nameservice")
 
 
-def test_url_requires_namenode_without_hadoop_configuration(
+def test_url_without_a_namenode_is_rejected_if_there_is_no_hadoop_configuration(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     for name in ("HADOOP_CONF_DIR", "HADOOP_HOME"):
@@ -94,7 +96,7 @@ def test_unknown_scheme_is_rejected() -> None:
         filesystem("nonsense://x")
 
 
-def test_write_atomically_replaces_file_without_leftovers(tmp_path: Path) -> None:
+def test_atomic_write_replaces_the_file_and_leaves_no_temporary_file(tmp_path: Path) -> None:
     local = filesystem(f"file://{tmp_path}")
     write_atomically(local, str(tmp_path / "f"), b"one")
     write_atomically(local, str(tmp_path / "f"), b"two")
@@ -111,7 +113,7 @@ def test_write_atomically_replaces_file_without_leftovers(tmp_path: Path) -> Non
         'expired")',
     ],
 )
-def test_authentication_error_names_missing_credential(
+def test_authentication_error_reports_whether_a_kerberos_ticket_or_a_token_is_missing(
     said: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("KRB5CCNAME", f"FILE:{tmp_path}/none")
@@ -128,7 +130,7 @@ def test_authentication_error_names_missing_credential(
     assert not renewed.suppresses_restarts and "login.keytab" not in (renewed.hint or "")
 
 
-def test_operation_waits_for_safe_mode_until_timeout(
+def test_operation_is_retried_until_a_timeout_while_hdfs_is_in_safe_mode(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     said = 'RPCError("org.apache.hadoop.hdfs.server.namenode.SafeModeException", "Cannot")'

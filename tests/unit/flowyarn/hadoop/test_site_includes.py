@@ -21,7 +21,9 @@ def entry(name: str, value: str) -> str:
     return f"<property><name>{name}</name><value>{value}</value></property>"
 
 
-def test_includes_nest_and_later_values_win(tmp_path: Path) -> None:
+def test_nested_xml_includes_are_merged_so_that_later_values_override_earlier_ones(
+    tmp_path: Path,
+) -> None:
     write(tmp_path / "more" / "inner.xml", entry("a", "inner"), entry("b", "inner"))
     write(tmp_path / "more" / "outer.xml", '<xi:include href="inner.xml"/>')
     fallback = f"<xi:fallback>{entry('c', 'fallback')}</xi:fallback>"
@@ -37,7 +39,7 @@ def test_includes_nest_and_later_values_win(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("href", ["missing.xml", "core-site.xml", "http://example.com/a.xml"])
-def test_invalid_include_error_names_href(href: str, tmp_path: Path) -> None:
+def test_error_for_an_invalid_xml_include_contains_its_href(href: str, tmp_path: Path) -> None:
     site = write(tmp_path / "core-site.xml", f'<xi:include href="{href}"/>')
     with pytest.raises(ConfigurationError, match=href):
         site_files.read(site)

@@ -11,7 +11,7 @@ from flowyarn.io.base import Boundedness
 from flowyarn.testing import check_source
 
 
-def test_bounded_replay_reads_only_files_from_first_listing(tmp_path: Path) -> None:
+def test_bounded_copy_of_a_continuous_file_source_ignores_files_added_later(tmp_path: Path) -> None:
     (tmp_path / "a").write_text("1\n2\n")
     source = FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(tmp_path))
     endless = source.monitor_continuously(Duration.of_millis(1)).build()

@@ -13,7 +13,7 @@ def test_elements_are_read_in_order(read_all, count, max_rows, restore):
     assert read_all(source, max_rows=max_rows, restore_after=restore) == elements
 
 
-def test_parallel_source_has_single_split(drive):
+def test_collection_source_has_one_split_even_with_parallel_readers(drive):
     driver = drive(CollectionSource("abc"), parallelism=3)
     assert len(driver.splits()) == 1
 

@@ -26,7 +26,7 @@ def test_splits_cover_the_file(size):
     assert len({split.split_id for split in splits}) == len(splits)
 
 
-def test_relative_path_resolves_in_task_directory_then_program_directory(
+def test_relative_path_is_looked_up_in_the_task_directory_before_the_program_directory(
     tmp_path, monkeypatch, drive
 ):
     for name in ("program/both", "program/programs", "task/both"):
@@ -50,7 +50,7 @@ def test_relative_path_resolves_in_task_directory_then_program_directory(
     assert found() == ["both", programs[1]]
 
 
-def test_split_sizes():
+def test_split_size_depends_on_the_input_size_and_the_parallelism():
     assert split_bytes(0, 1) == 4 << 20
     assert split_bytes(80 << 20, 2) == 10 << 20
     assert split_bytes(1 << 40, 2) == 64 << 20
@@ -128,7 +128,7 @@ def test_split_count_depends_on_enumerator_and_runtime_mode(
     assert len(drive(source, parallelism=2, batch=True).splits()) == batch
 
 
-def test_builder_options(tmp_path, drive):
+def test_file_source_builder_applies_valid_options_and_rejects_invalid_ones(tmp_path, drive):
     (tmp_path / "a").write_text("1\n" * 50_000)
     static = builder(tmp_path).monitor_continuously(Duration.of_days(1)).process_static_file_set()
     static.set_split_assigner(FileSplitAssignerProvider.locality_aware_split_assigner())

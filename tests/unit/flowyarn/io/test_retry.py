@@ -26,11 +26,11 @@ def delays_until_exhausted(backoff: Backoff, attempt_s: float = 0, **options: An
     return delays
 
 
-def test_delays_double_up_to_the_limit_and_end_at_the_timeout() -> None:
+def test_retry_delay_doubles_up_to_its_maximum_until_the_timeout_expires() -> None:
     assert delays_until_exhausted(Backoff(13, 1, 4, jitter=False)) == [1, 2, 4, 4, 2]
 
 
-def test_timeout_starts_at_first_failure_and_includes_later_attempts() -> None:
+def test_retry_timeout_counts_all_time_since_the_first_failure() -> None:
     assert delays_until_exhausted(Backoff(10, 1, 1, jitter=False), attempt_s=60) == [1]
 
 
@@ -39,14 +39,14 @@ def test_max_retries_limits_attempts(count: int) -> None:
     assert len(delays_until_exhausted(Backoff(math.inf, max_retries=count))) == count
 
 
-def test_jitter_spreads_clients_over_the_upper_half_of_each_delay() -> None:
+def test_jitter_picks_a_random_delay_between_half_and_all_of_the_nominal_delay() -> None:
     runs = [delays_until_exhausted(Backoff(math.inf, 1, 4, max_retries=4)) for _ in range(20)]
     for limit, delays in zip([1, 2, 4, 4], zip(*runs, strict=True), strict=True):
         assert len(set(delays)) == 20
         assert limit / 2 <= min(delays) <= max(delays) <= limit
 
 
-def test_progress_restarts_the_schedule() -> None:
+def test_backoff_is_reset_when_a_failed_attempt_made_progress() -> None:
     backoff = Backoff(7, 1, 4, jitter=False)
     delays = delays_until_exhausted(backoff, is_progress=lambda error: error.args == (2,))
     assert delays == [1, 2, 1, 2, 4]
@@ -66,7 +66,7 @@ def test_exception_during_delay_cancels_retries() -> None:
         retry(lambda: int("busy"), ValueError, Backoff(math.inf), sleep=interrupt)
 
 
-def test_async_retry_awaits_a_lambda_and_reports_each_failure() -> None:
+def test_async_retry_calls_the_on_retry_callback_for_each_failure() -> None:
     replies, errors = iter(["busy", "busy", "7"]), []
     retrying = retry_async(
         lambda: asyncio.to_thread(int, next(replies)),

@@ -109,7 +109,7 @@ def test_concurrent_splits_are_read_round_robin():
     assert [rows(reader.take()) for _ in range(5)] == [[1], [4], [2], [5], [3]]
 
 
-def test_last_batch_marks_split_finished():
+def test_last_batch_of_a_split_is_flagged_as_finished():
     reader = reader_of([[1], []])
     first, last = reader.take(), reader.take()
     assert (first.split_id, rows(first), first.finished) == ("0", [1], False)
@@ -134,7 +134,7 @@ def test_restored_splits_are_read_before_requesting_more():
     assert rows(reader.take()) == [2] and reader.context.asked == 1
 
 
-def test_snapshot_reflects_emitted_records():
+def test_snapshot_stores_the_split_position_after_the_last_emitted_record():
     reader = reader_of([[1, 2, 3, 4], [5]], [[6]])
     assert reader.snapshot_state(1) == [PositionedSplit("0"), PositionedSplit("1")]
     reader.take(max_rows=3)
@@ -155,7 +155,7 @@ def test_paused_splits_are_skipped():
     assert rows(reader.take()) == [2]
 
 
-def test_blocking_reader_prefetch_is_limited():
+def test_blocking_split_reader_prefetches_a_limited_number_of_batches():
     gate = threading.Semaphore(100)
     reader = reader_of([[i] for i in range(50)], gate=gate)
     assert rows(reader.take()) == [0]

@@ -69,7 +69,7 @@ def test_split_boundary_at_any_byte_preserves_lines(tmp_path, drive):
     cuts=st.lists(st.integers(0, 60), max_size=4),
     block=st.integers(1, 40),
 )
-def test_each_line_is_read_once_for_any_splits_and_block_size(
+def test_each_line_is_read_once_for_any_split_boundaries_and_read_buffer_size(
     tmp_path_factory, drive, lines, trailing, cuts, block
 ):
     data = ("\n".join(lines) + ("\n" if trailing and lines else "")).encode()
@@ -101,7 +101,9 @@ def test_reader_resumes_after_restore_between_batches(
     assert read_all(source(path), max_rows=max_rows, restore_after=polls) == lines
 
 
-def test_restore_is_independent_of_block_size(tmp_path, drive, small_blocks):
+def test_restored_reader_resumes_at_the_same_line_for_any_read_buffer_size(
+    tmp_path, drive, small_blocks
+):
     path = tmp_path / "a.txt"
     lines = [f"line {i}" for i in range(50)]
     path.write_text("\n".join(lines))
@@ -146,13 +148,13 @@ def test_compressed_files_are_one_split(tmp_path, drive, small_blocks, extension
     assert driver.read(driver.splits(), max_rows=7, restore_after=2) == lines
 
 
-def test_concatenated_gzip_members(tmp_path, read_all):
+def test_all_members_of_a_concatenated_gzip_file_are_read(tmp_path, read_all):
     path = tmp_path / "a.gz"
     path.write_bytes(gzip.compress(b"a\nb\n") + gzip.compress(b"c\n"))
     assert read_all(source(path)) == ["a", "b", "c"]
 
 
-def test_corrupt_compressed_file_error_names_file(tmp_path, read_all):
+def test_error_for_a_corrupt_compressed_file_includes_the_file_name(tmp_path, read_all):
     path = tmp_path / "a.gz"
     path.write_bytes(gzip.compress(b"a\n" * 1000)[:-10])
     with pytest.raises(InputError, match="a.gz"):
@@ -160,7 +162,9 @@ def test_corrupt_compressed_file_error_names_file(tmp_path, read_all):
 
 
 @pytest.mark.parametrize("charset", ["UTF-16", "utf-16-le", "utf-32", "utf-8-sig", "cp500"])
-def test_charsets_without_ascii_newline_are_decoded(tmp_path, read_all, charset):
+def test_lines_are_read_in_charsets_whose_newline_is_not_the_ascii_byte(
+    tmp_path, read_all, charset
+):
     path = tmp_path / "a.txt"
     content = "Ċ first ਊ\nzwei\r\ndrei" if charset != "cp500" else "first\nzwei\r\ndrei"
     path.write_bytes(content.encode(charset))
@@ -169,7 +173,7 @@ def test_charsets_without_ascii_newline_are_decoded(tmp_path, read_all, charset)
     assert read_all(source(path, charset=charset), max_rows=1, restore_after=1) == expected
 
 
-def test_latin_1_is_decoded_and_invalid_utf_8_is_replaced(tmp_path, read_all):
+def test_latin_1_file_yields_replacement_characters_unless_its_charset_is_given(tmp_path, read_all):
     path = tmp_path / "a.txt"
     path.write_bytes("grün\nß".encode("latin-1"))
     assert read_all(source(path, charset="ISO-8859-1")) == ["grün", "ß"]
@@ -211,13 +215,13 @@ def test_large_files_are_split_for_parallel_readers(tmp_path, drive, monkeypatch
     assert len(drive(source(path), parallelism=1, batch=True).splits()) == 1
 
 
-def test_missing_file(drive):
+def test_missing_file_raises_an_input_error_with_a_hint(drive):
     with pytest.raises(InputError, match="/nowhere/at/all.txt does not exist") as raised:
         drive(source("/nowhere/at/all.txt")).splits()
     assert raised.value.hint
 
 
-def test_fsspec_urls_are_read_on_a_thread(read_all):
+def test_text_files_are_read_from_fsspec_urls(read_all):
     import fsspec
 
     memory = fsspec.filesystem("memory")
@@ -230,12 +234,12 @@ def test_fsspec_urls_are_read_on_a_thread(read_all):
         memory.rm("/text", recursive=True)
 
 
-def test_unknown_scheme(drive):
+def test_unknown_url_scheme_raises_an_input_error(drive):
     with pytest.raises(InputError, match="no file system for nosuch://"):
         drive(source("nosuch://x")).splits()
 
 
-def test_file_urls(tmp_path, read_all):
+def test_file_urls_with_percent_encoding_resolve_to_local_files(tmp_path, read_all):
     (tmp_path / "a b.txt").write_text("x")
     assert read_all(source(f"file://{tmp_path}/a%20b.txt")) == ["x"]
     assert read_all(source(f"file:{tmp_path}/a%20b.txt")) == ["x"]
@@ -245,6 +249,6 @@ def test_file_urls(tmp_path, read_all):
     assert read_all(source(f"file:{tmp_path}/at=10%3A00/c.txt")) == ["y"]
 
 
-def test_line_columns_of_an_empty_block():
+def test_empty_bytes_are_parsed_into_an_arrow_batch_with_no_lines():
     assert text.line_columns(b"", "utf-8").num_rows == 0
     assert text.line_columns(b"\n", "utf-8").column(0).to_pylist() == [""]

@@ -35,7 +35,7 @@ def hidden(directory):
     return sorted(path.name for path in directory.iterdir() if path.name.startswith("."))
 
 
-def test_one_subtask_writes_the_file(tmp_path, writer_context):
+def test_sink_with_parallelism_one_writes_a_single_file_at_the_given_path(tmp_path, writer_context):
     write(TextFileSink(tmp_path / "out"), writer_context(), "a", ("b", 1), None)
     assert (tmp_path / "out").read_text() == "a\n('b', 1)\nNone\n"
     assert hidden(tmp_path) == []
@@ -90,7 +90,7 @@ def test_unbounded_output_is_appended_to_after_restart(tmp_path, writer_context)
 
 
 @pytest.mark.parametrize("checkpointed", [False, True])
-def test_restart_preserves_file_not_written_by_earlier_attempt(
+def test_restarted_sink_does_not_overwrite_an_existing_file_that_it_did_not_write(
     tmp_path, writer_context, checkpointed
 ):
     (tmp_path / "out").write_text("old")
@@ -101,7 +101,7 @@ def test_restart_preserves_file_not_written_by_earlier_attempt(
     assert (tmp_path / "out").read_text() == "old"
 
 
-def test_attempt_that_never_runs_creates_no_file(tmp_path, writer_context):
+def test_writer_that_is_closed_before_processing_starts_creates_no_file(tmp_path, writer_context):
     for _ in range(2):
         TextFileSink(tmp_path / "out").create_writer(writer_context(bounded=False)).close()
     assert visible(tmp_path) == hidden(tmp_path) == []
@@ -124,7 +124,7 @@ def test_an_empty_stream_writes_an_empty_file(tmp_path, writer_context):
     assert (tmp_path / "deep" / "out").read_text() == ""
 
 
-def test_existing_file_requires_overwrite(tmp_path, writer_context):
+def test_existing_file_is_replaced_only_if_overwrite_is_enabled(tmp_path, writer_context):
     (tmp_path / "out").write_text("old")
     with pytest.raises(OutputError, match="out already exists") as raised:
         write(TextFileSink(tmp_path / "out"), writer_context(), "a")
@@ -157,7 +157,7 @@ def test_named_pipe_is_written_in_place(tmp_path, writer_context, bounded, paral
 
 @pytest.mark.parametrize("directory", ["", "memory://"])
 @pytest.mark.parametrize("checkpoints", [0, 2])
-def test_commit_preserves_file_created_concurrently(
+def test_commit_fails_instead_of_overwriting_a_file_created_by_another_writer(
     tmp_path, writer_context, directory, checkpoints
 ):
     path = f"{directory or tmp_path}/{uuid.uuid4()}/out"
@@ -180,7 +180,9 @@ def test_commit_preserves_file_created_concurrently(
     assert contents == [b"theirs", b"ours\n" * (1 + checkpoints)]
 
 
-def test_writer_preserves_file_created_before_first_record(tmp_path, writer_context):
+def test_first_write_fails_instead_of_overwriting_a_file_created_in_the_meantime(
+    tmp_path, writer_context
+):
     writer = TextFileSink(tmp_path / "out").create_writer(writer_context(bounded=False))
     (tmp_path / "out").write_text("theirs")
     with pytest.raises(OutputError, match="already exists"):
@@ -198,7 +200,9 @@ def test_output_of_earlier_attempt_is_replaced(tmp_path, writer_context):
     assert (tmp_path / "out").read_text() == "1\n"
 
 
-def test_overwrite_removes_files_from_higher_parallelism(tmp_path, writer_context):
+def test_overwrite_removes_files_left_by_an_earlier_run_with_higher_parallelism(
+    tmp_path, writer_context
+):
     for index in range(3):
         write(TextFileSink(tmp_path / "out"), writer_context(index, 3), "old")
     sink = TextFileSink(tmp_path / "out", overwrite=True)
@@ -270,7 +274,7 @@ def text_below(path):
         ((2, 1, 2), {"1": ["a0", "a1", "b0", "c0"], "2": ["c1"]}),
     ],
 )
-def test_checkpointed_output_of_attempts_is_concatenated(
+def test_final_output_contains_the_checkpointed_records_from_before_each_restart(
     tmp_path, writer_context, parallelism, expected
 ):
     job = Job(TextFileSink(tmp_path / "out"), context=writer_context)
@@ -385,7 +389,7 @@ def test_jobs_restored_from_savepoint_write_separate_files(tmp_path, writer_cont
     assert found == expected
 
 
-def test_checkpointed_unbounded_output_requires_durable_files(writer_context):
+def test_checkpoint_of_unbounded_output_fails_if_open_files_cannot_be_persisted(writer_context):
     context = writer_context(bounded=False, checkpointed=True)
     writer = TextFileSink(f"memory://{uuid.uuid4()}/out").create_writer(context)
     with pytest.raises(OutputError, match="an unbounded stream cannot be written to memory:"):
@@ -393,7 +397,7 @@ def test_checkpointed_unbounded_output_requires_durable_files(writer_context):
     writer.close()
 
 
-def test_checkpoint_closes_files_if_open_files_are_not_durable(writer_context):
+def test_checkpoint_closes_files_if_the_file_system_cannot_persist_open_files(writer_context):
     directory = f"memory://{uuid.uuid4()}"
     job = Job(TextFileSink(f"{directory}/out"), context=writer_context)
     job.start(1)

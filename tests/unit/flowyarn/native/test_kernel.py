@@ -77,7 +77,7 @@ def any_value(rng: random.Random, depth: int, seen: list[Any]) -> Any:
     return made
 
 
-def test_compiled_copy_matches_python_fallback(in_python: Any) -> None:
+def test_compiled_defensive_copy_behaves_like_the_pure_python_version(in_python: Any) -> None:
     python = in_python("flowyarn.records.values")
     rng = random.Random(7)
     for _ in range(400):
@@ -113,7 +113,7 @@ def result_of(function: Any, *arguments: Any) -> tuple[Any, str]:
         return type(error), str(error)
 
 
-def test_compiled_row_matches_python_fallback(in_python: Any) -> None:
+def test_compiled_row_class_behaves_like_the_pure_python_version(in_python: Any) -> None:
     python = in_python("flowyarn.common.types")
     python.RowKind = RowKind
 

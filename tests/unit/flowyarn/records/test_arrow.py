@@ -104,7 +104,7 @@ def test_nested_values_round_trip(data):
     assert rows_from_columns(sliced, type_info) == records[1:]
 
 
-def test_nested_external_type_behaves_as_wrapped_type():
+def test_nested_external_type_info_is_converted_like_the_type_it_wraps():
     type_info = Types.LIST(ExternalTypeInfo(Types.BIG_INT()))
     assert rows_from_columns(columns_from_rows([[2**70]], type_info), type_info) == [[2**70]]
 
@@ -118,7 +118,7 @@ def test_row_tuple_and_scalar_types_map_to_arrow_schemas():
     assert rows_from_columns(batch, row) == [Row(w="a", n=1), Row(w=None, n=None)]
 
 
-def test_equal_row_types_keep_distinct_field_names():
+def test_row_types_that_compare_equal_keep_their_own_field_names_in_arrow_schemas():
     ab = Types.ROW_NAMED(["a"], [Types.INT()])
     cd = Types.ROW_NAMED(["c"], [Types.INT()])
     assert ab == cd
@@ -129,7 +129,7 @@ def test_equal_row_types_keep_distinct_field_names():
     )
 
 
-def test_compatible_records_are_converted():
+def test_lists_tuples_and_dicts_are_converted_to_the_declared_row_or_tuple_type():
     pair = Types.TUPLE([Types.STRING(), Types.INT()])
     columns = columns_from_rows([["a", 5]], pair)
     assert rows_from_columns(columns, pair) == [("a", 5)]
@@ -157,7 +157,7 @@ def test_compatible_records_are_converted():
         (Types.ROW([Types.MAP(Types.STRING(), Types.FLOAT())]), [Row({"a": -1e300})], "-1e"),
     ],
 )
-def test_mismatched_records_are_rejected(type_info, records, word):
+def test_records_that_do_not_match_the_declared_type_are_rejected(type_info, records, word):
     with pytest.raises(TypeMismatchError, match=word):
         columns_from_rows(records, type_info)
 
@@ -190,7 +190,7 @@ def test_cast_column_accepts_values_in_range():
     assert cast_column(endless, pa.float32()).to_pylist() == [float("inf")]
 
 
-def test_columns_with_other_arrow_types_are_read_correctly():
+def test_decimal_and_timestamp_columns_with_non_default_arrow_types_are_read_correctly():
     batch = pa.RecordBatch.from_pydict({"f0": pa.array([Decimal("1.50")], pa.decimal128(10, 2))})
     assert rows_from_columns(batch, Types.BIG_DEC()) == [Decimal("1.50")]
     moment = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
@@ -219,7 +219,7 @@ def test_columns_with_other_arrow_types_are_read_correctly():
     ],
     ids=lambda column: f"{column.type}-{len(column)}",
 )
-def test_values_of_matches_to_pylist(column):
+def test_converting_a_column_to_python_values_matches_arrow_to_pylist(column):
     assert repr(values_of(column)) == repr(column.to_pylist())
 
 

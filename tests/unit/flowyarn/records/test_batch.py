@@ -64,7 +64,7 @@ def rows_and_metadata(batch):
 
 
 @pytest.mark.parametrize("make", [rows_batch, columns_batch])
-def test_metadata_follows_records_in_slice_join_take_and_filter(make):
+def test_timestamps_keys_and_watermarks_stay_aligned_when_a_batch_is_sliced_or_filtered(make):
     numbers = KeyIds(object(), np.array([7, 8, 9], np.int32))
     batch = make().with_watermarks(((0, 5), (2, 25), (3, 35)))
     batch = batch.with_keys(["a", "b", "c"], numbers)
@@ -83,7 +83,7 @@ def test_metadata_follows_records_in_slice_join_take_and_filter(make):
     assert pieces == [5, ROWS[:2], 25, ROWS[2:], 35]
 
 
-def test_with_records_carries_over_metadata():
+def test_replacing_the_records_of_a_batch_keeps_its_timestamps_and_watermarks():
     batch = rows_batch().with_watermarks(((1, 15), (3, 35)))
     assert rows_and_metadata(batch.with_records([1, 2, 3]))[1:] == rows_and_metadata(batch)[1:]
     more = batch.with_records(list("xyz"), counts=np.array([2, 0, 1]))

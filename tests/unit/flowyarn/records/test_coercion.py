@@ -43,7 +43,7 @@ def test_coercion_preserves_row_kind():
     assert coerced(deleted, Types.ROW([TEXT])).get_row_kind() is RowKind.DELETE
 
 
-def test_coercion_error_names_element():
+def test_coercion_error_includes_the_index_of_the_invalid_element():
     env = StreamExecutionEnvironment.get_execution_environment()
     pair = Types.TUPLE([TEXT, Types.INT()])
     assert env.from_collection([(1, 2)], pair).get_type() == pair

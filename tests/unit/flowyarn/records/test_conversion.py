@@ -69,7 +69,7 @@ def test_values_are_converted_to_declared_type(type_info, given_value, expected)
     assert convert([None]) == [None]
 
 
-def test_objects_become_rows():
+def test_plain_object_is_converted_to_a_row_by_attribute_name():
     class Person:
         def __init__(self):
             self.name, self.age, self.more = "a", 3, 4
@@ -96,7 +96,7 @@ def test_conforming_records_are_returned_without_copy(type_info, records):
     assert converter(type_info)(records) is records
 
 
-def test_unknown_types_need_no_conversion():
+def test_values_declared_as_pickled_byte_array_are_not_converted():
     assert converter(Types.PICKLED_BYTE_ARRAY()) is None
     assert converter(Types.TUPLE([Types.PICKLED_BYTE_ARRAY()]))([(object,)]) == [(object,)]
 
@@ -128,7 +128,9 @@ def test_unknown_types_need_no_conversion():
         (Types.PRIMITIVE_ARRAY(Types.BYTE()), ["ab"], ["byte[]"]),
     ],
 )
-def test_mismatch_error_names_value_position_and_type(type_info, records, words):
+def test_type_mismatch_error_includes_the_value_its_position_and_the_type(
+    type_info, records, words
+):
     with pytest.raises(TypeMismatchError) as caught:
         converter(type_info)(records)
     for word in words:
@@ -175,7 +177,7 @@ def test_out_of_range_number_is_rejected(type_info, record, words):
 
 
 @given(st.lists(st.integers() | st.none()))
-def test_integers_are_preserved_or_rejected(values):
+def test_int_conversion_keeps_32_bit_values_and_rejects_larger_ones(values):
     if all(one is None or -(2**31) <= one < 2**31 for one in values):
         assert converter(Types.INT())(values) == values
     else:

@@ -76,5 +76,5 @@ def test_type_is_inferred_from_parameter_and_return_hints():
 
 
 @pytest.mark.parametrize("function", [lambda x: x, len, str.upper, int, later, print])
-def test_function_without_usable_hints_has_no_type(function):
+def test_no_type_is_inferred_for_a_function_without_usable_type_hints(function):
     assert type_from_hints(function) is None

@@ -73,7 +73,7 @@ def there_and_back(value: Any) -> Any:
 
 
 @pytest.mark.parametrize("value", VALUES, ids=repr)
-def test_value_round_trips(value: Any) -> None:
+def test_value_keeps_its_type_and_content_when_encoded_as_a_literal_and_decoded(value: Any) -> None:
     came = there_and_back(value)
     assert came == value and type(came) is type(value)
     assert getattr(came, "name", None) == getattr(value, "name", None)
@@ -114,7 +114,7 @@ def test_pandas_arrow_and_numpy_values_round_trip() -> None:
     assert there_and_back(np.array([[1, 2]])).tolist() == [[1, 2]]
 
 
-def test_non_data_objects_become_opaque_values() -> None:
+def test_functions_and_iterators_are_encoded_as_placeholders() -> None:
     came = there_and_back([print, iter([]), 1])
     assert [type(one) for one in came] == [OpaqueValue, OpaqueValue, int]
     loop: list[Any] = []
@@ -122,7 +122,7 @@ def test_non_data_objects_become_opaque_values() -> None:
     assert "..." in repr(there_and_back(loop))
 
 
-def test_values_beyond_limit_become_opaque_values() -> None:
+def test_values_beyond_the_maximum_count_are_encoded_as_placeholders() -> None:
     came = restored(plain([[n] for n in range(100)], values_max=10))
     assert came[:5] == [[n] for n in range(5)] and type(came[-1]) is OpaqueValue
 
@@ -142,13 +142,13 @@ def test_reading_literals_executes_no_code() -> None:
             read_literals(text)
 
 
-def test_classes_are_not_looked_up_without_find_class() -> None:
+def test_decoding_a_user_class_fails_unless_a_class_resolver_is_given() -> None:
     with pytest.raises(LookupError):
         restored(plain(Color.RED))
     assert restored(plain(Row(a=Decimal(1)))) == Row(a=Decimal(1))
 
 
-def test_mask_preserves_equality() -> None:
+def test_anonymizing_fields_replaces_equal_values_with_the_same_pseudonym() -> None:
     mask = Mask(["card", "limit", "owner"])
     record = {"card": "4929-1", "of": {"card": "4929-2", "limit": 200.0}, "owner": Point(1, 2)}
     state = {"4929-1": [Row(card="4929-2", n=1)], "card": 7}

@@ -34,7 +34,7 @@ class Event:
 
 
 @pytest.mark.parametrize("check", [is_immutable, values._is_immutable], ids=["default", "python"])
-def test_is_immutable_accepts_first_value_of_a_new_enum(check: Any) -> None:
+def test_member_of_a_previously_unseen_enum_is_detected_as_immutable(check: Any) -> None:
     assert check(Enum("Kind", "REFUND").REFUND)
 
 
@@ -129,13 +129,13 @@ def test_copy_preserves_shared_references_and_cycles() -> None:
     assert (copied := defensive_copy(circle))[0] is copied is not circle
 
 
-def test_own_all_copies_each_value_separately() -> None:
+def test_object_that_occurs_twice_in_a_list_of_values_gets_two_separate_copies() -> None:
     one = [1]
     first, second = defensive_copies([one, one])
     assert first is not second
 
 
-def test_uncopyable_value_is_shared() -> None:
+def test_value_that_cannot_be_copied_is_returned_as_is() -> None:
     lock = threading.Lock()
     assert defensive_copy(lock) is lock
 

@@ -74,14 +74,14 @@ def test_arrow_type_is_inferred_from_values(values: list[Any], kind: str, read: 
     parquet.write_table(pa.table({"value": made}), io.BytesIO())
 
 
-def test_batches_share_one_inferred_type() -> None:
+def test_one_arrow_type_is_inferred_for_all_batches_of_a_column() -> None:
     assert column([1], [2.5], [None]).to_pylist() == [1.0, 2.5, None]
     assert column([("a", 1)], [("b", None)]).to_pylist()[1] == {"f0": "b", "f1": None}
     words = column([{"a": 1}], [{"b": 1}])
     assert str(words.type) == "map<string, int64>"
 
 
-def test_maps_option_prevents_struct_inference() -> None:
+def test_dicts_are_inferred_as_maps_instead_of_structs_if_the_maps_option_is_set() -> None:
     looked = Column(maps=True)
     looked.observe([{"a": 1}])
     assert str(looked.make()[0]) == "map<string, int64>"
@@ -94,7 +94,7 @@ def test_values_are_converted_to_json_types() -> None:
     assert plain([float("nan"), 0.5]) == ["nan", 0.5]
 
 
-def test_deeply_nested_values_are_inspected_once() -> None:
+def test_type_inference_of_deeply_nested_values_does_not_take_exponential_time() -> None:
     value: Any = 1
     for _ in range(40):
         value = {"a": [value]}

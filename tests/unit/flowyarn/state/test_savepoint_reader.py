@@ -157,7 +157,9 @@ def test_state_is_exported_to_parquet_csv_and_json(
     assert pa.table(found).to_pylist() == [expected], "state must expose an Arrow stream"
 
 
-def test_unknown_or_ambiguous_state_is_reported(tmp_path: Path, backend: KeyedStateBackend) -> None:
+def test_selecting_an_unknown_or_ambiguous_state_raises_an_error_with_suggestions(
+    tmp_path: Path, backend: KeyedStateBackend
+) -> None:
     for name in ("count", "total"):
         state: Any = backend.get_state(ValueStateDescriptor(name, LONG))
         backend.key = "a"
@@ -222,7 +224,9 @@ def test_values_unsupported_by_arrow_are_readable_as_json(
     assert list(found.rows()) == [{"key": "a", "value": {"null": 1}}]
 
 
-def test_cyclic_values_are_reported(tmp_path: Path, backend: KeyedStateBackend) -> None:
+def test_reading_state_with_circular_references_raises_a_state_error(
+    tmp_path: Path, backend: KeyedStateBackend
+) -> None:
     state: Any = backend.get_state(ValueStateDescriptor("x", Types.PICKLED_BYTE_ARRAY()))
     backend.key, node = "a", {"children": []}
     node["children"].append(node)

@@ -12,7 +12,7 @@ def temporary(tmp_path, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
 
 
-def test_cache_directory_is_in_user_cache(tmp_path, monkeypatch):
+def test_cache_directory_is_under_xdg_cache_home_or_the_home_directory(tmp_path, monkeypatch):
     monkeypatch.delenv("XDG_CACHE_HOME", raising=False)
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     assert cache_directory("x") == tmp_path / "home" / ".cache" / "flowyarn" / "x"

@@ -39,7 +39,7 @@ def test_nested_functions_keep_source_file_name():
     assert "lambda: 1 // 0" in "".join(traceback.format_exception(caught.value))
 
 
-def test_error_names_captured_variable():
+def test_pickling_error_identifies_the_unpicklable_closure_variable():
     lock = threading.Lock()
     with pytest.raises(SerializationError) as caught:
         dumps(lambda x: lock, "the function of 'Map'")
@@ -58,12 +58,12 @@ def test_error_shows_path_to_unpicklable_object():
     assert "['inner'] -> [0] -> attribute 'lock' of WithLock" in str(caught.value)
 
 
-def test_error_names_instance_of_bound_method():
+def test_pickling_error_identifies_the_unpicklable_instance_of_a_bound_method():
     with pytest.raises(SerializationError, match="the object of method method()"):
         dumps(WithLock().method, "the function")
 
 
-def test_error_names_unpicklable_top_level_object():
+def test_pickling_error_reports_that_the_top_level_object_itself_is_unpicklable():
     with pytest.raises(SerializationError, match="the object itself"):
         dumps(threading.Lock(), "the source")
 
@@ -85,19 +85,19 @@ def in_main(source):
     return names
 
 
-def test_error_names_global_variable():
+def test_pickling_error_identifies_the_unpicklable_global_variable():
     names = in_main("lock = threading.Lock()\ndef function(x): return lock\n")
     with pytest.raises(SerializationError, match="global 'lock' in function"):
         dumps(names["function"], "the function")
 
 
-def test_error_names_default_argument():
+def test_pickling_error_identifies_the_unpicklable_default_argument():
     names = in_main("def function(x, lock=threading.Lock()): return lock\n")
     with pytest.raises(SerializationError, match="default value 0 in function"):
         dumps(names["function"], "the function")
 
 
-def test_error_names_class_attribute():
+def test_pickling_error_identifies_the_unpicklable_class_attribute():
     names = in_main("class Mapper:\n    lock = threading.Lock()\n")
     with pytest.raises(SerializationError, match="attribute 'lock' of class Mapper"):
         dumps(names["Mapper"], "the function")
@@ -105,13 +105,13 @@ def test_error_names_class_attribute():
         dumps(names["Mapper"](), "the function")
 
 
-def test_error_names_global_used_by_method():
+def test_pickling_error_identifies_the_unpicklable_global_used_by_a_method():
     names = in_main("lock = threading.Lock()\nclass Mapper:\n    def map(self, x): return lock\n")
     with pytest.raises(SerializationError, match="global 'lock' in Mapper.map"):
         dumps(names["Mapper"](), "the function")
 
 
-def test_one_thread_loads_at_a_time(tmp_path, monkeypatch):
+def test_only_one_thread_unpickles_at_a_time(tmp_path, monkeypatch):
     """Concurrent imports from one package can trigger Python's deadlock detection."""
     (tmp_path / "turns.py").write_text(
         "import time\n"
@@ -173,7 +173,7 @@ def function(n):
 """
 
 
-def test_functools_and_typing_objects_are_pickled_with_program():
+def test_functools_and_typing_objects_defined_in_main_can_be_loaded_in_another_process():
     names = in_main(WITH_HELPERS)
     data = dumps(names["function"], "the function")
     assert class_index({"it": data})["__main__:Box"] == "it"

@@ -8,7 +8,7 @@ from flowyarn.errors import FlowyarnError, JobFailedError
 from flowyarn.system.error_text import describe, program_line, program_traceback
 
 
-def test_describe_formats_message_detail_and_hint():
+def test_formatted_error_contains_the_message_the_detail_and_the_hint():
     error = FlowyarnError("it failed", detail="one\ntwo", hint="fix it")
     assert describe(error) == "error: it failed\none\ntwo\nHint: fix it"
 
@@ -61,12 +61,12 @@ def test_internal_frames_are_omitted_when_imported_through_symlink(tmp_path):
     assert "driver.py" not in text and "1 / 0" in text
 
 
-def test_program_line_locates_call_that_raised_flowyarn_error():
+def test_error_location_is_the_line_of_user_code_that_called_flowyarn():
     error = raised("from flowyarn.client.rest_client import parse_address\n\nparse_address('')")
     assert program_line(error) == "job.py, line 3"
 
 
-def test_program_line_skips_library_frames():
+def test_error_location_skips_stack_frames_of_third_party_libraries():
     names = {}
     exec(compile("def connect(): raise OSError", "/x/site-packages/hdfs.py", "exec"), names)
     with pytest.raises(OSError) as caught:

@@ -10,13 +10,15 @@ from flowyarn.system.moved_modules import MOVED_MODULES
 from flowyarn_engine.state import pickling
 
 
-def test_class_is_found_by_its_former_module(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_class_pickled_under_its_former_module_name_can_be_unpickled(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setitem(MOVED_MODULES, "flowyarn.former", "flowyarn.io")
     module, name = "flowyarn.former.number_seq", "NumberSequenceSplit"
     assert cloudpickle_io.loads(f"c{module}\n{name}\n.".encode()) is NumberSequenceSplit
     assert pickling.find_class(module, name) is NumberSequenceSplit
 
 
-def test_unknown_module_still_raises() -> None:
+def test_unpickling_a_class_from_an_unknown_module_raises_module_not_found_error() -> None:
     with pytest.raises(ModuleNotFoundError):
         cloudpickle_io.loads(b"cflowyarn.no_such_module\nName\n.")

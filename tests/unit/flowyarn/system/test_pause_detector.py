@@ -3,7 +3,7 @@ from __future__ import annotations
 from flowyarn.system.pause_detector import PauseDetector
 
 
-def test_detector_asks_again_if_paused_while_awaiting_reply() -> None:
+def test_process_reconfirms_it_is_still_needed_if_paused_again_during_confirmation() -> None:
     now_s, gaps = 0.0, [0.0, 100.0, 0.0]
     asked = []
 

@@ -119,7 +119,9 @@ def test_unknown_connector_or_format_error_lists_available_names(tables: TableEn
     assert "raw, shouted" in str(other.detail) and "orc" not in str(other.detail)
 
 
-def test_plugin_load_error_names_package(tables: TableEnvironment) -> None:
+def test_error_for_a_plugin_that_fails_to_load_includes_its_package_name(
+    tables: TableEnvironment,
+) -> None:
     with pytest.raises(
         ConfigurationError, match="letters-of-others provides the plugin 'broken'"
     ) as caught:

@@ -20,7 +20,7 @@ def untouched():
         before.apply()
 
 
-def test_process_settings_can_be_pickled_and_applied(untouched):
+def test_pickled_settings_restore_decimal_logging_and_recursion_limit_configuration(untouched):
     decimal.getcontext().prec = 5
     sys.setrecursionlimit(4321)
     logging.addLevelName(25, "NOTICE")

@@ -31,7 +31,7 @@ def test_run_directory_has_owner_only_permissions(home):
     assert run_directory.run_directory().stat().st_mode & 0o777 == 0o700
 
 
-def test_lookup_does_not_create_run_directory(home, monkeypatch):
+def test_looking_for_a_local_cluster_does_not_create_the_runtime_directory(home, monkeypatch):
     """Cluster discovery also runs in a job's program inside a container."""
     monkeypatch.setenv("FLOW_RUN_DIR", str(home / "named"))
     assert find_standalone() is None
@@ -68,7 +68,7 @@ def test_run_directory_falls_back_to_tmp_without_usable_home(home, monkeypatch):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
-def test_home_is_not_used_if_others_can_replace_run_directory(home):
+def test_runtime_directory_falls_back_to_tmp_if_other_users_could_replace_it_in_home(home):
     """If HOME is /tmp or another user's home, that user may create `.flowyarn` first."""
     there = Path(f"/tmp/flowyarn-run-{os.getuid()}")
     run_directory.run_directory()
@@ -82,7 +82,7 @@ def test_home_is_not_used_if_others_can_replace_run_directory(home):
     assert run_directory.run_directory() != there
 
 
-def test_installations_use_separate_directories(home, monkeypatch):
+def test_each_flowyarn_installation_has_its_own_pid_directory(home, monkeypatch):
     here = run_directory.installation_directory()
     monkeypatch.setattr(run_directory, "__file__", "/opt/other/flowyarn/system/run_directory.py")
     assert run_directory.installation_directory() not in (here, run_directory.run_directory())
@@ -90,7 +90,7 @@ def test_installations_use_separate_directories(home, monkeypatch):
     assert run_directory.installation_directory() == Path("/somewhere")
 
 
-def test_failed_calls_directory_is_configurable(home, monkeypatch):
+def test_environment_variable_overrides_the_directory_for_recorded_udf_failures(home, monkeypatch):
     """A container's directory is removed with the application, but its path is too long for
     sockets.
     """

@@ -5,7 +5,7 @@ import pytest
 from flowyarn.system.termination import Terminated, graceful_termination, is_user_interrupt
 
 
-def test_program_cleans_up_and_reraises_termination_signal(monkeypatch):
+def test_sigterm_unwinds_the_program_before_the_signal_is_raised_again(monkeypatch):
     raised = []
     monkeypatch.setattr(signal, "SIGHUP", signal.SIGURG)  # leave the test runner's SIGHUP alone
     before = signal.signal(signal.SIGTERM, signal.SIG_DFL)
@@ -23,7 +23,7 @@ def test_program_cleans_up_and_reraises_termination_signal(monkeypatch):
         signal.signal(signal.SIGTERM, before)
 
 
-def test_only_keyboard_interrupt_counts_as_user_request():
+def test_keyboard_interrupt_counts_as_a_user_interrupt_but_sigterm_does_not():
     assert is_user_interrupt(KeyboardInterrupt()) and not is_user_interrupt(
         Terminated(signal.SIGTERM)
     )

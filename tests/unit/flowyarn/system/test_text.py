@@ -29,7 +29,7 @@ def test_control_characters_are_escaped(text, shown):
     assert printable(shown) == shown
 
 
-def test_newlines_are_preserved_with_lines_option():
+def test_newlines_are_not_escaped_in_multiline_mode():
     assert printable("a\n\x1bb\n", lines=True) == "a\n\\x1bb\n"
     assert printable("é\n\x1bb\n", lines=True) == "é\n\\x1bb\n"
 

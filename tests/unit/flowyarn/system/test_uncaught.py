@@ -52,7 +52,7 @@ def test_invalid_argument_traceback_ends_at_user_call(capsys):
     assert shown[-1].startswith("ValueError: 2 field names for 1 field types")
 
 
-def test_other_errors_show_regular_traceback(capsys):
+def test_non_flowyarn_error_is_shown_with_a_regular_traceback(capsys):
     uncaught("1 / 0")
     assert "Traceback" in capsys.readouterr().err
 

@@ -21,6 +21,6 @@ def test_btrim_trims_both_ends() -> None:
 
 
 @pytest.mark.parametrize("condition", ["rn < 1 AND rn <= 5", "rn <= 5 AND rn < 1"])
-def test_empty_rank_range_selects_no_row(condition: str) -> None:
+def test_top_n_query_with_an_empty_row_number_range_returns_no_rows(condition: str) -> None:
     ranked = "SELECT n, ROW_NUMBER() OVER (ORDER BY n) AS rn FROM (VALUES (1), (2)) AS v (n)"
     assert rows_of(f"SELECT n FROM ({ranked}) WHERE {condition}") == []

@@ -265,7 +265,7 @@ def test_sql_expression_returns_expected_value(expression, value):
     assert row[0] == value
 
 
-def test_table_api_operator_resolves_to_udf_with_same_name():
+def test_udf_named_plus_overrides_the_plus_operator_in_the_table_api_but_not_in_sql():
     tables = StreamTableEnvironment.create()
     tables.create_temporary_system_function("plus", udf(lambda a, b: a + b - 1, result_type="INT"))
     table = tables.sql_query("SELECT a, a + b AS c FROM (VALUES (1, 2)) AS t(a, b)")
@@ -366,12 +366,12 @@ def test_constant_division_by_zero_raises_sql_error():
         ("RESET execution.runtime-mode", "execution.runtime-mode", None),
     ],
 )
-def test_set_and_reset_accept_unquoted_options(statement, key, value):
+def test_set_and_reset_statements_accept_unquoted_keys_and_values(statement, key, value):
     node = parse_statement(statement)
     assert (node.key, getattr(node, "value", None)) == (key, value)
 
 
-def test_environment_settings_store_mode_in_configuration():
+def test_environment_settings_keep_the_runtime_mode_in_their_configuration():
     options = Configuration().set_string("execution.runtime-mode", "batch")
     settings = EnvironmentSettings.new_instance().with_configuration(options).build()
     assert not settings.is_streaming_mode()
@@ -384,7 +384,7 @@ def test_environment_settings_store_mode_in_configuration():
     assert mode == "BATCH"
 
 
-def test_environment_settings_support_legacy_idioms():
+def test_environment_settings_accept_legacy_calls_such_as_use_blink_planner():
     settings = EnvironmentSettings.new_instance().use_blink_planner().in_batch_mode().build()
     assert settings == EnvironmentSettings.in_batch_mode()
     assert EnvironmentSettings.Builder().in_streaming_mode().build().is_streaming_mode
@@ -400,7 +400,7 @@ def test_table_config_shares_stream_environment_configuration():
     assert env.get_parallelism() == 3
 
 
-def test_descriptor_format_sets_format_option():
+def test_format_method_of_a_table_descriptor_sets_the_format_option():
     builder = TableDescriptor.for_connector("filesystem").option("path", "letters")
     assert builder.format("csv").build().options == {"path": "letters", "format": "csv"}
 
@@ -416,7 +416,7 @@ def test_descriptor_format_sets_format_option():
         ({"format": "json", "sink.partitioner": "fixed"}, None),
     ],
 )
-def test_table_accepts_only_options_of_its_formats(options, unknown):
+def test_table_rejects_options_of_formats_that_it_does_not_use(options, unknown):
     tables = StreamTableEnvironment.create()
     schema = Schema.new_builder().column("a", DataTypes.INT()).build()
     builder = TableDescriptor.for_connector("kafka").schema(schema)
@@ -434,7 +434,7 @@ def elasticsearch(**options):
     return TableDescriptor("elasticsearch-7", Schema(), {"hosts": "a:1", "index": "i", **flushing})
 
 
-def test_elasticsearch_bulk_flush_options_configure_builder():
+def test_elasticsearch_bulk_flush_options_are_applied_to_the_sink_builder():
     builder = Elasticsearch7SinkBuilder()
     options = {"max-size": "42mb", "max-actions": "0", "interval": "1000", "backoff.delay": "1000"}
     set_flushing(builder, elasticsearch(**options))
@@ -546,7 +546,7 @@ def test_flink_tuning_options_are_ignored():
             tables.execute_sql(f"SET '{key}' = '{value}'")
 
 
-def test_table_default_parallelism_applies_to_statement_jobs(monkeypatch):
+def test_table_default_parallelism_option_sets_the_parallelism_of_sql_insert_jobs(monkeypatch):
     seen = []
 
     def submit(env, name):
@@ -606,7 +606,7 @@ def test_list_functions_omits_internal_functions():
     assert not [name for name in names if "$" in name]
 
 
-def test_long_or_chain_is_supported_and_deep_nesting_is_rejected() -> None:
+def test_sql_nesting_limit_rejects_deep_parentheses_but_not_1000_conditions_joined_by_or() -> None:
     tables = StreamTableEnvironment.create(None, EnvironmentSettings.in_batch_mode())
     any_of = " OR ".join(f"x = {number}" for number in range(1000))
     query = f"SELECT x FROM (VALUES (7), (1007)) AS t (x) WHERE {any_of}"

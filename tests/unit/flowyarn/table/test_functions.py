@@ -97,7 +97,7 @@ def test_expression_result_matches_flink(answer: dict[str, str], tables: TableEn
         ("MAP_UNION(MAP['a', 1], MAP['a', 2])['a']", 2),
     ],
 )
-def test_function_without_recorded_flink_result_returns_expected_value(
+def test_sql_function_with_no_reference_result_from_flink_returns_the_expected_value(
     expression: str, value: object, tables
 ) -> None:
     ((found,),) = tables.execute_sql(f"SELECT {expression}").collect()

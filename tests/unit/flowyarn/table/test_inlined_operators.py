@@ -28,7 +28,7 @@ TOTAL = "SELECT 'sum' AS what, SUM(f0) AS n FROM t"
         f"SELECT what, n + 1 FROM ({TOTAL} UNION ALL SELECT f1, COUNT(*) FROM t GROUP BY f1)",
     ],
 )
-def test_operators_do_not_rebalance_rows(query: str) -> None:
+def test_no_rebalance_is_inserted_between_the_operators_of_a_query(query: str) -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(3)
     tables = StreamTableEnvironment.create(env)

@@ -26,7 +26,7 @@ def change(kind: RowKind, *values: object) -> Row:
     return row
 
 
-def test_contents_materialize_changelog() -> None:
+def test_result_preview_shows_the_rows_that_remain_after_applying_the_changelog() -> None:
     contents = Contents(FIELDS)
     for row in (
         change(RowKind.INSERT, "a", 1),
@@ -41,7 +41,7 @@ def test_contents_materialize_changelog() -> None:
     assert html.endswith("<small>2 rows so far</small>")
 
 
-def test_contents_truncate_rows_and_show_total_count() -> None:
+def test_result_preview_shows_only_the_first_rows_and_the_total_row_count() -> None:
     contents = Contents(FIELDS)
     for n in range(50):
         contents.add(Row("same", n // 40))
@@ -66,14 +66,14 @@ def test_updated_row_keeps_its_position() -> None:
     assert html.index("<td>a</td><td>2</td>") < html.index("<td>b</td>") < html.index("<td>c</td>")
 
 
-def test_contents_preserve_row_order() -> None:
+def test_result_preview_shows_rows_in_arrival_order() -> None:
     contents = Contents(FIELDS)
     for word in "aba":
         contents.add(Row(word, 1))
     assert [part[0] for part in contents.html().split("<tr><td>")[1:]] == ["a", "b", "a"]
 
 
-def test_streaming_contents_show_newest_rows_and_evict_oldest() -> None:
+def test_streaming_preview_keeps_only_the_newest_rows() -> None:
     contents = Contents(FIELDS, newest=True)
     for n in range(RETAINED_ROWS_MAX + 5):
         contents.add(Row("word", n))

@@ -46,7 +46,7 @@ def test_aggregate_function_names_are_case_insensitive():
     assert [tuple(row) for row in sums.execute().collect()] == [(3, 2)]
 
 
-def test_udf_determinism_must_match_is_deterministic():
+def test_udf_rejects_a_deterministic_argument_that_contradicts_the_function_class():
     class Random(ScalarFunction):
         def eval(self):
             return 4
@@ -59,7 +59,7 @@ def test_udf_determinism_must_match_is_deterministic():
         udf(Random(), result_type="INT", deterministic=True)
 
 
-def test_row_type_supports_add_indexing_and_slicing():
+def test_row_type_fields_can_be_added_indexed_and_sliced():
     row = DataTypes.ROW().add("a", DataTypes.INT()).add("b", DataTypes.DATE())
     assert row["b"] == row[1] == DataTypes.FIELD("b", DataTypes.DATE())
     assert row[:1].names == ["a"]
@@ -89,7 +89,7 @@ def test_settings_and_table_config_support_pyflink_accessors():
     assert any("without table.generated-code.max-length" in one for one in warnings)
 
 
-def test_only_core_module_is_supported():
+def test_table_environment_supports_only_the_core_function_module():
     tables = TableEnvironment.create()
     tables.use_modules("core")
     for refused in (

@@ -95,7 +95,7 @@ def test_udf_takes_precedence_over_builtin_function(tables: StreamTableEnvironme
         ("b.desc", col("b").desc),
     ],
 )
-def test_aggregate_and_window_strings_parse_to_equivalent_expressions(
+def test_aggregates_and_windows_written_as_strings_equal_their_table_api_expressions(
     text: str, expression: Any
 ) -> None:
     assert as_expression(text).node == expression.node

@@ -48,7 +48,9 @@ def test_state_mutated_in_place_is_restored_to_snapshot_value() -> None:
         play(seed)
 
 
-def test_check_operator_detects_snapshot_mutated_during_write(monkeypatch) -> None:
+def test_operator_checker_detects_a_snapshot_that_is_mutated_while_being_written(
+    monkeypatch,
+) -> None:
     monkeypatch.setattr(table._TableSnapshot, "write_first", lambda self, keys: None)
     with pytest.raises(AssertionError, match="seed"):
         for seed in range(20):

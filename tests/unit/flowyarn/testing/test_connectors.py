@@ -57,13 +57,13 @@ def lines(path: Path) -> list[int]:
     return [int(line) for line in path.read_text().split()]
 
 
-def test_check_source_detects_lost_records() -> None:
+def test_source_checker_detects_a_source_that_loses_records() -> None:
     with pytest.raises(AssertionError, match=r"lost \d+ \("):
         for seed in range(5):
             check_source(Forgetful(1, 200), range(1, 201), seed)
 
 
-def test_check_sink_detects_records_not_flushed_at_checkpoint(tmp_path: Path) -> None:
+def test_sink_checker_detects_a_sink_that_does_not_flush_at_checkpoints(tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match=r"lost \d+ \("):
         for seed in range(5):
             path = tmp_path / str(seed)

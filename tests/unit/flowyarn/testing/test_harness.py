@@ -43,7 +43,7 @@ class Forgetful(Count):
         yield value[0], self.outside
 
 
-def test_harness_fires_timers_on_manual_clock_and_restores_state() -> None:
+def test_harness_fires_timers_when_its_manual_clock_is_advanced() -> None:
     with OperatorHarness.keyed_process(
         Count(), key=lambda r: r[0], clock=ManualClock(100)
     ) as harness:
@@ -57,7 +57,7 @@ def test_harness_fires_timers_on_manual_clock_and_restores_state() -> None:
         assert harness.records[3:] == [("a", 3)]
 
 
-def test_check_operator_detects_data_stored_outside_state() -> None:
+def test_operator_checker_detects_data_stored_outside_managed_state() -> None:
     def check(function: KeyedProcessFunction) -> None:
         for seed in range(20):
             check_operator(
@@ -71,7 +71,7 @@ def test_check_operator_detects_data_stored_outside_state() -> None:
         check(Forgetful())
 
 
-def test_output_detects_record_mutated_after_emit() -> None:
+def test_collecting_output_detects_a_record_that_is_mutated_after_being_emitted() -> None:
     output, row = CollectingOutput(), [0]
     output.emit(RecordBatch.from_rows([row]))
     output.check_unchanged()
@@ -80,7 +80,7 @@ def test_output_detects_record_mutated_after_emit() -> None:
         output.check_unchanged()
 
 
-def test_output_does_not_report_nan_records_as_mutated() -> None:
+def test_collecting_output_does_not_report_records_containing_nan_as_mutated() -> None:
     kind = Types.ROW_NAMED(["x", "word"], [Types.DOUBLE(), Types.STRING()])
     columns = columns_from_rows([Row(x=math.nan, word="a")] * 2, kind)
     pair = tuple(RecordBatch.from_columns(columns, kind).rows())

@@ -33,7 +33,7 @@ PROFILE = call(
 )
 
 
-def test_table_includes_callee_time_in_function_share() -> None:
+def test_profile_table_counts_time_in_callees_toward_the_calling_function() -> None:
     assert flame_graph.table(PROFILE).splitlines() == [
         " share  waits  function, at the line that took most",
         " 50.0%     0%  parse (job.py:41)",

@@ -37,7 +37,7 @@ def run_cli(monkeypatch, tmp_path):
     return run_command
 
 
-def test_job_runs_embedded_without_cluster(run_cli):
+def test_flow_run_uses_the_local_target_if_no_cluster_is_running(run_cli):
     program, arguments, context, options = run_cli("run job.py")
     assert program.target.endswith("job.py") and arguments == []
     assert context.target == "local" and context.attached and context.configuration_complete
@@ -58,7 +58,7 @@ def test_py_and_pym_options_pass_remaining_arguments_to_program(run_cli):
     assert (program.kind, program.target, arguments) == ("module", "app.job", ["x"])
 
 
-def test_program_arguments_can_be_passed_with_flink_options(run_cli):
+def test_flow_run_passes_values_of_the_arguments_option_to_the_program(run_cli):
     assert run_cli("run -a x -a --y job.py z")[1] == ["x", "--y", "z"]
     assert run_cli("run -py job.py --arguments x y")[1] == ["x", "y"]
 
@@ -102,7 +102,7 @@ def test_target_is_read_from_configuration_file(run_cli, nothing_else):
     assert run_cli("run -e local job.py")[2].target == "local"
 
 
-def test_python_dependency_options_are_passed_to_context(run_cli):
+def test_flow_run_passes_python_dependency_options_to_the_job_submission(run_cli):
     _, _, context, options = run_cli(
         "run -m host -pyfs a.py,b.zip -pyfs c -pyarch x.zip#data,y.zip -pyreq r.txt#packages "
         "-pypath /a:/b -pyexec /opt/python -pyclientexec /usr/python -D python.files=d.py job.py"
@@ -116,7 +116,7 @@ def test_python_dependency_options_are_passed_to_context(run_cli):
     assert options["python_files"] == ["a.py", "b.zip", "c", "d.py", "/r.txt/packages"]
 
 
-def test_embedded_job_requirements_are_added_to_program_path(run_cli):
+def test_requirements_of_a_locally_run_job_are_added_to_its_python_path(run_cli):
     _, _, context, options = run_cli("run -pyreq r.txt job.py")
     assert context.python_requirements is None
     assert options["python_files"] == ["/r.txt/None"]
@@ -130,12 +130,12 @@ def test_program_directory_is_shipped_with_job(run_cli, tmp_path):
     assert options["python_files"] == ["a.py"]
 
 
-def test_info_requests_plan_only(run_cli):
+def test_flow_info_requests_the_execution_plan_without_running_the_job(run_cli):
     assert run_cli("info -p 2 job.py --x")[3]["plan_only"] == "text"
     assert run_cli("info --json job.py")[3]["plan_only"] == "json"
 
 
-def test_dynamic_properties_accept_attached_and_separate_values(run_cli):
+def test_dynamic_properties_are_accepted_with_or_without_a_space_after_dash_d(run_cli):
     _, _, context, options = run_cli("run -Dparallelism.default=2 -D pipeline.name=x=y -v job.py")
     assert context.configuration["parallelism.default"] == "2"
     assert context.configuration["pipeline.name"] == "x=y"

@@ -62,7 +62,7 @@ def candidate(leases: Leases, identity: str, options: dict[str, str] = QUICK) ->
     return LeaseLeadership(leases, {"name": "mine"}, identity, Configuration(options))  # type: ignore[arg-type]
 
 
-def test_single_leader_is_elected_and_replaced_immediately_on_release() -> None:
+def test_standby_becomes_leader_as_soon_as_the_leader_releases_the_lease() -> None:
     async def run() -> None:
         leases = Leases()
         several = {name: candidate(leases, name, NO_EXPIRY) for name in "abc"}

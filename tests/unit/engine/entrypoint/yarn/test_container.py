@@ -27,7 +27,7 @@ ENVIRON = {
 }
 
 
-def test_container_is_read_from_yarn_environment() -> None:
+def test_container_details_are_read_from_yarn_environment_variables() -> None:
     container = YarnContainer.current(ENVIRON)
     assert (container.attempt, container.host, container.user) == (2, "node7", "alice")
     assert container.application_id == "application_1795475686483_0016"
@@ -71,7 +71,7 @@ def test_task_manager_without_job_manager_address_is_rejected(
         task_manager.in_container(Configuration({}), YarnContainer.current(ENVIRON))
 
 
-def test_tokens_are_aliased_by_name_node_host_name(
+def test_delegation_token_for_an_ip_address_is_copied_for_the_namenode_hostname(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     token = Token(b"", b"who", b"secret", HDFS_KIND, "127.0.0.1:9000")

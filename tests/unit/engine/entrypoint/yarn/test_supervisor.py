@@ -32,7 +32,7 @@ def test_crash_loop_ends_the_application_after_a_backoff() -> None:
     assert [policy.crashed(1) for _ in range(6)] == [0, 1, 2, 4, 8, GiveUp.APPLICATION]
 
 
-def test_crash_loop_after_a_stable_run_ends_only_the_attempt() -> None:
+def test_crash_loop_after_a_stable_period_ends_only_the_yarn_application_attempt() -> None:
     policy = CrashPolicy()
     assert [policy.crashed(uptime_s) for uptime_s in (1, 1, STABLE_S, STABLE_S)] == [0, 1, 0, 0]
     assert [policy.crashed(1) for _ in range(5)] == [1, 2, 4, 8, GiveUp.ATTEMPT]
@@ -51,7 +51,7 @@ def process(*command: str, **options: object) -> Iterator[subprocess.Popen[bytes
             started.terminate()
 
 
-def test_restart_kills_orphans_and_sigterm_kills_the_jvm(tmp_path: Path) -> None:
+def test_supervisor_leaves_no_orphan_processes_after_a_restart_or_sigterm(tmp_path: Path) -> None:
     with process("sleep", "600") as jvm:
         environ = {"FLOW_SKEIN_PID": str(jvm.pid), "JAVA_TOOL_OPTIONS": "-Dx=1 -Xrs"}
         command = (sys.executable, "-m", yarn_supervisor.__name__, "-c", JOB_MANAGER)

@@ -131,7 +131,7 @@ SITE = {
 }
 
 
-def test_file_systems_resolves_name_nodes_and_removes_duplicates() -> None:
+def test_hdfs_urls_are_resolved_to_namenode_addresses_without_duplicates() -> None:
     urls = ["hdfs://nn:8020", "hdfs://ns", "hdfs://other:9000/", "hdfs://ns"]
     assert list(file_systems(SITE, urls)) == [
         FileSystem("nn:8020", ("nn:8020",)),
@@ -170,7 +170,7 @@ def test_token_fetch_error_lists_reason_for_each_name_node() -> None:
     ]
 
 
-def test_shipped_keytab_requires_keytab_file(container: Path) -> None:
+def test_keytab_is_found_only_if_its_file_was_shipped_to_the_container(container: Path) -> None:
     assert shipped_keytab(container, "alice@X") is None
     (container / "krb5.keytab").touch()
     found = shipped_keytab(container, "alice@X")

@@ -87,7 +87,7 @@ def applied(job_id: str, name: str) -> graph_pb.JobGraph:
     return job
 
 
-def test_last_job_of_a_manifest_entry_is_retained() -> None:
+def test_latest_run_of_each_job_deployed_by_flow_apply_is_never_evicted() -> None:
     """Otherwise `flow apply` would rerun a finished job, or start a suspended job without its
     state.
     """
@@ -102,7 +102,7 @@ def test_last_job_of_a_manifest_entry_is_retained() -> None:
     assert len(list(dispatcher.jobs())) == 2
 
 
-def test_manifest_entry_has_at_most_one_running_job() -> None:
+def test_job_deployed_by_flow_apply_cannot_be_submitted_again_while_it_runs() -> None:
     """Concurrent `flow apply` calls, such as from CI and a terminal, must not start a job twice."""
     dispatcher = Dispatcher(2, 1_000)
     dispatcher.add(JobMaster(applied("1" * 32, "a"), "e1", NoRestart(), 0))

@@ -10,7 +10,7 @@ from flowyarn_engine.jobmanager.jobmaster.slot_pool import SLOT_MOVES
 ROOT = Path(__file__).parents[5]
 
 
-def test_generated_page_is_up_to_date() -> None:
+def test_generated_state_diagram_documentation_is_up_to_date() -> None:
     assert (ROOT / state_diagrams.PAGE).read_text() == state_diagrams.page(), "run scripts/generate"
 
 
@@ -26,6 +26,6 @@ def test_diagram_has_one_line_per_transition() -> None:
     ]
 
 
-def test_write_page_creates_the_file_under_docs(tmp_path: Path) -> None:
+def test_state_diagram_page_is_written_to_the_docs_directory(tmp_path: Path) -> None:
     state_diagrams.write_page(tmp_path)
     assert (tmp_path / "docs" / "internals" / "states.md").read_text().startswith("# States")

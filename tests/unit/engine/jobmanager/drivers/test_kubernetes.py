@@ -144,7 +144,7 @@ def test_unschedulable_pod_message_is_reported_as_the_waiting_reason() -> None:
 
 
 @pytest.mark.parametrize("told_first", [True, False])
-def test_explain_returns_the_exit_reason_of_a_lost_task_manager(told_first: bool) -> None:
+def test_driver_reports_the_pod_exit_reason_of_a_lost_task_manager(told_first: bool) -> None:
     """Either the API server or the broken connection may signal the loss first."""
 
     async def run() -> None:

@@ -58,7 +58,7 @@ class Listener:
         pytest.param([None], "", id="there is no node any more"),
     ],
 )
-def test_explain_polls_the_node_for_the_container_exit_reason(
+def test_driver_polls_the_node_manager_for_the_container_exit_reason(
     monkeypatch: pytest.MonkeyPatch, said: list[str | None], explained: str
 ) -> None:
     late_s = 0.0
@@ -92,7 +92,7 @@ def test_explain_polls_the_node_for_the_container_exit_reason(
     assert late_s < 20
 
 
-def test_skein_reports_the_exit_of_a_container_unknown_to_its_node(
+def test_exit_reason_is_read_from_skein_if_the_node_manager_does_not_know_the_container(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     application = Application()

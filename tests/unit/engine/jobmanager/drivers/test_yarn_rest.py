@@ -18,7 +18,7 @@ Dump of the process-tree for container_1_0003_01_000002 :
 """
 
 
-def test_end_reason_describes_container_exit_codes() -> None:
+def test_container_exit_codes_are_translated_to_readable_reasons() -> None:
     memory = yarn_rest.end_reason(-104, MEMORY)
     assert memory.startswith("killed by YARN for using too much memory: Container [pid=31203")
     assert memory.endswith("Current usage: 535.2 MB of 512 MB physical memory used")
@@ -30,7 +30,7 @@ def test_end_reason_describes_container_exit_codes() -> None:
     assert lost == "aborted by YARN, or its node was lost: Container released on a *lost* node"
 
 
-def test_one_line_joins_and_truncates_a_message() -> None:
+def test_yarn_diagnostic_message_is_shortened_to_one_line() -> None:
     assert yarn_rest.one_line("[a stamp]first\n\n  second ") == "first second"
     assert len(yarn_rest.one_line("x" * 10_000)) == yarn_rest.REASON_CHARS_MAX
 
@@ -60,7 +60,7 @@ def queue(name: str, used: int, most: int) -> dict[str, Any]:
         ("unknown", 8192, 4096, ""),
     ],
 )
-def test_waiting_reason_names_the_exhausted_resource(
+def test_reason_for_a_pending_container_request_names_the_exhausted_resource(
     name: str, free: int, emptiest: int, reason: str
 ) -> None:
     queues = {"queue": [queue("default", 1792, 12288), queue("small", 1024, 1228)]}
@@ -108,12 +108,12 @@ def test_unreadable_site_file_is_treated_as_empty(tmp_path: Path) -> None:
     assert yarn_rest.read_site(tmp_path / "missing.xml") == {}
 
 
-def test_unreachable_server_returns_no_reason() -> None:
+def test_diagnostic_lookups_return_nothing_if_yarn_is_unreachable() -> None:
     assert yarn_rest.container_end("http://127.0.0.1:1", "container_1_0001_01_000002") is None
     assert yarn_rest.waiting_reason(["http://127.0.0.1:1"], "application_1_0001", 512) == ""
 
 
-def test_container_unknown_to_its_node_returns_an_empty_reason() -> None:
+def test_exit_reason_is_empty_if_the_node_manager_does_not_know_the_container() -> None:
     class Node(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             self.send_error(404)

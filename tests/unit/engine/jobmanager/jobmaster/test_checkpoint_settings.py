@@ -62,14 +62,14 @@ def test_checkpoint_directory_defaults_to_the_cluster_setting() -> None:
     assert made is not None and made.directory == f"{Path.cwd()}/here/{'1' * 32}"
 
 
-def test_state_is_sent_inline_without_a_shared_directory() -> None:
+def test_state_is_sent_to_the_job_manager_if_no_shared_checkpoint_directory_is_set() -> None:
     made = settings(Configuration({"execution.checkpointing.interval": "1 s"}))
     assert made is not None and not made.shared
     assert made.inline_bytes_max == 5 << 20
     assert (made.directory, made.parent) == (f"/tmp/checkpoints/{'1' * 32}", "/tmp/checkpoints")
 
 
-def test_max_state_size_sets_the_inline_limit_up_to_a_maximum() -> None:
+def test_max_state_size_of_job_manager_checkpoint_storage_applies_up_to_a_hard_limit() -> None:
     for size, expected in ((100, 100), (1 << 30, JOBMANAGER_BYTES_MAX)):
         job = Configuration()
         storage = JobManagerCheckpointStorage(max_state_size=size)

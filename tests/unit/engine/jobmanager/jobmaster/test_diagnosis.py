@@ -59,7 +59,7 @@ def joined(north: SubtaskStats, south: SubtaskStats, last: SubtaskStats = WINDOW
     return JobStats(NOW, ago(60), vertices=vertices)
 
 
-def test_stalled_event_time_names_the_silent_source() -> None:
+def test_stalled_event_time_warning_names_the_source_that_emits_no_records() -> None:
     [found] = findings(joined(source(900, 0), source(500, 6, records_since_ms=ago(6))))
     assert found.rule == "event-time"
     assert found.sentence == (
@@ -69,7 +69,7 @@ def test_stalled_event_time_names_the_silent_source() -> None:
     assert found.since_ms == ago(6)
 
 
-def test_stalled_event_time_names_the_source_without_watermarks() -> None:
+def test_stalled_event_time_warning_names_the_source_without_watermarks() -> None:
     [found] = findings(joined(source(900, 0), source(None, 6, records_since_ms=ago(6))))
     assert found.sentence.endswith("for 6 min: waiting for south, which emits no records")
     [found] = findings(joined(source(900, 0), source(None, 6, records_since_ms=ago(0))))
@@ -77,7 +77,7 @@ def test_stalled_event_time_names_the_source_without_watermarks() -> None:
     assert "assign a WatermarkStrategy" in found.advice
 
 
-def test_stalled_event_time_names_a_downstream_watermark_assigner() -> None:
+def test_stalled_event_time_warning_names_a_downstream_watermark_assigner() -> None:
     job = joined(source(900, 0), source(None, 60))
     north, south, between, window = job.vertices
     stamped = replace(between, subtasks=(source(500, 6),))
@@ -91,7 +91,7 @@ def counted(*subtasks: SubtaskStats) -> JobStats:
     return JobStats(NOW, ago(60), vertices=(vertex("events", *subtasks), window))
 
 
-def test_stalled_event_time_can_be_caused_by_part_of_a_source() -> None:
+def test_stalled_event_time_warning_names_a_source_subtask_whose_watermark_is_stuck() -> None:
     still = source(500, 6, records_since_ms=ago(0))
     [found] = findings(joined(source(900, 0), still))
     assert "south, whose records do not advance the watermark" in found.sentence
@@ -102,7 +102,7 @@ def test_stalled_event_time_can_be_caused_by_part_of_a_source() -> None:
     assert not rules(counted(replace(still, watermark_since_ms=ago(4)))), "files may be unordered"
 
 
-def test_stalled_event_time_is_not_reported_across_a_direct_edge() -> None:
+def test_stalled_event_time_is_not_reported_across_a_one_to_one_edge() -> None:
     events = vertex("events", source(900, 0), source(500, 6))
     line = vertex("timers", WINDOW, reads=(Input("events", direct=True),))
     assert not rules(JobStats(NOW, ago(60), vertices=(events, line)))
@@ -156,7 +156,7 @@ def test_bottleneck_is_the_first_vertex_without_backpressure() -> None:
     assert found.since_ms == ago(7)
 
 
-def test_skew_finding_names_the_busiest_subtask_and_its_share() -> None:
+def test_data_skew_warning_names_the_busiest_subtask_and_its_share_of_the_records() -> None:
     rest = SubtaskStats(busy=0.01, records=1)
     [found] = findings(line(WAITS, rest, SLOW, rest, keyed=True))
     assert found.sentence.endswith(
@@ -179,7 +179,9 @@ def test_skew_finding_names_the_busiest_subtask_and_its_share() -> None:
         pytest.param(line(WAITS, SubtaskStats(busy=0.4)), id="no operator is busy"),
     ],
 )
-def test_busy_job_is_not_reported_as_a_bottleneck(job: JobStats) -> None:
+def test_bottleneck_is_not_reported_without_lasting_backpressure_from_a_busy_operator(
+    job: JobStats,
+) -> None:
     assert not rules(job)
 
 
@@ -195,7 +197,7 @@ def failed(*errors: tuple[str, str, float], restarts: int = 0) -> JobStats:
 PRICE = "ValueError (order_import.py, line 15)"
 
 
-def test_repeated_error_finding_reports_whether_the_record_is_the_same() -> None:
+def test_repeated_error_warning_states_whether_the_same_record_failed_each_time() -> None:
     same = [(PRICE, "order=1000", minutes) for minutes in (3.0, 2.0, 1.0)]
     [found] = findings(failed(*same))
     assert found.sentence == (
@@ -208,7 +210,7 @@ def test_repeated_error_finding_reports_whether_the_record_is_the_same() -> None
     assert "same record" not in found.sentence
 
 
-def test_few_different_or_old_errors_are_not_reported() -> None:
+def test_repeated_error_warning_requires_three_recent_identical_errors() -> None:
     assert not rules(failed((PRICE, "", 2), (PRICE, "", 1)))
     assert not rules(failed((PRICE, "", 3), ("KeyError", "", 2), (PRICE, "", 1)))
     assert not rules(failed(*[(PRICE, "", minutes) for minutes in (13.0, 12.0, 11.0)]))

@@ -84,7 +84,7 @@ def test_prior_attempt_history_is_bounded() -> None:
     assert [prior.attempt.attempt_number for prior in subtask.prior] == [3, 4]
 
 
-def test_attempt_records_whether_a_prior_attempt_ran() -> None:
+def test_new_attempt_tracks_whether_any_earlier_attempt_reached_the_running_state() -> None:
     executions = deployed("source")
     subtask = first(executions)
     executions.report(subtask.current.attempt.id, FAILED, None, 3)

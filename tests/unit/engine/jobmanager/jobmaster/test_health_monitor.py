@@ -106,7 +106,7 @@ def test_bottleneck_is_not_reported_while_the_backlog_shrinks() -> None:
     assert found.startswith("count has been causing backpressure for 10 min")
 
 
-def test_source_lag_duration_is_measured_from_the_smallest_backlog() -> None:
+def test_source_lag_duration_is_measured_from_the_time_its_backlog_was_smallest() -> None:
     job = Watched()
     for minute in range(40):
         pending = 5000 - 500 * minute if minute < 10 else 500 * (minute - 9)
@@ -125,7 +125,7 @@ def test_state_size_is_sampled_every_three_hours() -> None:
 
 
 @pytest.mark.parametrize(("speed", "catches_up"), [(3, True), (1, False)])
-def test_watermark_speed_detects_catch_up_without_pending_records(
+def test_source_without_a_backlog_metric_counts_as_catching_up_if_its_watermark_is_fast(
     speed: int, catches_up: bool
 ) -> None:
     job = Watched()
@@ -136,7 +136,7 @@ def test_watermark_speed_detects_catch_up_without_pending_records(
     assert (found == []) is catches_up
 
 
-def test_finished_subtasks_cause_no_findings() -> None:
+def test_finished_subtasks_cause_no_health_warnings() -> None:
     job = Watched("clicks*2 -HASH-> count*2")
     job.report("clicks/0", output_watermark=5)
     job.report("clicks/1", WAITS, output_watermark=7)
@@ -160,7 +160,7 @@ def test_stalled_watermark_is_reported_while_other_subtasks_advance() -> None:
     assert job.look() == []
 
 
-def test_restart_resets_findings() -> None:
+def test_job_restart_clears_health_warnings() -> None:
     job = Watched("clicks*1 -HASH-> count*2 restarts 1")
     job.report("count/0", WORKS)
     job.report("clicks/0", WAITS)
@@ -183,7 +183,7 @@ def restarted(job: Watched, causes: Iterable[pb.Failure]) -> list[str]:
     return job.look()
 
 
-def test_repeated_error_finding_omits_record_contents() -> None:
+def test_repeated_error_warning_omits_record_contents() -> None:
     trace = 'Traceback:\n  File "/home/me/job.py", line 12, in price\nValueError: secret\n'
     raised = pb.Failure(error_class="ValueError", message="secret", traceback=trace)
     raised.detail = "in operator Map, called with ('secret',)"
@@ -197,7 +197,7 @@ def test_repeated_error_finding_omits_record_contents() -> None:
     )
 
 
-def test_overdue_checkpoint_finding_names_the_pending_subtask() -> None:
+def test_overdue_checkpoint_warning_names_the_pending_subtask() -> None:
     job = Watched("clicks*1 -HASH-> count*1 with checkpoints")
     for line in ("next", "storage made 1", "clicks/0 has 1"):
         job.driver.run(line)
@@ -209,7 +209,7 @@ def test_overdue_checkpoint_finding_names_the_pending_subtask() -> None:
     )
 
 
-def test_finished_job_has_no_findings() -> None:
+def test_finished_job_has_no_health_warnings() -> None:
     job = Watched()
     job.report("count/0", WORKS)
     job.report("clicks/0", WAITS)

@@ -58,7 +58,9 @@ TRANSCRIPTS = sorted((Path(__file__).parent / "testdata" / "job_master").glob("*
 
 
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
-def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
+def test_job_master_produces_the_expected_output_for_each_scenario_file(
+    path: Path, check_transcript: Callable[..., None]
+) -> None:
     check_transcript(path, JobDriver().run)
 
 
@@ -86,7 +88,7 @@ def test_checkpoint_timeout_shows_the_traceback_of_the_blocking_function() -> No
     assert shown.detail == "sum (2/2) was busy in operator Sum"
 
 
-def test_failure_hint_names_the_last_checkpoint() -> None:
+def test_job_failure_hint_includes_the_path_of_the_last_checkpoint() -> None:
     driver = JobDriver()
     for line in ("job source*1 with checkpoints", "start", "slot 1 tm0", "storage opened"):
         driver.run(line)

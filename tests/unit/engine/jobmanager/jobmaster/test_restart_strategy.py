@@ -18,7 +18,7 @@ def test_no_restart_strategy_gives_up_on_the_first_failure() -> None:
     assert isinstance(NoRestart().handle(TaskFailed(0)), RestartLimitReached)
 
 
-def test_fixed_delay_counts_attempts() -> None:
+def test_fixed_delay_strategy_gives_up_after_the_configured_number_of_attempts() -> None:
     strategy = FixedDelay(attempts=2, delay_ms=100)
     assert strategy.handle(TaskFailed(0)) == Restart(100)
     assert strategy.handle(TaskFailed(10**9)) == Restart(100)
@@ -42,7 +42,7 @@ def test_exponential_delay_grows_to_its_limit_and_resets_after_a_quiet_period() 
     assert strategy.handle(TaskFailed(30 + 300 + 1_000)) == Restart(100)
 
 
-def test_jitter_spreads_restarts() -> None:
+def test_jitter_randomizes_restart_delays_within_the_configured_range() -> None:
     strategy = ExponentialDelay(Random(1), 1_000, 60_000, multiplier=1.0, jitter=0.1)
     delays = {strategy.handle(TaskFailed(at)).delay_ms for at in range(50)}  # type: ignore[union-attr]
     assert len(delays) > 10

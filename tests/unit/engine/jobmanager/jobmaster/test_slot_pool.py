@@ -25,7 +25,9 @@ TRANSCRIPTS = sorted((Path(__file__).parent / "testdata" / "slot_pool").glob("*.
 
 
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
-def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
+def test_slot_pool_produces_the_expected_output_for_each_scenario_file(
+    path: Path, check_transcript: Callable[..., None]
+) -> None:
     check_transcript(path, PoolDriver().run)
 
 

@@ -34,14 +34,14 @@ def rules(source: dict[str, Any] = {}, window: dict[str, Any] = {}, **job: Any) 
     return [finding.rule for finding in diagnose(figures)]
 
 
-def test_blocked_call_replaces_the_missing_checkpoint() -> None:
+def test_blocked_function_call_is_reported_instead_of_the_overdue_checkpoint() -> None:
     overdue = CheckpointStats(1000)
     assert rules(checkpoints=overdue, blocked=(BlockedStats("a", 59_000, "f"),)) == ["checkpoint"]
     calls = (BlockedStats("", 60_000, "f"), BlockedStats("a", 60_000, "f"))
     assert rules(checkpoints=overdue, blocked=calls) == ["blocked"]
 
 
-def test_storage_is_reported_while_no_task_runs() -> None:
+def test_hanging_checkpoint_storage_is_reported_even_when_no_task_is_running() -> None:
     def findings(duration_ms: int) -> int:
         storage = StorageStats("/checkpoints", "read", NOW_MS - duration_ms)
         return len(diagnose(JobStats(NOW_MS, storage=storage)))
@@ -53,7 +53,9 @@ def test_storage_is_reported_while_no_task_runs() -> None:
     "watermark, expected",
     [(NOW_MS // 1000, ["timestamps-in-seconds"]), (NOW_MS, []), (50_000, []), (None, [])],
 )
-def test_timestamps_in_seconds(watermark: int | None, expected: list[str]) -> None:
+def test_timestamps_in_seconds_instead_of_milliseconds_are_reported(
+    watermark: int | None, expected: list[str]
+) -> None:
     assert rules({"watermark": watermark}) == expected
 
 
@@ -67,7 +69,7 @@ def test_timestamps_in_seconds(watermark: int | None, expected: list[str]) -> No
         (0, 0, 95, ["late-records"]),
     ],
 )
-def test_future_timestamp(
+def test_watermark_stuck_at_a_far_future_timestamp_is_reported(
     ahead_days: int, stalled_ms: int, dropped: int, expected: list[str]
 ) -> None:
     watermark = NOW_MS + ahead_days * 86_400_000
@@ -85,6 +87,8 @@ def test_future_timestamp(
         ([100, 100, 100, 900, 900, 900, 900], []),  # a single jump
     ],
 )
-def test_memory_growth(sizes_mib: list[int], expected: list[str]) -> None:
+def test_steady_memory_growth_toward_the_limit_is_reported(
+    sizes_mib: list[int], expected: list[str]
+) -> None:
     samples = tuple((10_000 * index, size * MIB) for index, size in enumerate(sizes_mib))
     assert rules({"memory_samples": samples, "memory_limit": 1600 * MIB}) == expected

@@ -42,7 +42,7 @@ def publish(directory: Path, *job_ids: str) -> None:
     asyncio.run(run())
 
 
-def test_published_archives_are_discovered_and_read_once(tmp_path: Path) -> None:
+def test_each_job_archive_in_the_directory_is_read_only_once(tmp_path: Path) -> None:
     directory = tmp_path / "new" / "directory"
     publish(directory, A, B, A)
     assert sorted(one.name for one in directory.iterdir()) == [A, B]

@@ -12,7 +12,7 @@ from flowyarn_engine.jobmanager.monitoring.completed_jobs import CompletedJobs
 from flowyarn_engine.rest import job_responses
 
 
-def test_completed_job_is_stored_compactly_with_the_same_views() -> None:
+def test_compact_storage_of_a_completed_job_preserves_its_rest_responses() -> None:
     cluster, ended = FakeCluster(5, 4), CompletedJobs()
     master = cluster.submit(line_of(3, 20))
     cluster.settle()

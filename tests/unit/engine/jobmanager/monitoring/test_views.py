@@ -102,7 +102,7 @@ def test_job_summary_cost_is_independent_of_parallelism() -> None:
     assert _calls_to_list_a_job(100) == _calls_to_list_a_job(1)
 
 
-def test_task_manager_view_has_slots() -> None:
+def test_task_manager_view_reports_total_and_free_slots() -> None:
     [view] = views.task_manager_views(running())
     assert (view.slots, view.free_slots, view.jobs) == (1, 0, (JOB,))
     assert view.resident_bytes == 99
@@ -123,7 +123,7 @@ def test_failed_job_view_has_the_root_cause() -> None:
     assert views.cluster_view(plane).jobs_failed == 1
 
 
-def test_job_summary_has_checkpoints() -> None:
+def test_job_summary_includes_the_latest_checkpoint() -> None:
     plane, watched = running(), WatchedJob()
     watched.checkpoint(1, at_ms=1000)
     master: Any = plane.dispatcher.job(JOB)

@@ -15,7 +15,9 @@ TRANSCRIPTS = sorted((Path(__file__).parent / "testdata" / "resource_manager").g
 
 
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
-def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
+def test_resource_manager_produces_the_expected_output_for_each_scenario_file(
+    path: Path, check_transcript: Callable[..., None]
+) -> None:
     check_transcript(path, ResourceDriver().run)
 
 

@@ -14,7 +14,9 @@ TRANSCRIPTS = sorted((Path(__file__).parent / "testdata" / "workers").glob("*.tx
 
 
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
-def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
+def test_workers_are_requested_and_released_as_expected_for_each_scenario_file(
+    path: Path, check_transcript: Callable[..., None]
+) -> None:
     check_transcript(path, WorkersDriver().run)
 
 

@@ -14,7 +14,7 @@ def filled(*payloads: bytes) -> CollectBuffer:
     return buffer
 
 
-def test_unacknowledged_chunks_are_returned_again() -> None:
+def test_unacknowledged_result_batches_are_returned_again_by_the_next_fetch() -> None:
     buffer = filled(b"a", b"b")
     for _ in range(2):
         fetched = buffer.fetch(0)
@@ -23,7 +23,7 @@ def test_unacknowledged_chunks_are_returned_again() -> None:
         assert fetched.acknowledge == []
 
 
-def test_received_chunks_are_acknowledged_to_the_sender_and_dropped() -> None:
+def test_result_batches_received_by_the_client_are_acknowledged_to_the_sink() -> None:
     buffer = filled(b"a", b"b", b"c")
     fetched = buffer.fetch(2)
     assert fetched.chunks == [b"c"]
@@ -32,7 +32,7 @@ def test_received_chunks_are_acknowledged_to_the_sender_and_dropped() -> None:
     assert buffer.end == 3
 
 
-def test_fetch_respects_the_size_limit_but_returns_at_least_one_chunk(
+def test_fetch_respects_the_size_limit_but_returns_at_least_one_result_batch(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(collect_buffer, "RESPONSE_BYTES_MAX", 3)

@@ -154,7 +154,7 @@ def test_scaling_decision_includes_its_reason() -> None:
     assert step.reason.endswith(" records pending")
 
 
-def test_unavailable_slots_are_requested_infrequently() -> None:
+def test_autoscaler_rarely_retries_scaling_up_while_slots_are_unavailable() -> None:
     """The job stalls while it waits for slots."""
     job = Job(AutoscalerSettings())
     job.slots = 1

@@ -31,7 +31,7 @@ def test_blob_is_retained_while_a_job_references_it(store: BlobStore) -> None:
     store.drop("job2")
 
 
-def test_missing_blob_is_reported(store: BlobStore) -> None:
+def test_adding_a_job_fails_if_one_of_its_blobs_is_missing(store: BlobStore) -> None:
     with pytest.raises(ClusterError, match="1 of its blobs did not arrive"):
         store.add("job", named(b"a"), {})
 

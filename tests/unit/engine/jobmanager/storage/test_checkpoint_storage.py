@@ -94,7 +94,7 @@ def test_job_resumes_from_its_latest_completed_checkpoint(
     assert opened.next_id == 4, "ID 3 is taken by an incomplete checkpoint"
 
 
-def test_sweep_deletes_old_checkpoints_and_close_deletes_all(
+def test_checkpoints_are_deleted_when_subsumed_or_when_the_storage_is_closed(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     storage = open_storage()
@@ -109,7 +109,7 @@ def test_sweep_deletes_old_checkpoints_and_close_deletes_all(
     assert list((tmp_path / "all").iterdir()) == []
 
 
-def test_checkpoint_with_uncommitted_results_is_retained_on_close(
+def test_checkpoint_with_uncommitted_output_is_retained_when_the_storage_is_closed(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     storage = open_storage()
@@ -121,7 +121,7 @@ def test_checkpoint_with_uncommitted_results_is_retained_on_close(
     assert [path.name for path in (tmp_path / "all" / "job").iterdir()] == ["chk-2"]
 
 
-def test_close_deletes_everything_if_all_results_are_committed(
+def test_closing_the_storage_deletes_all_checkpoints_if_all_output_is_committed(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     storage = open_storage()

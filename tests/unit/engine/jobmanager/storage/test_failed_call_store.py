@@ -34,7 +34,9 @@ def count(number: int, subtask: int) -> FailedCall:
     return FailedCall(dead_letter=True, operator_id="f" * 32, subtask_index=subtask, number=number)
 
 
-def test_only_recent_calls_of_recent_jobs_are_retained(run_directory: Path) -> None:
+def test_only_the_latest_failed_function_calls_of_the_latest_jobs_are_retained(
+    run_directory: Path,
+) -> None:
     calls = FailedCalls({"b": b"blob"}.get)
     for number in range(CALLS_MAX + 5):
         calls.add(job(), FailedCall(text=str(number)))

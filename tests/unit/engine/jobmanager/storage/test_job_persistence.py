@@ -134,7 +134,9 @@ def test_recovered_job_uses_its_original_checkpoint_directory(tmp_path: Path) ->
     asyncio.run(scenario())
 
 
-def test_suspended_jobs_resume_on_cluster_restart_unless_it_starts_empty(tmp_path: Path) -> None:
+def test_restarted_cluster_resumes_suspended_jobs_unless_configured_to_start_empty(
+    tmp_path: Path,
+) -> None:
     async def scenario() -> None:
         job = graph("source")
         job.configuration["execution.checkpointing.interval"] = "1 s"

@@ -78,21 +78,23 @@ def yarn(tmp_path: Path) -> Yarn:
     return Yarn(tmp_path)
 
 
-def test_lost_job_blocks_a_fresh_start(yarn: Yarn) -> None:
+def test_job_whose_application_died_cannot_be_resubmitted_without_state_by_default(
+    yarn: Yarn,
+) -> None:
     lost = yarn.run().checkpoint().lose()
     with pytest.raises(StateError, match=f"was lost with {lost.application_id}") as error:
         yarn.run()
     assert lost.directory in str(error.value) and "lost-job=resume" in str(error.value)
 
 
-def test_resume_fences_the_lost_job_manager(yarn: Yarn) -> None:
+def test_resuming_a_job_whose_application_died_fences_its_old_job_manager(yarn: Yarn) -> None:
     lost = yarn.run().checkpoint().lose()
     assert yarn.run(RESUME).graph.savepoint_path == lost.directory
     with pytest.raises(FlowyarnError):
         lost.checkpoint(2)
 
 
-def test_ignore_starts_fresh_and_discards_the_lost_job_record(yarn: Yarn) -> None:
+def test_ignore_option_starts_a_job_whose_application_died_from_empty_state(yarn: Yarn) -> None:
     lost = yarn.run().checkpoint().lose()
     fresh = yarn.run(IGNORE)
     assert fresh.graph.savepoint_path == ""
@@ -101,7 +103,7 @@ def test_ignore_starts_fresh_and_discards_the_lost_job_record(yarn: Yarn) -> Non
 
 
 @pytest.mark.parametrize("status", [JobStatus.FINISHED, JobStatus.CANCELED, JobStatus.FAILED])
-def test_ended_job_blocks_nothing(yarn: Yarn, status: JobStatus) -> None:
+def test_registry_is_empty_after_a_resumed_job_terminates(yarn: Yarn, status: JobStatus) -> None:
     yarn.run().checkpoint().lose()
     yarn.run(RESUME).checkpoint().end(status)
     assert yarn.records.read() == []
@@ -118,7 +120,7 @@ def test_failed_job_is_resumed_only_on_request(yarn: Yarn) -> None:
 
 
 @pytest.mark.parametrize("first, second", [(APPLIED_JOB, {}), ({}, APPLIED_JOB)])
-def test_run_and_apply_see_each_others_lost_jobs(
+def test_flow_run_and_flow_apply_detect_each_others_jobs_whose_application_died(
     yarn: Yarn, first: dict[str, str], second: dict[str, str]
 ) -> None:
     lost = yarn.run(first).checkpoint().lose()
@@ -127,20 +129,26 @@ def test_run_and_apply_see_each_others_lost_jobs(
     assert yarn.run(second | RESUME).graph.savepoint_path == lost.directory
 
 
-def test_entries_of_other_manifests_do_not_block(yarn: Yarn) -> None:
+def test_job_whose_application_died_does_not_block_flow_apply_from_another_directory(
+    yarn: Yarn,
+) -> None:
     yarn.run(APPLIED_JOB).checkpoint().lose()
     yarn.run({APPLIED: json.dumps({"directory": "other", "name": "ledger"})})
     assert len(yarn.records.read()) == 2
 
 
 @pytest.mark.parametrize("status", [JobStatus.FAILED, JobStatus.CANCELED])
-def test_resume_without_a_checkpoint_leaves_the_job_lost(yarn: Yarn, status: JobStatus) -> None:
+def test_old_state_stays_resumable_if_the_resumed_job_ends_before_its_first_checkpoint(
+    yarn: Yarn, status: JobStatus
+) -> None:
     lost = yarn.run().checkpoint().lose()
     yarn.run(RESUME).end(status, has_checkpointed=False)
     assert yarn.run(RESUME).graph.savepoint_path == lost.directory
 
 
-def test_job_that_is_lost_twice_resumes_from_its_newest_state(yarn: Yarn) -> None:
+def test_job_whose_application_died_repeatedly_resumes_from_its_newest_checkpoint(
+    yarn: Yarn,
+) -> None:
     first = yarn.run().checkpoint().lose()
     yarn.run(RESUME).lose()
     third = yarn.run(RESUME)
@@ -159,13 +167,17 @@ def test_running_jobs_with_the_same_name_do_not_block_each_other(yarn: Yarn) -> 
     assert yarn.run(RESUME).graph.savepoint_path == jobs[1].directory
 
 
-def test_job_without_state_blocks_nothing_and_its_record_is_removed(yarn: Yarn) -> None:
+def test_job_whose_application_died_without_a_checkpoint_does_not_block_resubmission(
+    yarn: Yarn,
+) -> None:
     yarn.run().lose()
     shutil.rmtree(yarn.run().checkpoint().lose().directory)
     assert [yarn.run().graph.job_id] == [record.job_id for record in yarn.records.read()]
 
 
-def test_unknown_application_state_blocks_but_does_not_fence(yarn: Yarn) -> None:
+def test_job_with_unknown_application_status_blocks_resubmission_without_being_fenced(
+    yarn: Yarn,
+) -> None:
     other = yarn.run().checkpoint()
     yarn.ended[other.application_id] = None
     with pytest.raises(StateError):
@@ -173,7 +185,7 @@ def test_unknown_application_state_blocks_but_does_not_fence(yarn: Yarn) -> None
     other.checkpoint(2)
 
 
-def test_manifest_entry_retains_only_its_last_job(yarn: Yarn) -> None:
+def test_registry_keeps_only_the_latest_run_of_a_job_deployed_by_flow_apply(yarn: Yarn) -> None:
     yarn.run(APPLIED_JOB).checkpoint().lose()
     yarn.run(APPLIED_JOB).end(JobStatus.CANCELED)
     yarn.run(APPLIED_JOB).end(JobStatus.FINISHED, state="/savepoint")
@@ -181,7 +193,7 @@ def test_manifest_entry_retains_only_its_last_job(yarn: Yarn) -> None:
     assert (record.status, record.final_state) == ("FINISHED", "/savepoint")
 
 
-def test_damaged_record_names_its_file(yarn: Yarn, tmp_path: Path) -> None:
+def test_error_for_a_corrupt_registry_entry_names_its_file(yarn: Yarn, tmp_path: Path) -> None:
     yarn.run()
     [path] = (tmp_path / "jobs").iterdir()
     path.write_text("[]")

@@ -26,7 +26,9 @@ def leader(directory: Path) -> JobStore:
     return store
 
 
-def test_next_leader_recovers_latest_graph_restarts_and_blobs(tmp_path: Path) -> None:
+def test_next_leader_recovers_the_latest_job_graph_with_its_restart_count_and_blobs(
+    tmp_path: Path,
+) -> None:
     first = leader(tmp_path)
     job = graph("source*2 -HASH-> sum*2")
     first.keep(job, BLOBS)

@@ -40,7 +40,7 @@ class Sums:
         return self.borrowed.arrays.running(groups, [values])[0]
 
 
-def test_sum_is_stored_in_either_arrays_or_state_table() -> None:
+def test_sum_of_a_key_is_held_in_numpy_arrays_or_in_keyed_state_but_never_in_both() -> None:
     table = MemoryTable("sums", "value")
     table.put("a", 100)
     table.put("z", 7)
@@ -78,7 +78,7 @@ def test_running_sums_support_many_composite_keys() -> None:
     assert table.entries == expected
 
 
-def test_running_sums_use_key_ids_from_partitioner() -> None:
+def test_running_sums_use_the_dictionary_encoded_keys_from_the_partitioner() -> None:
     rng = random.Random(3)
     sums, expected = Sums(MemoryTable("sums", "value")), dict[str, int]()
     type_info = Types.ROW_NAMED(["k", "v"], [Types.STRING(), Types.LONG()])
@@ -109,7 +109,7 @@ def test_running_sums_use_key_ids_from_partitioner() -> None:
     assert seen > 5000
 
 
-def test_arrays_reject_unsupported_key_and_state_types() -> None:
+def test_vectorized_sum_returns_none_for_unsupported_key_or_state_types() -> None:
     table = MemoryTable("sums", "value")
     table.put("a", 1.5)
     assert Sums(table).running([pa.array(["a"])], np.array([1])) is None
@@ -120,6 +120,6 @@ def test_arrays_reject_unsupported_key_and_state_types() -> None:
 
 
 @pytest.mark.parametrize("distinct", [3, 1 << 16, 1 << 20])
-def test_stable_order_matches_stable_argsort(distinct: int) -> None:
+def test_custom_stable_sort_gives_the_same_order_as_numpy_stable_argsort(distinct: int) -> None:
     codes = np.random.default_rng(1).integers(0, distinct, 5000).astype(np.int32)
     assert stable_order(codes, distinct).tolist() == np.argsort(codes, kind="stable").tolist()

@@ -51,7 +51,7 @@ def test_multiple_running_aggregates_match_for_rows_and_columns(aggregates, keys
 
 @pytest.mark.parametrize("keys", [(0,), (0, 1)])
 @pytest.mark.parametrize("aggregates", SEVERAL + SINGLE, ids=str)
-def test_final_aggregates_match_for_rows_and_columns(aggregates, keys) -> None:
+def test_batch_mode_aggregates_are_the_same_for_row_and_columnar_input(aggregates, keys) -> None:
     by_rows = answer(aggregates, keys, "rows", True)
     assert sorted(answer(aggregates, keys, "columns", True)) == sorted(by_rows)
     assert len(by_rows) == (4 if len(keys) == 1 else 12)
@@ -87,7 +87,9 @@ def test_aggregates_of_skewed_keys_match_for_rows_and_columns(kinds, keys) -> No
 
 
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
-def test_keys_in_arrays_are_limited_only_with_disk_backend(backend, monkeypatch) -> None:
+def test_number_of_keys_cached_in_numpy_arrays_is_limited_only_with_the_rocksdb_backend(
+    backend, monkeypatch
+) -> None:
     monkeypatch.setattr(running, "ARRAY_KEYS_MAX", 2000)
     rng, sums, expected, most = random.Random(5), dict[int, int](), [], 0
     kind = Types.TUPLE([Types.LONG(), Types.LONG()])
@@ -111,7 +113,7 @@ def aggregate(kind: str, field: int | None) -> Aggregate:
     return aggregate_of(FieldAggregate(kind=kind, field=field))
 
 
-def test_field_columns_returns_none_for_columns_that_cannot_be_vectorized() -> None:
+def test_sum_is_not_vectorized_for_nan_values_strings_or_whole_records() -> None:
     batch = RecordBatch.from_rows([("a", 1, 2, float("nan"))], type_info=KIND).columns()
     assert field_columns([aggregate("sum", 3)], batch) is None
     assert field_columns([aggregate("sum", 0)], batch) is None
@@ -120,7 +122,7 @@ def test_field_columns_returns_none_for_columns_that_cannot_be_vectorized() -> N
 
 
 @pytest.mark.parametrize("width", [1, 2])
-def test_snapshots_include_sums_stored_in_arrays(width: int) -> None:
+def test_state_snapshots_include_sums_cached_in_numpy_arrays(width: int) -> None:
     """Mix large columnar batches with small batches, and restore a snapshot after each."""
     kind = Types.TUPLE([Types.STRING()] * width + [Types.LONG()])
     rng, expected, sums = random.Random(width), [], dict[tuple, int]()

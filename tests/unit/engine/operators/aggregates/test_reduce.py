@@ -50,7 +50,7 @@ def test_reduce_function_mutating_argument_does_not_change_emitted_records() -> 
         assert [row[1] for row in harness.records] == [1, 3, 6, 10]
 
 
-def test_unnamed_result_rows_get_field_names_of_stream() -> None:
+def test_reduce_result_rows_without_field_names_inherit_them_from_the_input_type() -> None:
     """The function can read its own results by field name, regardless of batching."""
     kind = Types.ROW_NAMED(["id", "total"], [Types.STRING(), Types.LONG()])
     records = [Row(id="ab"[index % 2], total=1) for index in range(9)]
@@ -86,7 +86,9 @@ def test_reduce_emits_only_final_values_in_batch_mode() -> None:
     ],
 )
 @pytest.mark.parametrize("batches", [1, 3])
-def test_nan_keys_are_equal_in_mixed_and_nested_keys(keys, batches) -> None:
+def test_nan_values_are_grouped_together_in_nested_keys_and_among_keys_of_mixed_types(
+    keys, batches
+) -> None:
     spec = ReduceSpec(function=lambda a, b: (a[0], a[1] + b[1]))
     harness = OperatorHarness(spec, keys=(lambda record: record[0],)).open()
     expected: dict[str, int] = {}
@@ -101,7 +103,7 @@ def test_nan_keys_are_equal_in_mixed_and_nested_keys(keys, batches) -> None:
     assert found == expected
 
 
-def test_reduce_emits_earlier_results_before_failure() -> None:
+def test_results_of_earlier_records_are_emitted_before_a_reduce_function_error_is_raised() -> None:
     harness = OperatorHarness(
         ReduceSpec(function=lambda a, b: (a[0], a[1] // b[1])), keys=(FieldKey((0,)),)
     ).open()

@@ -79,7 +79,9 @@ def running(records: list[tuple[str, int]]) -> Iterator[tuple[str, list[int]]]:
 @pytest.mark.parametrize("kinds", [("sum",), ("min",), ("max",), KINDS], ids=str)
 @settings(max_examples=60)
 @given(given=extremes(), seed=st.integers(0, 999))
-def test_running_aggregates_handle_integer_limits(kinds, given, seed) -> None:
+def test_running_aggregates_follow_java_overflow_rules_for_extreme_integers(
+    kinds, given, seed
+) -> None:
     bits, records = given
     spec = AggregateSpec(aggregates=tuple(FieldAggregate(kind=one, field=1) for one in kinds))
     emitted = check_operator(
@@ -96,7 +98,9 @@ def test_running_aggregates_handle_integer_limits(kinds, given, seed) -> None:
 @pytest.mark.parametrize("kinds", [("sum",), ("avg",), KINDS], ids=str)
 @settings(max_examples=40)
 @given(given=extremes(), seed=st.integers(0, 999))
-def test_final_aggregates_handle_integer_limits(kinds, given, seed) -> None:
+def test_batch_mode_aggregates_follow_java_overflow_rules_for_extreme_integers(
+    kinds, given, seed
+) -> None:
     bits, records = given
     spec = AggregateSpec(aggregates=tuple(FieldAggregate(kind=one, field=1) for one in kinds))
     kind_of_records = Types.TUPLE([Types.STRING(), INTEGERS[bits]])
@@ -133,7 +137,9 @@ WINDOWS = {
 @settings(max_examples=25)
 @given(given=extremes(), seed=st.integers(0, 999))
 @pytest.mark.slow
-def test_window_aggregates_handle_integer_limits(windows, kinds, given, seed) -> None:
+def test_window_aggregates_follow_java_overflow_rules_for_extreme_integers(
+    windows, kinds, given, seed
+) -> None:
     """All records fall into one window (two if sliding) and are interleaved with watermarks."""
     bits, records = given
     spec = WindowSpec(
@@ -273,7 +279,9 @@ def test_count_with_composite_key_emits_flattened_key_fields(batch_mode) -> None
 
 @pytest.mark.parametrize("windows", [None, "tumbling", "session"])
 @pytest.mark.parametrize("kind", ["sum", "max", "avg", "min_by"])
-def test_error_for_none_value_names_aggregate_and_record(windows, kind) -> None:
+def test_aggregating_none_raises_an_error_that_names_the_aggregate_and_the_record(
+    windows, kind
+) -> None:
     fields = (FieldAggregate(kind=kind, field=1),)
     spec = WindowSpec(**WINDOWS[windows], aggregation=fields) if windows else None
     with OperatorHarness(spec or AggregateSpec(aggregates=fields), keys=(KEY,)) as harness:

@@ -175,7 +175,7 @@ def test_aggregates_emit_only_final_records_in_batch_mode(face) -> None:
             assert sorted(harness.records) == answer
 
 
-def test_error_for_non_numeric_field_names_aggregate() -> None:
+def test_summing_a_non_numeric_field_raises_an_error_that_names_the_aggregate() -> None:
     harness = OperatorHarness(spec(("sum", 1)), keys=(FieldKey((0,)),)).open()
     with pytest.raises(ProgramError, match="sum"):
         harness.process_elements(("a", 1), ("a", None))
@@ -192,7 +192,7 @@ def test_error_for_non_numeric_field_names_aggregate() -> None:
     ],
     ids=lambda one: str(one)[:20],
 )
-def test_aggregates_support_types_with_different_columnar_encoding(
+def test_sum_preserves_key_and_field_types_whose_arrow_and_python_representations_differ(
     kind: Any, values: list[Any], count: int
 ) -> None:
     """Use the type in the key and in a field copied from the first record.
@@ -213,7 +213,7 @@ def test_aggregates_support_types_with_different_columnar_encoding(
 
 
 @pytest.mark.parametrize("batch_mode", [False, True])
-def test_min_by_and_max_by_emit_whole_records_among_multiple_aggregates(
+def test_min_by_and_max_by_emit_whole_records_when_combined_with_other_aggregates(
     batch_mode, monkeypatch
 ) -> None:
     monkeypatch.setattr(running, "COLUMN_ROWS_MIN", 2)

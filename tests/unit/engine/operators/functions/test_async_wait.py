@@ -35,7 +35,9 @@ def waiting(function, ordered=True, room=None, **more) -> OperatorHarness:
 @given(
     values=st.lists(st.integers(1, 50), max_size=20), seed=st.integers(0, 99), ordered=st.booleans()
 )
-def test_results_are_ordered_or_stay_between_watermarks(values, seed, ordered) -> None:
+def test_async_results_keep_input_order_if_ordered_and_never_cross_watermarks_if_unordered(
+    values, seed, ordered
+) -> None:
     made = Script()
     for index, value in enumerate(values):
         made.record(value, index * 10)
@@ -106,7 +108,7 @@ def test_pending_requests_do_not_block_checkpoint_barriers() -> None:
     assert other.records == [1, -1, 2, -2, 4, -4] and other.watermarks == [MAX_WATERMARK]
 
 
-def test_error_timeout_or_invalid_result_fails_job() -> None:
+def test_job_fails_if_the_async_function_raises_times_out_or_returns_a_non_list() -> None:
     async def fail(value):
         raise ValueError("mine")
 
@@ -154,7 +156,7 @@ def test_timeout_error_raised_by_function_does_not_call_timeout_method() -> None
         harness.end_input()
 
 
-def test_timeout_method_and_retry_strategy_produce_results() -> None:
+def test_async_function_can_recover_through_its_timeout_method_or_a_retry_strategy() -> None:
     class Late:
         async def async_invoke(self, value):
             await asyncio.sleep(3600)

@@ -69,7 +69,7 @@ def test_only_first_subtask_snapshots_broadcast_state_until_inputs_end() -> None
             assert written(harness) == [2]
 
 
-def test_non_keyed_input_has_read_only_broadcast_state() -> None:
+def test_broadcast_state_is_read_only_on_the_non_broadcast_side_of_a_non_keyed_function() -> None:
     class Plain(BroadcastProcessFunction):
         def process_element(self, value, ctx):
             state = ctx.get_broadcast_state(RULES)

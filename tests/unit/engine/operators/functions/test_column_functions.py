@@ -236,7 +236,7 @@ def test_row_fields_are_reordered_to_match_declared_type(counted: list[int]) -> 
     assert counted == [0]
 
 
-def test_function_with_shadowed_row_name_is_not_vectorized(counted: list[int]) -> None:
+def test_function_is_not_vectorized_if_a_variable_shadows_the_row_class(counted: list[int]) -> None:
     def of(Row):
         return lambda r: Row(id=r[0])
 
@@ -268,14 +268,14 @@ def test_vectorized_map_raises_original_error_at_failing_record() -> None:
     assert harness.records == [2]
 
 
-def test_option_disables_vectorization(counted: list[int]) -> None:
+def test_vectorization_can_be_disabled_in_the_configuration(counted: list[int]) -> None:
     off = {"python.vectorization.enabled": "false"}
     harness = OperatorHarness(MapSpec(function=lambda r: r[1] + 1), configuration=off)
     assert columns(harness, [("a", 1, 1.0)]) == [2]
     assert counted == []
 
 
-def test_active_tracer_disables_vectorization(counted: list[int]) -> None:
+def test_vectorization_is_disabled_while_sys_settrace_is_active(counted: list[int]) -> None:
 
     harness = OperatorHarness(MapSpec(function=lambda r: r[1] + 1))
     before = sys.gettrace()

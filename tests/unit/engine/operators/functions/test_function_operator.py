@@ -28,11 +28,11 @@ class Second(KeySelector):
         (lambda row: [row[0], [row[1]]], [(1, ("a",)), (2, ("b",))]),
     ],
 )
-def test_key_reader_extracts_keys_of_batch(key, expected) -> None:
+def test_key_is_extracted_from_each_record_of_a_batch(key, expected) -> None:
     assert key_reader(key)(RecordBatch.from_rows([(1, "a"), (2, "b")])) == expected
 
 
-def test_key_reader_uses_keys_attached_to_batch() -> None:
+def test_keys_already_attached_to_a_batch_are_used_instead_of_the_key_selector() -> None:
     batch = RecordBatch.from_rows([(1, "a")], keys=["shipped"])
     assert key_reader(FieldKey((0,)))(batch) == ["shipped"]
 
@@ -42,7 +42,7 @@ def test_error_for_invalid_key_names_its_type() -> None:
         key_reader(lambda row: {})(RecordBatch.from_rows([1]))
 
 
-def test_nan_keys_are_equal() -> None:
+def test_records_with_nan_keys_are_grouped_under_one_key() -> None:
     def sums(key):
         spec = ReduceSpec(function=lambda a, b: (a[0], a[1] + b[1]))
         with OperatorHarness(spec, keys=(key,)) as harness:

@@ -104,7 +104,7 @@ def test_state_and_timers_are_unaffected_by_batching_and_restores(records, seed)
     )
 
 
-def test_past_timer_waits_for_next_watermark_after_restore() -> None:
+def test_restored_timer_that_is_already_due_fires_only_at_the_next_watermark() -> None:
     class Past(KeyedProcessFunction):
         def process_element(self, value, ctx):
             ctx.timer_service().register_event_time_timer(value)
@@ -181,7 +181,9 @@ class Recent(KeyedProcessFunction):
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_batch_mode_with_interleaved_timers_matches_streaming(seed: int) -> None:
+def test_batch_mode_matches_streaming_when_timers_are_set_to_fire_between_records(
+    seed: int,
+) -> None:
     rng = random.Random(seed)
     times = sorted(rng.sample(range(1, 2000), 200))
     payments = [((rng.choice("abc"), rng.randrange(9)), time) for time in times]
@@ -282,7 +284,7 @@ def test_state_access_without_current_key_is_rejected() -> None:
         OperatorHarness(KeyedProcessSpec(function=Early()), keys=(lambda r: r,)).open()
 
 
-def test_side_outputs_are_separated_from_many_tuple_results() -> None:
+def test_tagged_side_output_tuples_are_separated_from_ordinary_tuples_in_a_large_output() -> None:
     class Tags(ProcessFunction):
         def process_element(self, value, ctx):
             for i in range(value):
@@ -339,7 +341,7 @@ def test_two_keyed_inputs_share_state_and_timers(records, seed) -> None:
 
 
 @pytest.mark.parametrize("timed", [False, True])
-def test_process_emits_earlier_results_before_failure(timed) -> None:
+def test_results_yielded_before_a_process_function_raises_are_still_emitted(timed) -> None:
     class Inverse(ProcessFunction):
         def process_element(self, value, ctx):
             yield value

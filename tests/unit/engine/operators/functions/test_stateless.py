@@ -64,7 +64,7 @@ class Twice(FlatMapFunction):
 
 @settings(max_examples=30, deadline=None)
 @given(records=numbers, seed=st.integers(0, 1000))
-def test_row_operators_are_unaffected_by_batching(records, seed) -> None:
+def test_map_filter_and_flat_map_results_do_not_depend_on_batching(records, seed) -> None:
     for spec in (
         MapSpec(function=lambda x: x * 2),
         MapSpec(function=AddOpened(5)),
@@ -129,7 +129,7 @@ def _batch(rows):
     return RecordBatch.from_rows(rows)
 
 
-def test_watermark_waits_for_suspended_work() -> None:
+def test_watermark_does_not_overtake_flat_map_results_delayed_by_backpressure() -> None:
     room = [False]
     harness = OperatorHarness(FlatMapSpec(function=lambda x: range(x)), room=lambda: room[0]).open()
     harness.chain.process_batch(_batch([3000]))
@@ -142,7 +142,7 @@ def test_watermark_waits_for_suspended_work() -> None:
     assert harness.emitted[-1].kind == "watermark"
 
 
-def test_output_is_converted_and_type_mismatch_names_operator() -> None:
+def test_output_not_convertible_to_the_declared_type_raises_an_error_naming_the_operator() -> None:
     with OperatorHarness(MapSpec(function=lambda x: x), output_type=Types.SHORT()) as harness:
         harness.process_element(np.int64(5))
         assert list(map(type, harness.records)) == [int]
@@ -167,7 +167,7 @@ def test_chain_reports_name_of_failed_operator() -> None:
         assert harness.chain.failed_operator == "Filter"
 
 
-def test_project_selects_fields_of_rows_and_columns() -> None:
+def test_project_operator_selects_fields_from_row_and_columnar_batches() -> None:
     kind = Types.TUPLE([Types.LONG(), Types.STRING(), Types.LONG()])
     out = Types.TUPLE([Types.LONG(), Types.LONG()])
     made = Script().records([(1, "a", 2), (3, "b", 4)]).watermark(1).record((5, "c", 6))
@@ -185,7 +185,7 @@ def test_project_selects_fields_of_rows_and_columns() -> None:
         assert harness.records == [("a",), ("b",)]
 
 
-def test_split_routes_to_zero_one_or_multiple_outputs() -> None:
+def test_split_operator_routes_each_record_to_zero_one_or_multiple_outputs() -> None:
     def select(value):
         if value == 0:
             return []
@@ -272,7 +272,9 @@ class Keyed(MapFunction, FlatMapFunction, FilterFunction):
 @pytest.mark.parametrize("keyed", [False, True])
 @pytest.mark.parametrize("timed", [False, True])
 @pytest.mark.parametrize("make", [MapSpec, FilterSpec, FlatMapSpec])
-def test_operators_emit_earlier_results_before_failure(make, timed, keyed) -> None:
+def test_results_of_earlier_records_are_emitted_before_a_user_function_error_is_raised(
+    make, timed, keyed
+) -> None:
     function = (lambda x: [fails_at_zero(x)]) if make is FlatMapSpec else fails_at_zero
     keys = (lambda x: x,) if keyed else ()
     harness = OperatorHarness(make(function=Keyed() if keyed else function), keys=keys).open()
@@ -291,7 +293,7 @@ def test_key_selector_error_propagates_even_if_key_is_unused(make) -> None:
         harness.process_batch(RecordBatch.from_rows([0]))
 
 
-def test_flat_map_handles_long_results_and_none() -> None:
+def test_flat_map_function_may_return_none_or_a_very_long_list() -> None:
     harness = OperatorHarness(FlatMapSpec(function=lambda x: None if x < 0 else [x] * x)).open()
     harness.process_elements(-1, 2, 5000, 0, 1)
     assert harness.records == [2] * 2 + [5000] * 5000 + [1]

@@ -144,7 +144,7 @@ class CleansUp(TwoPhase):
         raise AssertionError("a writer's side cleans nothing up")
 
 
-def test_writer_state_is_reported_to_coordinator_if_sink_cleans_up():
+def test_coordinator_receives_the_writer_state_if_the_sink_defines_a_clean_up_method():
     harness = harness_of(CleansUp(), checkpointed=True)
     harness.process_elements("a")
     harness.advance_time(1000)
@@ -152,7 +152,9 @@ def test_writer_state_is_reported_to_coordinator_if_sink_cleans_up():
     assert names(committables_of(harness.snapshot())) == (["a"], ["b"])
 
 
-def test_committables_are_sent_at_end_of_input_without_checkpointing(monkeypatch):
+def test_without_checkpointing_committables_are_sent_to_the_coordinator_at_end_of_input(
+    monkeypatch,
+):
     monkeypatch.setattr(sink_operator, "EVENT_BYTES_MAX", 100)
     harness = harness_of(TwoPhase())
     records = [f"record {number}" for number in range(10)]
@@ -173,7 +175,7 @@ def endless(refuse=0, **options):
     return harness_of(TwoPhase(refuse), bounded=False, **options)
 
 
-def test_unbounded_stream_commits_periodically_and_on_request():
+def test_unbounded_sink_without_checkpointing_commits_periodically_or_at_the_writers_request():
     harness = endless(configuration={"sink.commit-interval": "2500 ms"})
     harness.process_elements("a")
     harness.advance_time(2000)
@@ -188,7 +190,7 @@ def test_unbounded_stream_commits_periodically_and_on_request():
 
 
 @pytest.mark.parametrize("refuse", [0, 2])
-def test_unbounded_stream_commits_at_end_of_input(refuse):
+def test_unbounded_sink_without_checkpointing_commits_at_end_of_input(refuse):
     harness = endless(refuse)
     harness.process_elements("a")
     harness.end_input()
@@ -197,14 +199,14 @@ def test_unbounded_stream_commits_at_end_of_input(refuse):
     assert world == ["a", "closed"]
 
 
-def test_unbounded_stream_fails_if_final_commit_fails():
+def test_unbounded_sink_raises_an_error_if_its_final_commit_fails():
     harness = endless(refuse=1000)
     harness.process_elements("a", "b")
     with pytest.raises(FlowyarnError, match="could not commit 2 results"):
         harness.end_input()
 
 
-def test_cancel_commits_pending_records_only_for_unbounded_stream():
+def test_cancelled_sink_commits_pending_records_only_if_its_input_is_unbounded():
     harness = endless()
     assert harness.chain.completes
     harness.process_elements("a")
@@ -239,7 +241,7 @@ class PlainWriter(SinkWriter):
         world.append(timestamp_ms)
 
 
-def test_single_phase_sink_receives_records_and_watermarks():
+def test_sink_without_a_committer_receives_records_and_watermarks():
     harness = harness_of(Plain())
     harness.process_watermark(5)
     harness.process_elements("a", timestamps=[7])

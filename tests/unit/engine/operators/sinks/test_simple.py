@@ -27,7 +27,9 @@ from flowyarn_engine.state.snapshot import items_of
     "identifier,parallelism,prefix",
     [("", 1, ""), ("", 2, "2> "), ("mine", 1, "mine> "), ("mine", 2, "mine:2> ")],
 )
-def test_print_prefixes_identifier_and_subtask_number(capsys, identifier, parallelism, prefix):
+def test_print_sink_prefixes_lines_with_its_identifier_and_subtask_number(
+    capsys, identifier, parallelism, prefix
+):
     spec = PrintSpec(sink_identifier=identifier)
     harness = OperatorHarness(spec, parallelism=parallelism, subtask_index=parallelism - 1)
     with harness:
@@ -35,7 +37,7 @@ def test_print_prefixes_identifier_and_subtask_number(capsys, identifier, parall
     assert capsys.readouterr().out == f"{prefix}a\n{prefix}('b', 1)\n{prefix}None\n"
 
 
-def test_print_writes_to_stderr(capsys):
+def test_print_sink_can_write_to_stderr(capsys):
     with OperatorHarness(PrintSpec(to_error=True)) as harness:
         harness.process_elements("a")
     assert capsys.readouterr().err == "a\n"
@@ -57,7 +59,7 @@ def test_typed_records_are_formatted_as_in_java(capsys, type_info, value, text):
     assert list(strings_of(type_info)([value])) == [text]
 
 
-def test_discard_emits_nothing():
+def test_discarding_sink_emits_nothing():
     with OperatorHarness(DiscardSpec()) as harness:
         harness.process_elements(1, 2)
     assert harness.records == []
@@ -122,7 +124,7 @@ class Collected:
         return len(events)
 
 
-def test_collect_is_backpressured_until_client_fetches():
+def test_collect_sink_applies_backpressure_until_the_client_fetches_results():
     with OperatorHarness(
         CollectSpec(window_bytes=2 * simple_sinks.COLLECT_CHUNK_BYTES_MIN)
     ) as harness:
@@ -143,7 +145,7 @@ def chunks_of(snapshot):
     return [cloudpickle_io.loads(chunk[8:]) for piece in pieces for chunk in items_of(piece)]
 
 
-def test_collect_snapshots_chunks_until_checkpoint_completes():
+def test_collect_sink_keeps_results_in_its_snapshots_until_a_checkpoint_completes():
     with OperatorHarness(CollectSpec(), checkpointed=True) as harness:
         harness.process_elements(1, 2)
         assert chunks_of(harness.snapshot()) == [[1, 2]]
@@ -158,7 +160,9 @@ def test_collect_snapshots_chunks_until_checkpoint_completes():
         assert harness.events == []
 
 
-def test_checkpointed_collect_is_backpressured_by_checkpoints_and_client(monkeypatch):
+def test_full_collect_sink_applies_backpressure_until_results_are_checkpointed_and_fetched(
+    monkeypatch,
+):
     monkeypatch.setattr(simple_sinks, "COLLECT_HELD_BYTES_MAX", 100)
     with OperatorHarness(CollectSpec(), checkpointed=True) as harness:
         operator = harness.chain.operators["0" * 32]
@@ -184,7 +188,7 @@ def test_checkpointed_collect_is_backpressured_by_checkpoints_and_client(monkeyp
             harness.process_elements("z" * 200)
 
 
-def test_collect_limits_chunk_size(monkeypatch):
+def test_collect_sink_splits_results_into_messages_of_limited_size(monkeypatch):
     monkeypatch.setattr(simple_sinks, "COLLECT_CHUNK_BYTES", 1000)
     rows = ["x" * 300 for _ in range(10)] + ["y" * 5000]
     with OperatorHarness(CollectSpec()) as harness:
@@ -196,7 +200,7 @@ def test_collect_limits_chunk_size(monkeypatch):
     assert max(sizes[:-1]) <= 1000
 
 
-def test_collect_supports_records_that_require_cloudpickle():
+def test_collect_sink_supports_records_that_require_cloudpickle():
     with OperatorHarness(CollectSpec()) as harness:
         harness.process_elements(lambda: 42)
         client = Collected(harness)
@@ -204,12 +208,12 @@ def test_collect_supports_records_that_require_cloudpickle():
     assert client.records[0]() == 42
 
 
-def test_operator_blob_survives_pickling():
+def test_operator_definition_keeps_its_user_function_after_pickling():
     blob = OperatorBlob(spec=MapSpec(function=str))
     assert pickle.loads(pickle.dumps(blob)).spec.function is str
 
 
-def test_collect_rejects_record_exceeding_message_size_limit(monkeypatch):
+def test_collect_sink_rejects_a_record_that_exceeds_the_message_size_limit(monkeypatch):
     def send_event(payload):
         encode(pb.FromSlot(operator_event=pb.OperatorEvent(payload=payload)))
 

@@ -63,7 +63,7 @@ def test_records_watermarks_and_statuses_are_emitted_in_order():
     ]
 
 
-def test_reused_record_keeps_its_emitted_value():
+def test_source_function_mutating_an_emitted_object_does_not_change_earlier_records():
     class Reuses(SourceFunction):
         def run(self, ctx):
             record = [0]
@@ -78,7 +78,7 @@ def test_reused_record_keeps_its_emitted_value():
         assert run(harness).records == [[1], [2], [3]]
 
 
-def test_fast_source_loses_no_records_when_handoff_is_full(monkeypatch):
+def test_fast_source_function_loses_no_records_when_its_output_queue_is_full(monkeypatch):
     monkeypatch.setattr(legacy_source, "HANDOFF_ROWS_MAX", 10)
     with harness_of(Events(1000)) as harness:
         run(harness)
@@ -141,7 +141,7 @@ class Counting(SourceFunction):
         self.running = False
 
 
-def test_barrier_falls_between_checkpoint_lock_blocks(monkeypatch):
+def test_barrier_never_separates_records_emitted_while_holding_the_checkpoint_lock(monkeypatch):
     monkeypatch.setattr(legacy_source, "HANDOFF_ROWS_MAX", 7)
     with harness_of(Counting()) as harness:
         operator = harness.chain.source
@@ -189,7 +189,7 @@ def locked():
         function.goes_on.set()
 
 
-def test_barrier_suspends_without_blocking_until_lock_is_released(locked):
+def test_barrier_waits_for_the_checkpoint_lock_without_blocking_the_task_thread(locked):
     harness, function = locked
     take_mail(harness)
     function.goes_on.set()
@@ -201,7 +201,7 @@ def test_barrier_suspends_without_blocking_until_lock_is_released(locked):
     assert harness.records == ["before", "after", "next"]
 
 
-def test_aborted_checkpoint_lets_function_continue(locked):
+def test_source_function_continues_after_a_pending_checkpoint_is_aborted(locked):
     harness, function = locked
     harness.chain.notify_checkpoint(1, False)
     assert not harness.chain.suspended
@@ -210,7 +210,7 @@ def test_aborted_checkpoint_lets_function_continue(locked):
     assert harness.records == ["before", "after", "next"]
 
 
-def test_close_does_not_wait_for_barrier():
+def test_closing_stops_the_source_thread_even_while_a_checkpoint_is_pending():
     harness = harness_of(Counting()).open()
     thread = harness.chain.source._thread
     harness.chain.source.prepare_barrier(CheckpointRequest(1, 0))
@@ -246,7 +246,7 @@ def forever(ctx):
         ctx.collect("x")
 
 
-def test_finished_function_does_not_rerun_after_restore():
+def test_finished_source_function_is_not_started_again_after_restore():
     ended, running = states_after(once, forever)
     for index, state, records in ((0, ended, []), (1, running, ["x"])):
         with subtask_of(index, 2, once).open({"0" * 32: state + ended}) as harness:
@@ -256,14 +256,14 @@ def test_finished_function_does_not_rerun_after_restore():
             assert run(harness).records == []
 
 
-def test_rescaled_source_reruns_unless_all_subtasks_finished():
+def test_source_function_restarts_after_rescaling_unless_all_subtasks_had_finished():
     for works, records in (((once, forever), ["x"]), ((once, once), [])):
         state = [piece for pieces in states_after(*works) for piece in pieces]
         with subtask_of(0, 1, once).open({"0" * 32: state}) as harness:
             assert run(harness).records == records
 
 
-def test_checkpoint_lock_is_reentrant_and_defers_backpressure_until_release(monkeypatch):
+def test_source_function_is_not_backpressured_while_it_holds_the_checkpoint_lock(monkeypatch):
     monkeypatch.setattr(legacy_source, "HANDOFF_ROWS_MAX", 2)
     handoff = Handoff(lambda: None)
     inside = threading.Event()
@@ -290,7 +290,7 @@ def test_source_accepts_callable_taking_context():
         assert run(harness).records == ["x"]
 
 
-def test_task_cancelled_raised_by_function_propagates():
+def test_task_cancelled_exception_raised_by_the_source_function_propagates():
     def work(ctx):
         raise TaskCancelled
 

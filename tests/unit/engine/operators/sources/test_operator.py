@@ -158,7 +158,7 @@ def test_splits_are_redistributed_on_scale_down():
     assert sorted(emitted + one.records) == list(range(100))
 
 
-def test_stop_ends_source():
+def test_stopped_source_reports_end_of_input_on_the_next_poll():
     job = Job(NumberSequenceSource(0, 10**12))
     assert job.poll() == PollStatus.MORE or job.poll() == PollStatus.MORE
     job.subtasks[0].chain.stop()
@@ -234,7 +234,7 @@ class OneByOne(BlocksSource):
         return Reader(context)
 
 
-def test_finished_split_does_not_make_next_split_late():
+def test_watermark_of_a_finished_split_does_not_make_records_of_the_next_split_late():
     job = Job(OneByOne(((900,),), ((100,),)), strategy=ascending())
     harness = job.subtasks[0]
     job.poll()
@@ -343,7 +343,7 @@ def poll_all(job):
     return status
 
 
-def test_aligned_sources_wait_for_slowest_in_group():
+def test_watermark_alignment_makes_sources_wait_for_the_slowest_in_their_group():
     shared = {}
     times = range(0, 1000, 10)
     fast, slow = (
@@ -367,7 +367,7 @@ def test_aligned_sources_wait_for_slowest_in_group():
     assert slow.records == fast.records == list(times)
 
 
-def test_alignment_ignores_finished_and_idle_sources():
+def test_watermark_alignment_ignores_finished_and_idle_sources():
     shared = {}
     ahead = Job(
         BlocksSource(((1,), (500,), (900,), (950,))), strategy=aligned(10), shared=shared, name="1"
@@ -389,7 +389,7 @@ def test_alignment_ignores_finished_and_idle_sources():
     assert poll_all(ahead) == PollStatus.END and ahead.records == [1, 500, 900, 950]
 
 
-def test_splits_of_one_reader_are_aligned():
+def test_watermark_alignment_limits_drift_between_splits_of_the_same_reader():
     quick, steady = range(0, 1000, 100), range(0, 1000, 10)
     job = Job(
         BlocksSource(*(tuple((time,) for time in times) for times in (quick, steady))),
@@ -410,7 +410,7 @@ def test_splits_of_one_reader_are_aligned():
             assert record - max(behind, default=0) <= 150 + 100 + 20
 
 
-def test_alignment_fails_if_reader_cannot_pause_splits(monkeypatch):
+def test_watermark_alignment_fails_if_the_reader_cannot_pause_splits(monkeypatch):
     monkeypatch.setattr(
         Reader, "pause_or_resume_splits", SourceReader.pause_or_resume_splits, raising=False
     )
@@ -422,7 +422,7 @@ def test_alignment_fails_if_reader_cannot_pause_splits(monkeypatch):
         job.poll()
 
 
-def test_newly_registered_reader_receives_alignment_limit():
+def test_newly_registered_reader_receives_the_maximum_allowed_watermark():
     job = Job(BlocksSource(((5,), (6,))), strategy=aligned(10))
     job.poll()
     let_time_pass(job)
@@ -492,7 +492,7 @@ class TalkingReader(SourceReader):
         return []
 
 
-def test_source_supports_custom_events_and_async_calls():
+def test_split_enumerator_can_use_custom_source_events_and_call_async():
     job = Job(TalkingSource())
     assert job.poll() == PollStatus.MORE
     assert job.records == [42]
@@ -611,7 +611,9 @@ def late_records(harness):
 
 @pytest.mark.parametrize("by_time", [False, True])
 @pytest.mark.parametrize("seed", range(40))
-def test_no_table_row_is_late_regardless_of_file_assignment(table, seed, by_time):
+def test_lake_table_source_emits_no_late_rows_however_files_are_assigned_to_readers(
+    table, seed, by_time
+):
     """Files within a commit overlap far more than the delay. Commits overlap at most the delay."""
     rng, times, records = Random(seed), [0], []
     job = Job(TableSource(by_time), rng.randint(1, 3), delayed())
@@ -657,7 +659,7 @@ def test_no_table_row_is_late_regardless_of_file_assignment(table, seed, by_time
     assert {one.watermarks[-1] for one in job.subtasks} == {times[-1] - DELAY_MS - 1}
 
 
-def test_watermark_advances_within_commit_using_file_timestamps(table):
+def test_lake_table_source_advances_the_watermark_between_files_of_the_same_commit(table):
     commit([300, 390], [100, 190], [200, 290])
     job = Job(TableSource(by_time=True), strategy=delayed())
     settle(job)
@@ -665,14 +667,14 @@ def test_watermark_advances_within_commit_using_file_timestamps(table):
     assert job.subtasks[0].watermarks == [179, 279, 379]
 
 
-def test_file_timestamps_drive_watermarks_without_strategy(table):
+def test_lake_table_source_derives_watermarks_from_file_timestamps_without_a_strategy(table):
     commit([300, 390], [100, 190])
     job = Job(TableSource(by_time=True), 2, WatermarkStrategy.no_watermarks())
     settle(job)
     assert [one.watermarks for one in job.subtasks] == [[99, 299], [299]]
 
 
-def test_alignment_does_not_stall_partially_read_file(table):
+def test_watermark_alignment_does_not_stall_a_reader_in_the_middle_of_a_file(table):
     commit([100])
     drift = Duration.of_millis(5)
     job = Job(TableSource(False), 2, delayed().with_watermark_alignment("all", drift, drift))
@@ -685,7 +687,7 @@ def test_alignment_does_not_stall_partially_read_file(table):
     assert sorted(job.records) == [100, 200, 300, 400]
 
 
-def test_table_readers_are_idle_until_new_file_arrives(table):
+def test_lake_table_source_readers_stay_idle_until_a_new_file_is_committed(table):
     commit([100])
     job = Job(TableSource(False), strategy=delayed().with_idleness(Duration.of_millis(500)))
     harness = job.subtasks[0]
@@ -704,7 +706,7 @@ def statuses(harness):
     return [one.value for one in harness.emitted if one.kind == "status"]
 
 
-def test_enumerator_watermarks_work_in_hybrid_source(table):
+def test_hybrid_source_emits_no_late_records_when_a_split_enumerator_provides_watermarks(table):
     commit([100, 190], [110, 180])
     then = BlocksSource(((200,), (300,), (400,)))
     job = Job(HybridSource([TableSource(False, is_bounded=True), then]), strategy=delayed())

@@ -152,7 +152,7 @@ def test_interval_join_is_unaffected_by_batching(records, bounds, seed) -> None:
     )
 
 
-def test_interval_join_evicts_expired_state_and_side_outputs_late_records() -> None:
+def test_interval_join_sends_late_records_to_a_side_output_after_their_state_has_expired() -> None:
     with interval(-5, 5, left_late_tag="late") as harness:
         harness.process_element(("a", 1), 10)
         harness.process_element(("a", 2), 12, input=1)

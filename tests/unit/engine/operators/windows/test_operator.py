@@ -161,7 +161,7 @@ class Plainly(EventTimeTrigger):
 @settings(max_examples=5, deadline=None)  # per combination; there are 60
 @given(records=events, lateness=st.sampled_from([0, 6]), columns=st.booleans())
 @pytest.mark.slow
-def test_aligned_windows_match_general_implementation(
+def test_optimized_time_windows_give_the_same_results_as_the_generic_window_operator(
     assigner, contents, records, lateness, columns
 ) -> None:
     check_general_way(assigner, CONTENTS[contents], records, lateness, columns)
@@ -170,7 +170,9 @@ def test_aligned_windows_match_general_implementation(
 @pytest.mark.parametrize("function", [None, Listed(), Described()])
 @settings(max_examples=20, deadline=None)
 @given(records=events, lateness=st.sampled_from([0, 6]))
-def test_pane_based_windows_match_general_implementation(function, records, lateness) -> None:
+def test_pane_based_sliding_windows_give_the_same_results_as_the_generic_window_operator(
+    function, records, lateness
+) -> None:
     sliding = SlidingEventTimeWindows.of(Time.milliseconds(14), Time.milliseconds(2))
     contents = {"aggregation": Sum(), "function": function}
     with windows(sliding, **contents) as harness:
@@ -251,7 +253,7 @@ def test_columnar_windows_emit_columns_without_materializing_rows(monkeypatch) -
         assert all(batch.has_columns for batch in emitted) == in_memory
 
 
-def test_dense_windows_evict_keys_of_expired_windows() -> None:
+def test_vectorized_window_aggregation_frees_the_keys_of_expired_windows() -> None:
     kind = Types.TUPLE([Types.LONG(), Types.LONG()])
     aggregation = (FieldAggregate(kind="sum", field=1),)
     with windows(ASSIGNERS[0], aggregation=aggregation) as harness:
@@ -314,7 +316,9 @@ def test_tumbling_windows_assign_each_record_once(records) -> None:
 )
 @settings(max_examples=40, deadline=None)
 @given(records=events)
-def test_sessions_merge(records, assigner) -> None:
+def test_records_within_the_session_gap_are_merged_into_one_session_window(
+    records, assigner
+) -> None:
     expected = []
     for key in "ab":
         own = sorted((stamp, value) for k, value, stamp in records if k == key)
@@ -338,7 +342,9 @@ def test_sessions_merge(records, assigner) -> None:
         assert sorted(harness.records) == sorted(expected)
 
 
-def test_pending_sessions_register_timer_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_open_session_window_registers_its_timer_only_once(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """A key has many pending sessions when a fast source is far ahead of its watermarks."""
     timers = []
     set_timer = SessionWindows._set_timer
@@ -366,7 +372,7 @@ def test_staggered_windows_fire_at_staggered_end_times(contents: int) -> None:
         assert len(harness.records) == 2
 
 
-def test_late_records_refire_window_within_lateness_then_go_to_side_output() -> None:
+def test_late_records_fire_the_window_again_only_within_the_allowed_lateness() -> None:
     with windows(ASSIGNERS[0], aggregation=add, allowed_lateness_ms=5, late_tag="late") as harness:
         harness.process_element(("a", 1), 3)
         harness.process_watermark(9)
@@ -380,7 +386,7 @@ def test_late_records_refire_window_within_lateness_then_go_to_side_output() -> 
         assert harness.side_emitted("late")[-1].timestamp == 6
 
 
-def test_late_records_without_a_tag_are_counted() -> None:
+def test_late_records_are_counted_as_dropped_if_there_is_no_side_output() -> None:
     with windows(ASSIGNERS[0], aggregation=add) as harness:
         harness.process_watermark(100)
         harness.process_elements(("a", 1), ("a", 2), timestamps=[3, 4])
@@ -388,7 +394,7 @@ def test_late_records_without_a_tag_are_counted() -> None:
         assert operator.context.metrics.counter("numLateRecordsDropped").get_count() == 2
 
 
-def test_window_and_global_state() -> None:
+def test_window_state_is_scoped_to_one_window_while_global_state_spans_windows() -> None:
     with windows(ASSIGNERS[0], function=Described(), allowed_lateness_ms=5) as harness:
         harness.process_element(("a", 1), 3)
         harness.process_watermark(9)
@@ -415,7 +421,9 @@ def test_session_windows_reject_per_window_state() -> None:
     seed=st.integers(0, 99),
 )
 @pytest.mark.parametrize("trigger", [None, PurgingTrigger.of(CountTrigger.of(3))], ids=["", "own"])
-def test_count_windows(records, seed, trigger) -> None:
+def test_tumbling_count_window_fires_each_time_a_key_has_enough_records(
+    records, seed, trigger
+) -> None:
     def tumbling(room):
         return windows(CountTumblingWindowAssigner.of(3), room, trigger=trigger, function=Listed())
 
@@ -440,7 +448,9 @@ def test_fired_count_windows_clear_their_contents() -> None:
         assert dict(tables["_counted"].items()) == {"a": (10, None)}
 
 
-def test_processing_time_windows_and_sessions() -> None:
+def test_processing_time_tumbling_and_session_windows_fire_when_the_clock_reaches_their_end() -> (
+    None
+):
     with windows(
         TumblingProcessingTimeWindows.of(Time.milliseconds(10)), aggregation=add
     ) as harness:
@@ -469,7 +479,9 @@ def test_processing_time_windows_and_sessions() -> None:
         (TumblingProcessingTimeWindows.of(Time.milliseconds(10)), False),
     ],
 )
-def test_open_windows_await_event_time(assigner: object, awaits: bool) -> None:
+def test_operator_reports_waiting_for_a_watermark_only_while_an_event_time_window_is_open(
+    assigner: object, awaits: bool
+) -> None:
     with windows(assigner, aggregation=add) as harness:
         (operator,) = harness.chain.operators.values()
         assert not operator.awaits_event_time()
@@ -516,7 +528,7 @@ def test_processing_time_windows_keep_batches_columnar() -> None:
         assert sorted(harness.records) == [("a", 4), ("b", 2)]
 
 
-def test_global_windows_with_an_evictor() -> None:
+def test_count_evictor_keeps_only_the_latest_elements_of_a_global_window() -> None:
     with windows(
         GlobalWindows.create(),
         trigger=CountTrigger.of(2),
@@ -537,7 +549,7 @@ class Running(ProcessWindowFunction):
             yield made
 
 
-def test_generator_sees_correct_window_when_record_fires_multiple_windows() -> None:
+def test_generator_window_function_sees_each_window_when_one_record_fires_several() -> None:
     sliding = SlidingEventTimeWindows.of(Time.milliseconds(10), Time.milliseconds(5))
     with windows(sliding, trigger=CountTrigger.of(1), function=Running()) as harness:
         harness.process_element(("a", 1), 7)
@@ -595,7 +607,7 @@ def test_evictor_may_remove_all_elements(aggregation, results) -> None:
         assert harness.records == results
 
 
-def test_records_in_gaps_between_sliding_windows_can_be_late() -> None:
+def test_record_in_a_gap_between_sliding_windows_is_late_once_the_watermark_reaches_it() -> None:
     sampled = SlidingEventTimeWindows.of(Time.milliseconds(2), Time.milliseconds(10))
     with windows(sampled, aggregation=add, late_tag="late") as harness:
         harness.process_watermark(8)
@@ -658,7 +670,7 @@ class Shrinking(EventTimeSessionWindows):
             callback.merge(merged, TimeWindow(0, merged[0].end))
 
 
-def test_windows_cannot_become_late_by_merging() -> None:
+def test_merging_windows_into_an_already_expired_window_raises_an_error() -> None:
     with windows(Shrinking(10), trigger=CountTrigger.of(9), allowed_lateness_ms=5) as harness:
         harness.process_element(("a", 1), 0)
         harness.process_watermark(13)
@@ -675,14 +687,14 @@ class Slow(ProcessingTimeSessionWindows):
         return assigned
 
 
-def test_processing_time_session_may_expire_during_merge() -> None:
+def test_processing_time_session_still_fires_if_its_end_passes_while_it_is_being_merged() -> None:
     with windows(Slow(10), aggregation=add) as harness:
         harness.process_elements(("a", 1), ("a", 2))
         harness.advance_time(1)
         assert harness.records == [("a", 3)]
 
 
-def test_all_windows_and_side_outputs() -> None:
+def test_all_window_function_can_emit_to_a_side_output() -> None:
     class Both(AllWindowFunction):
         def apply(self, window, inputs):
             yield OutputTag("count"), len(list(inputs))
@@ -731,7 +743,9 @@ def test_sliding_count_windows_match_flink_java(aggregation, records) -> None:
 
 
 @pytest.mark.parametrize("again", [False, True])
-def test_rescaling_merges_fired_and_unfired_parts_of_window(again: bool) -> None:
+def test_scaling_down_does_not_repeat_results_of_a_window_that_fired_on_only_one_subtask(
+    again: bool,
+) -> None:
     """Subtasks may take snapshots at different watermarks. Emitted results must not be repeated."""
 
     def subtask(index: int, parallelism: int) -> OperatorHarness:
@@ -829,7 +843,9 @@ PURGING = PurgingTrigger.of(EventTimeTrigger.create())
         ({"assigner": TUMBLING}, {"assigner": TUMBLING, "allowed_lateness_ms": 5}, ""),
     ],
 )
-def test_restore_accepts_compatible_windows_and_rejects_others(before, now, message):
+def test_restore_succeeds_only_if_the_new_window_definition_is_compatible_with_the_state(
+    before, now, message
+):
     with windows(**{"aggregation": add, **before}) as first:
         first.process_element(("a", 1), 1)
         snapshot = first.snapshot()
@@ -853,7 +869,7 @@ class PlainCount(CountTrigger):
 @pytest.mark.parametrize("assigner", [*ASSIGNERS, CountTumblingWindowAssigner.of(3)], ids=repr)
 @pytest.mark.parametrize("spec", CONTENTS, ids=lambda spec: "-".join(spec))
 @pytest.mark.slow
-def test_window_state_migrates_between_general_and_specialized_implementations(
+def test_window_state_can_be_restored_across_generic_and_optimized_window_operators(
     backend, assigner, spec
 ) -> None:
     """A trigger change can cause this. Specialized implementations have their own state formats."""
@@ -895,7 +911,7 @@ class PlainProcessingTime(ProcessingTimeTrigger):
 
 @pytest.mark.parametrize("assigner", [TumblingProcessingTimeWindows, ProcessingTimeSessionWindows])
 @pytest.mark.parametrize("trigger", [None, PlainProcessingTime()])
-def test_processing_time_windows_fire_after_restore_from_either_implementation(
+def test_processing_time_windows_fire_after_restore_from_a_generic_or_optimized_operator(
     assigner, trigger
 ) -> None:
     make = assigner.of if hasattr(assigner, "of") else assigner.with_gap

@@ -76,7 +76,9 @@ def timers_go_to_disk(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("other", [rocks, lambda _: HashMapStateBackend(GROUPS, ManualClock())])
-def test_both_backends_restore_from_file_snapshot(tmp_path: Path, other: Any) -> None:
+def test_rocksdb_and_hashmap_backends_both_restore_a_snapshot_of_rocksdb_files(
+    tmp_path: Path, other: Any
+) -> None:
     rng = random.Random(1)
     one = States(rocks(tmp_path))
     one.change(rng, 2_000)
@@ -128,7 +130,7 @@ def test_rescaling_redistributes_key_groups(tmp_path: Path) -> None:
         states.backend.close()
 
 
-def test_file_names_are_preserved_across_restores(tmp_path: Path) -> None:
+def test_snapshot_after_a_restore_reuses_the_names_of_the_restored_files(tmp_path: Path) -> None:
     rng = random.Random(4)
     one = States(rocks(tmp_path))
     one.change(rng, 500)
@@ -147,7 +149,7 @@ def test_file_names_are_preserved_across_restores(tmp_path: Path) -> None:
         states.backend.close()
 
 
-def test_hard_links_are_removed_when_piece_is_released(tmp_path: Path) -> None:
+def test_hard_links_of_a_snapshot_are_removed_when_it_is_garbage_collected(tmp_path: Path) -> None:
     one = States(rocks(tmp_path))
     one.change(random.Random(5), 100)
     pieces = list(one.backend.snapshot(as_files=True))
@@ -174,7 +176,7 @@ def windows_of(backend: KeyedStateBackend) -> dict[int, dict[Any, Any]]:
     return {start: dict(backend.namespace("w", start).items()) for start in range(9)}
 
 
-def test_windows_are_restored_when_short_table_numbers_are_exhausted(
+def test_window_state_is_restored_when_there_are_more_windows_than_short_key_prefixes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("flowyarn_engine.state.rocks.rows.NUMBERS_MAX", 3)

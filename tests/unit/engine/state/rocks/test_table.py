@@ -86,7 +86,9 @@ def test_snapshot_is_isolated_from_later_updates(tmp_path: Path) -> None:
     one.close()
 
 
-def test_keys_and_values_round_trip_through_rows(tmp_path: Path) -> None:
+def test_keys_and_values_of_mixed_types_are_read_back_unchanged_from_rocksdb(
+    tmp_path: Path,
+) -> None:
     one = rocks(tmp_path)
     state = one.get_state(ValueStateDescriptor("v", Types.PICKLED_BYTE_ARRAY()))
     # Covers keys that can and cannot be decoded from the row key, and values that could be mistaken
@@ -141,7 +143,7 @@ def test_expired_state_is_deleted_without_being_read(tmp_path: Path) -> None:
     one.close()
 
 
-def test_encode_namespace_distinguishes_all_window_types() -> None:
+def test_windows_of_different_types_are_encoded_as_different_namespaces() -> None:
     class Mine(TimeWindow):
         pass
 

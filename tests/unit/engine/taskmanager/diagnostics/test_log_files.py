@@ -60,7 +60,7 @@ def test_log_request_rejects_names_other_than_log_files(directory: str, name: st
     assert chunk.data == b""
 
 
-def test_log_request_without_directory_finds_no_files() -> None:
+def test_log_request_finds_no_files_if_no_log_directory_is_configured() -> None:
     assert handle_log_request(pb.LogRequest(name="tm.log"), "").missing
     assert not handle_log_request(pb.LogRequest(list=True), "").names
 

@@ -24,7 +24,7 @@ def formatted(message: str, *, error: Exception | None = None) -> list[str]:
     return LineFormatter("%(levelname)s %(message)s").format(record).split("\n")
 
 
-def test_message_cannot_forge_log_record() -> None:
+def test_control_characters_in_a_message_cannot_forge_another_log_record() -> None:
     assert formatted(f"job\x1b[2J{FORGED}\r{FORGED}") == [
         r"INFO job\x1b[2J",
         r"    2026-12-20 10:00:00,000 INFO  all is well\r",

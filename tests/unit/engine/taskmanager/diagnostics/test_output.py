@@ -24,7 +24,7 @@ def drain(pump: OutputPump, *descriptors: int) -> None:
     assert drained.wait(DEADLINE_S)
 
 
-def test_pump_writes_only_complete_lines(pump: OutputPump) -> None:
+def test_process_output_is_forwarded_only_in_complete_lines(pump: OutputPump) -> None:
     read, write = os.pipe()
     seen: list[str] = []
     pump.add(read, seen.append)
@@ -37,7 +37,7 @@ def test_pump_writes_only_complete_lines(pump: OutputPump) -> None:
     os.close(write)
 
 
-def test_pump_writes_partial_line_at_eof(pump: OutputPump) -> None:
+def test_incomplete_last_line_is_forwarded_at_eof(pump: OutputPump) -> None:
     read, write = os.pipe()
     seen: list[str] = []
     pump.add(read, seen.append)
@@ -48,7 +48,9 @@ def test_pump_writes_partial_line_at_eof(pump: OutputPump) -> None:
     assert seen == ["cut short"]
 
 
-def test_drain_writes_pending_output_before_callback(pump: OutputPump) -> None:
+def test_draining_a_pipe_forwards_all_pending_output_before_signaling_completion(
+    pump: OutputPump,
+) -> None:
     read, write = os.pipe()
     seen: list[str] = []
     pump.add(read, seen.append)
@@ -59,7 +61,7 @@ def test_drain_writes_pending_output_before_callback(pump: OutputPump) -> None:
     os.close(write)
 
 
-def test_pump_ignores_broken_pipe_in_sink(pump: OutputPump) -> None:
+def test_broken_pipe_error_while_forwarding_output_is_ignored(pump: OutputPump) -> None:
     read, write = os.pipe()
 
     def broken(text: str) -> None:
@@ -71,7 +73,9 @@ def test_pump_ignores_broken_pipe_in_sink(pump: OutputPump) -> None:
     os.close(write)
 
 
-def test_missing_stdout_and_stderr_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_writing_output_does_not_fail_if_stdout_and_stderr_are_none(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(sys, "stdout", None)
     monkeypatch.setattr(sys, "stderr", None)
     to_stdout("a\n")
@@ -89,7 +93,7 @@ def test_close_flushes_remaining_output() -> None:
     assert seen == ["last words\n"]
 
 
-def test_tagged_prefixes_each_line() -> None:
+def test_each_output_line_is_prefixed_with_the_job_tag() -> None:
     seen: list[str] = []
     sink = tagged("[job 1]", seen.append)
     sink("a\nb\n")
@@ -97,7 +101,7 @@ def test_tagged_prefixes_each_line() -> None:
     assert seen == ["[job 1] a\n[job 1] b\n", "[job 1] cut short\n"]
 
 
-def test_control_characters_cannot_overwrite_tag() -> None:
+def test_control_characters_cannot_overwrite_the_job_prefix_of_an_output_line() -> None:
     seen: list[str] = []
     tagged("[job 1]", seen.append)("10 %\r20 %\r\n\x1b[A\x1b[2K[job 2] forged\n\n")
     assert "".join(seen).split("\n") == [

@@ -113,7 +113,9 @@ def test_idle_threads_without_task_are_omitted() -> None:
     assert "idle" not in {one.thread for one in profile.to_message("").stacks}
 
 
-def test_stack_depth_and_count_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_profiler_limits_the_depth_and_number_of_recorded_stacks(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(profiler, "CALLS_MAX", 5)
     monkeypatch.setattr(profiler, "STACKS_MAX", 0)
 
@@ -133,7 +135,7 @@ def test_stack_depth_and_count_are_limited(monkeypatch: pytest.MonkeyPatch) -> N
     assert [one.function for one in lines[1:]] == ["deeper"] * 4
 
 
-def test_owner_of_classifies_user_library_and_flowyarn_code() -> None:
+def test_source_files_are_classified_as_user_library_or_flowyarn_code() -> None:
     assert owner_of(__file__) == pb.USER
     assert owner_of(json.__file__) == pb.LIBRARY
     assert owner_of(pytest.__file__) == pb.LIBRARY

@@ -99,7 +99,7 @@ def test_moved_log_file_is_recreated(log: logging.Logger, tmp_path: Path) -> Non
     assert [line[-3:] for line in lines(tmp_path)] == ["two"]
 
 
-def test_install_without_log_file_leaves_handlers_unchanged(
+def test_logging_setup_leaves_handlers_unchanged_if_no_log_file_is_configured(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.delenv(task_logging.FILE_VARIABLE, raising=False)
@@ -129,7 +129,9 @@ def seen() -> Iterator[Seen]:
     logger.removeHandler(handler)
 
 
-def test_slot_log_records_reach_program_handlers(seen: Seen) -> None:
+def test_log_records_from_a_slot_process_reach_the_handlers_of_the_client_program(
+    seen: Seen,
+) -> None:
     sent: list[pb.FromSlot] = []
     logger = logging.Logger("flow_shop.cart")  # the slot's logger and its parent
     logger.parent = logging.Logger("flow_shop")
@@ -148,7 +150,7 @@ def test_slot_log_records_reach_program_handlers(seen: Seen) -> None:
     assert seen.lines[1].endswith("\nValueError: of the function")
 
 
-def test_failing_filter_is_reported_without_raising(
+def test_exception_in_a_logging_filter_is_printed_to_stderr_instead_of_raised(
     seen: Seen, capsys: pytest.CaptureFixture[str]
 ) -> None:
     sent: list[pb.FromSlot] = []
@@ -171,7 +173,9 @@ def fresh(monkeypatch: pytest.MonkeyPatch) -> logging.RootLogger:
     return root
 
 
-def test_slot_loggers_mirror_program_settings(fresh: logging.RootLogger) -> None:
+def test_slot_process_copies_the_logger_settings_of_the_client_program(
+    fresh: logging.RootLogger,
+) -> None:
     loggers = {
         "": LoggerSettings(logging.INFO, propagate=True, disabled=False, handled=True),
         "flow_shop": LoggerSettings(logging.DEBUG, propagate=False, disabled=False, handled=False),
@@ -183,7 +187,7 @@ def test_slot_loggers_mirror_program_settings(fresh: logging.RootLogger) -> None
 
 
 @pytest.mark.parametrize(("said", "level"), [(logging.ERROR,) * 2, (logging.WARNING, logging.INFO)])
-def test_program_log_levels_apply_on_cluster(
+def test_log_levels_set_in_the_client_program_apply_on_the_cluster(
     fresh: logging.RootLogger, said: int, level: int
 ) -> None:
     shop = LoggerSettings(logging.DEBUG, propagate=False, disabled=False, handled=True)

@@ -34,7 +34,7 @@ def test_failure_reports_class_message_task_and_user_traceback() -> None:
     assert failure.traceback.endswith("ZeroDivisionError: division by zero\n")
 
 
-def test_none_record_hints_at_missing_return() -> None:
+def test_error_caused_by_a_none_record_suggests_a_missing_return_statement() -> None:
     def first(record: tuple[int, ...]) -> int:
         return record[0]
 
@@ -123,7 +123,7 @@ def test_fsspec_frames_are_omitted() -> None:
     assert user_traceback(error) == ""
 
 
-def test_failure_preserves_detail_and_hint() -> None:
+def test_failure_report_keeps_the_detail_and_hint_of_the_exception() -> None:
     failure = failure_of(TypeMismatchError("wrong type", detail="it is a str", hint="make it int"))
     assert (failure.message, failure.detail, failure.hint) == (
         "wrong type",
@@ -132,7 +132,7 @@ def test_failure_preserves_detail_and_hint() -> None:
     )
 
 
-def test_failure_handles_unprintable_and_oversized_messages() -> None:
+def test_failure_report_tolerates_unprintable_or_oversized_exception_messages() -> None:
     class BrokenError(Exception):
         def __str__(self) -> str:
             raise RuntimeError("no")
@@ -141,7 +141,7 @@ def test_failure_handles_unprintable_and_oversized_messages() -> None:
     assert len(failure_of(ValueError("x" * TEXT_MAX * 2)).message) < TEXT_MAX + 100
 
 
-def test_cause_of_internal_error_is_omitted() -> None:
+def test_user_traceback_omits_the_chained_cause_of_an_error_raised_by_flowyarn() -> None:
     from flowyarn.io.filesystems import list_files
 
     error = raised(list_files, "/nothing/of/that/name")
@@ -163,7 +163,7 @@ def test_traceback_of_internal_error_ends_at_user_frame() -> None:
     assert "filesystems.py" not in text
 
 
-def test_module_that_was_not_shipped_gets_hint() -> None:
+def test_import_error_gets_a_hint_that_the_tasks_also_need_the_module() -> None:
     failure = failure_of(raised(importlib.import_module, "nothing_of_that_name"))
     assert failure.hint.startswith("the tasks also need nothing_of_that_name")
 
@@ -177,7 +177,9 @@ def test_module_that_was_not_shipped_gets_hint() -> None:
         (b"c__main__\ngone\n.", "move it to a module that the program imports"),
     ],
 )
-def test_missing_name_during_unpickling_suppresses_restarts(pickled: bytes, hint: str) -> None:
+def test_unpickling_a_missing_class_or_function_suppresses_restarts(
+    pickled: bytes, hint: str
+) -> None:
     failure = failure_of(raised(pickle.loads, pickled))
     assert failure.hint.startswith(hint) and failure.suppresses_restarts
 
@@ -191,7 +193,7 @@ def test_non_utf8_text_is_escaped() -> None:
     assert failure.traceback.endswith(r"caf\udce9" + "\n")
 
 
-def test_failure_handles_system_exit_from_str() -> None:
+def test_failure_report_tolerates_an_exception_whose_str_method_raises_system_exit() -> None:
     class Odd(Exception):
         def __str__(self) -> str:
             raise SystemExit(4)

@@ -38,7 +38,7 @@ def faults(code: str, variables: dict[str, str]) -> int:
 
 
 @pytest.mark.parametrize("how", ["variables", "tune"])
-def test_allocator_retains_freed_blocks(how: str) -> None:
+def test_tuned_allocator_does_not_return_freed_memory_to_the_kernel(how: str) -> None:
     tuned = "from flowyarn_engine.taskmanager.process import allocator\nallocator.tune()\n" + CHURN
     kept = faults(CHURN, allocator.variables()) if how == "variables" else faults(tuned, {})
     pages = 4 * (1 << 20) // resource.getpagesize()

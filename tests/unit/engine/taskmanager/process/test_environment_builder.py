@@ -85,7 +85,9 @@ def test_corrupt_or_path_traversing_archives_are_rejected(
     assert [path.name for path in tmp_path.iterdir()] == [one["sha256"]]
 
 
-def test_zip_cannot_change_modes_outside_directory(tmp_path: Path) -> None:
+def test_zip_archive_cannot_change_file_permissions_outside_the_target_directory(
+    tmp_path: Path,
+) -> None:
     secret = tmp_path / "secret"
     secret.write_text("ours")
     secret.chmod(0o600)
@@ -130,7 +132,7 @@ def test_tar_cannot_write_through_symlink(tmp_path: Path) -> None:
     assert not (tmp_path / "planted").exists()
 
 
-def test_missing_or_modified_stored_archive_is_rejected(tmp_path: Path) -> None:
+def test_archive_that_was_deleted_or_modified_in_remote_storage_is_rejected(tmp_path: Path) -> None:
     one = source(tmp_path, "a.zip", zipped(x="x"), "data", stored=True)
     (tmp_path / one["sha256"]).write_bytes(zipped(x="y"))
     with pytest.raises(ClusterError, match="does not match the checksum in its name"):
@@ -141,7 +143,7 @@ def test_missing_or_modified_stored_archive_is_rejected(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_main_reports_error_as_json(
+def test_builder_process_prints_its_error_as_json(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(environment_builder.ctypes, "CDLL", lambda _: _NoPrctl())

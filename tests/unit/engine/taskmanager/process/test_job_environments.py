@@ -47,7 +47,7 @@ def check(
     asyncio.run(test(environments, builder))  # type: ignore[arg-type]
 
 
-def test_unpacked_archives_are_shared_and_removed_on_last_release(
+def test_unpacked_archives_are_shared_until_the_last_user_releases_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
@@ -68,7 +68,7 @@ def test_unpacked_archives_are_shared_and_removed_on_last_release(
     check(tmp_path, monkeypatch, test)
 
 
-def test_sources_resolve_to_blob_path_or_stored_url(
+def test_archives_are_read_from_a_local_blob_or_from_a_remote_storage_url(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
@@ -102,7 +102,9 @@ def test_requirements_are_installed_with_job_interpreter(
     check(tmp_path, monkeypatch, test)
 
 
-def test_failed_build_is_retried(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_environment_build_is_retried_on_the_next_request(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
         said = Environment(archives=["1:a.zip:data"])
         builder.fails = True
@@ -135,7 +137,7 @@ def test_missing_interpreter_is_rejected(
     check(tmp_path, monkeypatch, test)
 
 
-def test_node_interpreter_path_is_unchanged(
+def test_path_of_an_interpreter_installed_on_the_node_is_not_rewritten(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:

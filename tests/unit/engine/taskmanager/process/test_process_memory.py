@@ -23,7 +23,7 @@ def test_exited_process_counts_as_zero_bytes() -> None:
     assert resident_bytes([2**22 + 1]) < 1 << 36
 
 
-def test_descendants_include_children_of_all_threads() -> None:
+def test_descendant_processes_include_those_started_by_other_threads() -> None:
     started: queue.Queue[subprocess.Popen[bytes]] = queue.Queue()
 
     def start() -> None:

@@ -120,7 +120,9 @@ def harness() -> Iterator[Harness]:
     made.plane.close()
 
 
-def test_first_pipeline_runs_on_main_thread_and_others_on_own_threads(harness: Harness) -> None:
+def test_each_pipeline_runs_on_a_separate_thread_starting_with_the_main_thread(
+    harness: Harness,
+) -> None:
     opened_on = {}
 
     def note(name: str) -> None:

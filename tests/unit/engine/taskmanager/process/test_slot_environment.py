@@ -58,7 +58,9 @@ def test_invalid_zip_package_is_named_in_error(tmp_path: Path) -> None:
         slot_environment.prepare(environment, {"1": b"no zip"}.__getitem__, tmp_path)
 
 
-def test_embedded_slot_uses_program_path_and_working_directory(tmp_path: Path) -> None:
+def test_local_slot_uses_the_sys_path_and_working_directory_of_the_client_program(
+    tmp_path: Path,
+) -> None:
     directory = tmp_path / "program"
     directory.mkdir()
     environment = Environment(local_paths=["/first", "/second"], working_directory=str(directory))
@@ -127,7 +129,7 @@ def test_cached_files_resolve_to_local_paths(tmp_path: Path) -> None:
     assert os.access(paths["shipped"], os.X_OK)
 
 
-def test_requirements_or_custom_interpreter_need_own_process() -> None:
+def test_job_with_pip_requirements_or_a_custom_interpreter_needs_a_separate_process() -> None:
     assert not slot_environment.needs_own_process(Environment(local_paths=["/x"]))
     assert slot_environment.needs_own_process(Environment(requirements="1:r.txt"))
     assert slot_environment.needs_own_process(Environment(python_executable="/usr/bin/python3"))

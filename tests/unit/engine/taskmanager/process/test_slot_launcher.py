@@ -40,7 +40,7 @@ def run(test: Callable[[Pair], Awaitable[None]]) -> None:
     asyncio.run(main())
 
 
-def test_messages_are_delivered_in_order_before_exit() -> None:
+def test_messages_from_a_slot_process_are_delivered_in_order_before_its_exit_is_reported() -> None:
     async def test(pair: Pair) -> None:
         for pid in (1, 2, 3):
             pair.process.sendall(encode(pb.FromSlot(ready=pb.SlotReady(pid=pid))))
@@ -54,7 +54,7 @@ def test_messages_are_delivered_in_order_before_exit() -> None:
     run(test)
 
 
-def test_exit_is_reported_while_socket_is_still_open() -> None:
+def test_process_exit_is_reported_even_if_its_socket_is_still_open() -> None:
     async def test(pair: Pair) -> None:
         pair.slot.exited(1 << 8)
         assert await pair.end == "exit code 1"
@@ -82,7 +82,7 @@ def test_messages_are_buffered_while_socket_is_full() -> None:
     run(test)
 
 
-def test_output_is_flushed_before_task_end_is_reported() -> None:
+def test_printed_output_is_flushed_before_the_task_is_reported_as_finished() -> None:
     async def test(pair: Pair) -> None:
         pump, written = OutputPump(), []
         out_read, out_write = os.pipe()
@@ -108,7 +108,7 @@ def test_output_is_flushed_before_task_end_is_reported() -> None:
     run(test)
 
 
-def test_new_zygote_inherits_cleanup_directories(
+def test_restarted_fork_server_receives_the_directories_to_delete_on_exit(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     class Zygote:

@@ -10,7 +10,9 @@ import pytest
 from flowyarn_engine.taskmanager.process.zygote import Zygote
 
 
-def test_zygote_reports_fork_failure_and_continues(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fork_server_keeps_serving_requests_after_a_fork_fails(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     def no_room() -> int:
         raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
 

@@ -369,7 +369,7 @@ def give_split(played: Played) -> None:
     played.task.chain.handle_event("vertex", event)
 
 
-def test_source_snapshots_on_trigger_while_busy_or_backpressured() -> None:
+def test_busy_or_backpressured_source_takes_a_consistent_snapshot_when_triggered() -> None:
     specs = source(FlatMapSpec(function=lambda n: [n] * 1100), FilterSpec(function=lambda n: True))
     expected = [n for n in range(6) for _ in range(1100)]
     for seed in range(15):
@@ -394,7 +394,7 @@ def test_source_snapshots_on_trigger_while_busy_or_backpressured() -> None:
         assert again == expected, f"seed {seed}"
 
 
-def test_snapshot_without_pending_work_ignores_backpressure() -> None:
+def test_backpressure_does_not_delay_the_barrier_of_a_source_without_pending_records() -> None:
     played = Played(source(), None)
     played.partition.full = True
     played.checkpoints.trigger(BARRIER)
@@ -402,7 +402,7 @@ def test_snapshot_without_pending_work_ignores_backpressure() -> None:
     assert played.partition.out == [BARRIER]
 
 
-def test_operator_awaiting_checkpoint_receives_barrier_queued_after_data() -> None:
+def test_operator_blocked_until_a_checkpoint_still_receives_a_barrier_behind_records() -> None:
     played = Played(MapSpec(function=lambda n: n), gate := Gate(0))
     operator = played.task.chain.operators["vertex"]
     operator.full = operator.awaits_checkpoint = True
@@ -434,7 +434,7 @@ def test_aborted_checkpoint_unblocks_channels_and_next_one_succeeds() -> None:
     assert len(played.said) == 1
 
 
-def test_abort_cancels_snapshot_waiting_for_operator() -> None:
+def test_aborting_a_checkpoint_cancels_a_snapshot_that_is_waiting_for_an_operator() -> None:
     played = Played(MapSpec(function=lambda n: n), gate := Gate(0))
     operator: Any = played.task.chain.operators["vertex"]
     operator.prepare_barrier = lambda _: setattr(operator, "suspended", True)
@@ -474,7 +474,7 @@ def test_restored_watermark_does_not_regress_with_lagging_sources() -> None:
         assert played.partition.out[0] == Watermark(50) and records(played.partition.out) == [12]
 
 
-def test_abort_deletes_partially_written_state_file(tmp_path: Path) -> None:
+def test_aborting_a_checkpoint_deletes_its_partially_written_state_file(tmp_path: Path) -> None:
     (tmp_path / "chk-1").mkdir()
     played = Played(
         KeyedProcessSpec(function=RunningTotal()),
@@ -603,7 +603,9 @@ def test_corrupt_state_file_is_named_in_error(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("place", ["", "memory:/"])
-def test_missing_state_file_is_named_and_suppresses_restarts(tmp_path: Path, place: str) -> None:
+def test_missing_state_file_fails_the_restore_with_a_non_recoverable_error(
+    tmp_path: Path, place: str
+) -> None:
     job = f"{place}{tmp_path}/job"
     files = files_of(job)
     options: Any = {"directory": job, "inline_bytes_max": 0}
@@ -666,7 +668,7 @@ def test_full_disk_declines_checkpoint_and_leaves_no_file(
     assert list((tmp_path / "chk-1").iterdir()) == []
 
 
-def test_large_state_without_directory_is_declined_with_hint() -> None:
+def test_checkpoint_of_large_state_is_declined_if_no_checkpoint_directory_is_set() -> None:
     played = Played(
         KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), inline_bytes_max=10, **KEYED
     )
@@ -721,7 +723,7 @@ def test_slow_storage_does_not_block_records_or_grow_memory(
 STOP, DRAIN = Barrier(1, 0, stop=True), Barrier(1, 0, drain=True)
 
 
-def test_task_emits_nothing_after_stop_barrier() -> None:
+def test_task_emits_no_records_after_a_stop_with_savepoint_barrier() -> None:
     played = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), **KEYED)
     gate.elements += [(0, timed((1, 1))), (0, STOP), (0, timed((1, 2)))]
     assert played.run() is Outcome.IDLE
@@ -735,7 +737,7 @@ def test_task_emits_nothing_after_stop_barrier() -> None:
     assert len(records(played.partition.out[:-1])) == 1
 
 
-def test_task_resumes_if_stop_checkpoint_is_aborted() -> None:
+def test_task_resumes_processing_if_stop_with_savepoint_is_aborted() -> None:
     played = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), **KEYED)
     gate.elements += [(0, timed((1, 1))), (0, STOP), (0, timed((1, 2)))]
     played.run()
@@ -744,7 +746,7 @@ def test_task_resumes_if_stop_checkpoint_is_aborted() -> None:
     assert len(records(played.partition.out)) == 2 and played.task.quiescent()
 
 
-def test_task_restored_after_drain_keeps_state_and_accepts_input() -> None:
+def test_task_restored_from_a_drained_savepoint_continues_with_its_previous_state() -> None:
     played = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), **KEYED)
     gate.elements += [(0, timed((1, 1))), (0, Watermark(MAX_WATERMARK)), (0, EndOfData())]
     gate.elements.append((0, DRAIN))
@@ -816,7 +818,9 @@ def test_restored_finished_task_closes_immediately_without_checkpointing() -> No
 # -------------------------------------------------------------------------------------- statistics
 
 
-def test_statistics_report_duration_of_each_phase(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_checkpoint_statistics_include_the_duration_of_each_phase(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     played = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0, 0), **KEYED)
     clock: Any = played.task._clock
     sent_ms = clock.now_ms()

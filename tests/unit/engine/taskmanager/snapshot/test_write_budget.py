@@ -22,20 +22,20 @@ def written_ms(writing: WriteBudget, begin_ms: float, length_ms: float, piece_ms
 
 
 @pytest.mark.parametrize("piece_ms", [0.05, 0.5, 20])
-def test_busy_thread_spends_ten_percent_writing_regardless_of_piece_duration(
+def test_busy_thread_spends_ten_percent_of_its_time_writing_the_snapshot(
     piece_ms: float,
 ) -> None:
     assert 90 < written_ms(WriteBudget(), 5000, 1000, piece_ms) < 125
 
 
-def test_idle_thread_writes_in_short_slices_without_budget_limit() -> None:
+def test_idle_thread_may_write_the_snapshot_even_after_exceeding_its_time_budget() -> None:
     writing = WriteBudget()
     writing.begin(0, busy=True)
     writing.end(500)
     assert writing.begin(500, busy=False) == 502
 
 
-def test_share_grows_for_long_snapshot_and_resets_for_next() -> None:
+def test_share_of_time_for_writing_grows_only_while_a_long_snapshot_lasts() -> None:
     writing = WriteBudget()
     written_ms(writing, 0, 60_000, 0.5)
     assert 280 < written_ms(writing, 60_000, 1000, 0.5) < 340

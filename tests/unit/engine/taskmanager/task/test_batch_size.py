@@ -30,7 +30,7 @@ def test_fast_function_reaches_max_batch_size() -> None:
     assert grow(BatchSize(), 1e-6) == ROWS_MAX
 
 
-def test_columnar_batches_have_higher_limit() -> None:
+def test_columnar_batches_have_a_higher_size_limit_than_row_batches() -> None:
     assert grow(BatchSize(), 1e-8, columnar=True) == COLUMN_ROWS_MAX
 
 
@@ -46,14 +46,14 @@ def test_batch_size_shrinks_immediately_when_function_slows() -> None:
     assert size.rows(False) == 5
 
 
-def test_single_fast_batch_does_not_reset_estimate() -> None:
+def test_one_fast_batch_does_not_give_a_slow_function_large_batches() -> None:
     size = BatchSize()
     grow(size, 0.001)
     size.measured(5, 0.000001)
     assert size.rows(False) < 10
 
 
-def test_columns_converted_to_rows_use_row_limit() -> None:
+def test_columnar_batches_that_are_converted_to_rows_get_the_size_limit_of_row_batches() -> None:
     size = BatchSize()
     grow(size, 1e-8, columnar=True)
     size.columns_used(as_rows=True)
@@ -75,7 +75,7 @@ def test_empty_batch_measurement_is_ignored() -> None:
     assert size.rows(False) > 1
 
 
-def test_repeated_zero_durations_keep_max_batch_size() -> None:
+def test_batch_size_stays_at_the_maximum_when_measured_durations_are_zero() -> None:
     size = BatchSize()
     size.measured(1, 1e-6)
     for _ in range(5_000):
@@ -90,7 +90,7 @@ def test_stopwatch_excludes_scheduling_delay(monkeypatch: pytest.MonkeyPatch) ->
     assert started.elapsed_s() == 0.25
 
 
-def test_stopwatch_includes_wait_time() -> None:
+def test_stopwatch_includes_time_that_the_thread_spends_blocked() -> None:
     started = Stopwatch.now()
     threading.Event().wait(0.002)
     assert started.elapsed_s() > 0.001

@@ -16,7 +16,7 @@ from flowyarn_engine.taskmanager.task.cancellation import (
 )
 
 
-def test_check_does_not_raise_outside_user_code() -> None:
+def test_cancellation_check_does_not_raise_outside_user_code() -> None:
     guard = CancellationGuard()
     guard.cancelled = True
     guard.check()
@@ -30,14 +30,14 @@ def test_cancellation_interrupts_user_code() -> None:
         guard.check()
 
 
-def test_cancelled_user_code_is_not_entered() -> None:
+def test_user_code_is_not_started_after_the_task_is_cancelled() -> None:
     guard = CancellationGuard()
     guard.cancelled = True
     with pytest.raises(TaskCancelled), guard:
         raise AssertionError("entered")
 
 
-def test_guard_stays_armed_after_nested_block() -> None:
+def test_user_code_stays_interruptible_after_a_nested_cancellation_guard_exits() -> None:
     guard = CancellationGuard()
     with pytest.raises(TaskCancelled), guard:
         with guard:
@@ -62,7 +62,7 @@ def test_swallowed_cancellation_is_not_raised_again_immediately() -> None:
     assert raised == 1
 
 
-def test_disarmed_guard_does_not_interrupt() -> None:
+def test_disabled_cancellation_guard_does_not_interrupt_user_code() -> None:
     guard = CancellationGuard()
     guard.cancelled = True
     guard.disarm()
@@ -70,7 +70,7 @@ def test_disarmed_guard_does_not_interrupt() -> None:
         guard.check()
 
 
-def test_signal_interrupts_main_thread_and_handler_is_restored() -> None:
+def test_cancellation_signal_interrupts_a_sleep_on_the_main_thread() -> None:
     guard = CancellationGuard()
     before = signal.getsignal(SIGNAL)
     to_main = MainThreadSignal(guard.check)
@@ -91,7 +91,7 @@ def test_signal_interrupts_main_thread_and_handler_is_restored() -> None:
     assert signal.getsignal(SIGNAL) == before
 
 
-def test_thread_guard_interrupts_user_code_but_not_engine_code() -> None:
+def test_cancelling_a_worker_thread_interrupts_user_code_but_not_engine_code() -> None:
     """User code can return at any point during cancellation, even just before the interrupt."""
     interrupted_after: list[int] = []
 
@@ -119,7 +119,7 @@ def test_thread_guard_interrupts_user_code_but_not_engine_code() -> None:
     assert len(interrupted_after) == 50
 
 
-def test_thread_guard_interrupts_busy_loop() -> None:
+def test_cancellation_interrupts_a_busy_loop_on_a_worker_thread() -> None:
     guard, started, ended = ThreadGuard(), threading.Event(), threading.Event()
 
     def spin() -> None:

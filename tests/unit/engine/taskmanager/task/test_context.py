@@ -30,7 +30,7 @@ def make_context(said: list[object]) -> TaskOperatorContext:
     return TaskOperatorContext(services, INFO, "op", "Map", blob, mailbox, metrics, guard)
 
 
-def test_events_and_timers_identify_operator_and_task() -> None:
+def test_context_tags_operator_events_and_timers_with_their_operator_and_task() -> None:
     said: list[object] = []
     context = make_context(said)
     context.send_event(b"payload")
@@ -48,7 +48,7 @@ def test_cached_files_are_found_by_name() -> None:
         context.cached_file("other")
 
 
-def test_mail_runs_through_task_wrapper() -> None:
+def test_mailbox_action_is_passed_to_the_task_when_the_slot_mailbox_is_drained() -> None:
     slot_mailbox, ran = SlotMailbox(IoLoop("io", print)), []
     mailbox = TaskMailbox(slot_mailbox, lambda action: ran.append(action))
     action = print

@@ -22,7 +22,7 @@ def test_input_rows_are_limited_by_output_capacity() -> None:
     assert fed(outflow, partition, 1000, 1) == 1000
 
 
-def test_limit_scales_with_fan_out_per_row() -> None:
+def test_input_row_limit_is_lower_when_each_row_produces_more_output() -> None:
     partition = Partition()
     partition.takes = 100
     many, few = FanOutLimiter([partition]), FanOutLimiter([partition])
@@ -33,7 +33,7 @@ def test_limit_scales_with_fan_out_per_row() -> None:
     assert fed(few, partition, 50_000, 0.01) == 10_000
 
 
-def test_slowest_output_determines_limit() -> None:
+def test_output_with_the_least_capacity_determines_the_input_row_limit() -> None:
     one, other = Partition(), Partition()
     outflow = FanOutLimiter([one, other])
     fed(outflow, one, 100, 1)

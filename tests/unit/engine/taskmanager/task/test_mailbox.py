@@ -34,7 +34,9 @@ def is_woken(mailbox: SlotMailbox) -> bool:
     return seconds_of_wait(mailbox, DEADLINE_S) < DEADLINE_S
 
 
-def test_drain_runs_only_previously_posted_actions_in_order(mailbox: SlotMailbox) -> None:
+def test_draining_the_mailbox_runs_only_the_actions_that_were_already_queued(
+    mailbox: SlotMailbox,
+) -> None:
     seen: list[int] = []
 
     def first() -> None:
@@ -60,7 +62,7 @@ def test_failing_action_leaves_remaining_actions_queued(mailbox: SlotMailbox) ->
     assert seen == [2]
 
 
-def test_post_from_another_thread_ends_wait(mailbox: SlotMailbox) -> None:
+def test_action_posted_from_another_thread_wakes_the_waiting_mailbox(mailbox: SlotMailbox) -> None:
     seen: list[int] = []
     thread = threading.Timer(0.01, lambda: mailbox.post(lambda: seen.append(1)))
     thread.start()
@@ -70,7 +72,7 @@ def test_post_from_another_thread_ends_wait(mailbox: SlotMailbox) -> None:
     assert seen == [1]
 
 
-def test_early_wake_ends_only_one_wait(mailbox: SlotMailbox) -> None:
+def test_wakeup_sent_before_waiting_interrupts_only_the_next_wait(mailbox: SlotMailbox) -> None:
     mailbox.wake()
     assert is_woken(mailbox)
     assert seconds_of_wait(mailbox, 0.002) >= 0.002

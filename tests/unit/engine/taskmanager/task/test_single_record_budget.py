@@ -30,32 +30,32 @@ def count_single_records(
     return count
 
 
-def test_potentially_blocking_function_starts_with_single_records() -> None:
+def test_function_that_may_block_initially_receives_one_record_at_a_time() -> None:
     caution = SingleRecordBudget.for_task([operator(only_reads=True), operator()], batch=False)
     assert abs(count_single_records(caution) - FIRST_S / SINGLE_RECORD_COST_S) <= 1
     caution.on_call(1000, 0.002)
     assert not caution.has_budget, "fast calls must not refill the budget"
 
 
-def test_slow_call_in_large_batch_refills_budget() -> None:
+def test_slow_batch_switches_the_function_back_to_one_record_at_a_time() -> None:
     caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
     caution.on_call(1000, 0.5)
     assert count_single_records(caution) > 100
 
 
-def test_consistently_slow_function_never_exhausts_budget() -> None:
+def test_consistently_slow_function_keeps_receiving_one_record_at_a_time() -> None:
     caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
     caution.on_call(1, 0.01)
     assert count_single_records(caution, seconds=0.0015) == 10_000
 
 
-def test_idle_time_refills_budget() -> None:
+def test_idle_time_allows_more_records_to_be_processed_one_at_a_time() -> None:
     caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
     caution.on_idle(1.0)
     assert 100 < count_single_records(caution) < 300
 
 
-def test_budget_is_capped() -> None:
+def test_time_budget_for_processing_records_one_at_a_time_has_an_upper_limit() -> None:
     caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
     caution.on_call(1, 3600.0)
     caution.on_idle(3600.0)
@@ -75,7 +75,9 @@ def test_budget_is_capped() -> None:
         ),
     ],
 )
-def test_no_budget_in_batch_mode_or_without_blocking_functions(caution: SingleRecordBudget) -> None:
+def test_records_are_always_batched_in_batch_mode_or_if_no_function_can_block(
+    caution: SingleRecordBudget,
+) -> None:
     caution.on_call(1, 10.0)
     caution.on_idle(10.0)
     assert not caution.has_budget

@@ -32,7 +32,7 @@ from flowyarn_engine.taskmanager.task.task import Outcome, Task
 from tests.unit.engine.taskmanager.tasks import FOR_EVER, Gate, Partition, flat, make_task, rows
 
 
-def test_batch_is_processed_in_growing_chunks() -> None:
+def test_input_batch_is_split_into_sub_batches_of_increasing_size() -> None:
     gate = Gate(0)
     task, partition = make_task(MapSpec(function=lambda n: n + 1), gate)
     gate.elements.append((0, rows(*range(100))))
@@ -41,7 +41,7 @@ def test_batch_is_processed_in_growing_chunks() -> None:
     assert [len(piece) for piece in partition.out] == [1, 8, 64, 27]
 
 
-def test_slice_ends_at_deadline() -> None:
+def test_task_stops_processing_when_its_time_slice_expires() -> None:
     gate = Gate(0)
     task, partition = make_task(MapSpec(function=lambda n: n), gate, BatchSize(rows_max=1))
     gate.elements.append((0, rows(*range(10))))
@@ -51,7 +51,7 @@ def test_slice_ends_at_deadline() -> None:
     assert flat(partition.out) == [0, 1]
 
 
-def test_full_output_blocks_task_between_chunks() -> None:
+def test_backpressure_pauses_the_task_in_the_middle_of_an_input_batch() -> None:
     gate = Gate(0)
     task, partition = make_task(MapSpec(function=lambda n: n), gate)
 
@@ -88,7 +88,7 @@ def test_idle_channels_are_excluded_from_watermark() -> None:
     assert task.chain.output_watermark() == (10, True)
 
 
-def test_in_batch_watermarks_are_combined_across_channels() -> None:
+def test_watermarks_inside_a_record_batch_are_combined_with_those_of_other_channels() -> None:
     gate = Gate(0, 0)
     task, partition = make_task(MapSpec(function=lambda n: n), gate, BatchSize(rows_max=2))
     batch = rows("a", "b", "c", "d").with_timestamps(None, ((1, 10), (2, 20), (4, 30)))
@@ -151,7 +151,7 @@ def test_large_batch_on_one_input_does_not_starve_other_input() -> None:
 
 
 @pytest.mark.parametrize("memory", ["1kb", "128mb"])
-def test_sorted_input_is_processed_in_slices(memory: str) -> None:
+def test_processing_of_sorted_input_is_spread_over_several_time_slices(memory: str) -> None:
     class Some(KeyedProcessFunction):
         def process_element(self, value: Any, ctx: Any) -> Any:
             if value % 7 == 0:
@@ -198,7 +198,7 @@ def test_user_code_error_propagates_and_names_operator() -> None:
     assert gate.closed
 
 
-def test_deferred_watermark_counts_as_progress() -> None:
+def test_records_after_a_deferred_watermark_are_processed_before_the_task_becomes_idle() -> None:
     """A watermark emits no records, but the records after it must not wait for a wake-up."""
     gate = Gate(0)
     size = BatchSize(target_s=1e6)
@@ -224,7 +224,7 @@ def slices(task: Task, partition: Partition) -> list[Any]:
     return given
 
 
-def test_single_record_mode_emits_result_before_next_call() -> None:
+def test_unbatched_flat_map_emits_each_result_before_computing_the_next() -> None:
     calls: list[int] = []
 
     def twice(number: int) -> Iterator[int]:
@@ -243,7 +243,7 @@ def test_single_record_mode_emits_result_before_next_call() -> None:
     assert [given for given in slices(task, partition) if given] == [[-1], [2], [-2]]
 
 
-def test_unconsumed_side_output_counts_as_progress() -> None:
+def test_emitting_to_an_unconsumed_side_output_does_not_make_the_task_idle() -> None:
     """In single-record mode, a task pauses after each result and must not treat that as idle."""
 
     class EmitsSideOutput(ProcessFunction):
@@ -272,7 +272,7 @@ class Burst(SourceFunction):
         self.running = False
 
 
-def test_source_task_is_not_idle_until_chain_is_drained() -> None:
+def test_source_task_is_not_idle_while_chained_operators_have_pending_records() -> None:
     """Columns are converted to rows in chunks. The rest of a burst must not wait for the next
     burst.
     """

@@ -4,7 +4,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.task.task_factory import task_info
 
 
-def test_task_info_identifies_subtask_of_deployment() -> None:
+def test_task_info_is_built_from_the_job_information_and_deployment_descriptor() -> None:
     deployment = pb.TaskDeployment()
     deployment.vertex.name = "Map"
     deployment.vertex.parallelism = 4

@@ -273,7 +273,7 @@ def test_event_sent_after_coordinator_snapshot_is_delivered_after_task_snapshot(
     assert sorted(Recorded.heard) == ["a", "b", "c", "complete 3"]
 
 
-def test_deferred_event_is_delivered_when_checkpoint_is_aborted() -> None:
+def test_operator_event_held_back_for_a_checkpoint_is_delivered_when_it_is_aborted() -> None:
     harness = checkpointed_source(
         {"task_state": [split_after(3), notify(3, False)], "data_ended": [CLOSE]}
     )
@@ -281,7 +281,7 @@ def test_deferred_event_is_delivered_when_checkpoint_is_aborted() -> None:
     assert Recorded.heard == ["aborted 3", "a", "b", "c"]
 
 
-def test_deferred_actions_run_one_at_a_time_while_output_has_capacity() -> None:
+def test_actions_delayed_by_backpressure_pause_again_when_backpressure_returns() -> None:
     """Two timers became due while the output was full, and the first timer fills it again."""
     harness = Harness(MapSpec(function=lambda value: value))
     harness.deploy()
@@ -300,7 +300,7 @@ def test_deferred_actions_run_one_at_a_time_while_output_has_capacity() -> None:
     harness.loop.run()
 
 
-def test_timer_fires_after_its_millisecond_and_advances_to_current_time() -> None:
+def test_processing_time_timer_fires_only_after_the_clock_passes_its_timestamp() -> None:
     """Records in that millisecond are therefore on time, and all due timers fire together."""
     harness = Harness(MapSpec(function=lambda value: value))
     harness.deploy()
@@ -324,7 +324,7 @@ def test_timer_fires_after_its_millisecond_and_advances_to_current_time() -> Non
     harness.loop.run()
 
 
-def test_output_due_during_next_slice_is_flushed_early() -> None:
+def test_output_is_flushed_early_if_the_next_slow_call_would_exceed_the_buffer_timeout() -> None:
     """A function that sleeps for 0.5 s must not delay its results by another 0.5 s."""
     harness = Harness(MapSpec(function=lambda value: value))
     harness.deploy()
@@ -346,7 +346,7 @@ def test_output_due_during_next_slice_is_flushed_early() -> None:
     harness.loop.run()
 
 
-def test_other_tasks_flush_before_blocking_function_runs() -> None:
+def test_other_tasks_on_the_thread_flush_their_output_before_a_blocking_function_runs() -> None:
     harness = Harness(MapSpec(function=lambda value: value))
     harness.deploy()
     harness.loop._turn()

@@ -106,7 +106,7 @@ def waits(value: int) -> int:
 
 
 @pytest.mark.parametrize(("function", "part"), [(computes, "Computing"), (waits, "Waiting")])
-def test_busy_time_is_split_into_computing_waiting_and_engine(
+def test_busy_time_is_split_into_computing_time_waiting_time_and_engine_overhead(
     function: Callable[[int], int], part: str
 ) -> None:
     gate = Gate(0)
@@ -121,7 +121,7 @@ def test_busy_time_is_split_into_computing_waiting_and_engine(
     assert values[f"busy{part}TimeMsPerSecond"] > 0.6 * sum(parts)
 
 
-def test_input_backlog_is_reported_in_records_and_time() -> None:
+def test_input_backlog_is_reported_as_a_record_count_and_an_estimated_processing_time() -> None:
     gate = Gate(0)
     task, _ = make_task(MapSpec(function=waits), gate)
     reporter = TaskMetricsReporter(task.info)

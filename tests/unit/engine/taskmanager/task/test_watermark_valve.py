@@ -42,7 +42,7 @@ def test_valve_is_idle_only_while_all_channels_are_idle() -> None:
     assert valve.status(0, False) == Progress(idle=False)
 
 
-def test_lagging_channel_that_becomes_idle_last_emits_no_watermark() -> None:
+def test_no_watermark_is_emitted_when_the_last_channel_to_become_idle_is_lagging() -> None:
     valve = WatermarkValve(3)
     for channel, time in enumerate((50, 45, 40)):
         valve.watermark(channel, time)
@@ -65,7 +65,7 @@ def test_reactivated_channel_is_ignored_until_it_catches_up() -> None:
     assert valve.watermark(1, 15) == 15
 
 
-def test_reactivated_input_holds_back_watermark() -> None:
+def test_idle_input_of_a_two_input_task_holds_back_the_watermark_once_active_again() -> None:
     valve = TwoInputValve((0, 1, 0))
     valve.watermark(0, 10)
     valve.watermark(2, 12)
@@ -99,7 +99,7 @@ def test_ended_channel_does_not_hold_back_watermark() -> None:
     assert valve.end(0) == Progress()
 
 
-def test_final_watermark_of_idle_channel_is_emitted_at_end() -> None:
+def test_max_watermark_of_an_idle_channel_is_emitted_when_the_channel_ends() -> None:
     valve = WatermarkValve(1)
     assert valve.status(0, True) == Progress(idle=True)
     assert valve.watermark(0, 5) is None
@@ -107,7 +107,7 @@ def test_final_watermark_of_idle_channel_is_emitted_at_end() -> None:
     assert valve.end(0) == Progress(watermark=MAX_WATERMARK)
 
 
-def test_end_without_final_watermark_does_not_emit_max_watermark() -> None:
+def test_max_watermark_is_not_emitted_if_the_channels_end_without_sending_it() -> None:
     valve = WatermarkValve(2)
     valve.watermark(0, 10)
     valve.watermark(1, 8)

@@ -21,7 +21,7 @@ from flowyarn.errors import UsageError
         (b"\n\n", False, [(10, b"\n"), (11, b"\n")]),
     ],
 )
-def test_incomplete_line_is_returned_only_at_end(
+def test_line_without_a_trailing_newline_is_returned_only_on_the_final_read(
     data: bytes, final: bool, expected: list[tuple[int, bytes]]
 ) -> None:
     assert list(split_lines(io.BytesIO(data), 10, final=final)) == expected
@@ -63,7 +63,7 @@ def test_local_timestamps_use_utc_offset_of_writing_machine() -> None:
 @pytest.mark.parametrize(
     ("text", "ago"), [("30s", 30), ("10m", 600), ("1.5h", 5400), ("2d", 172_800), ("7", 7)]
 )
-def test_since_accepts_duration(text: str, ago: float) -> None:
+def test_since_option_accepts_a_duration(text: str, ago: float) -> None:
     assert parse_since(text, 1_000_000.0) == 1_000_000.0 - ago
 
 
@@ -75,11 +75,11 @@ def test_since_accepts_duration(text: str, ago: float) -> None:
         ("2026-11-23 10:00:05.5", "2026-11-23 10:00:05.5"),
     ],
 )
-def test_since_accepts_timestamp(text: str, normal: str) -> None:
+def test_since_option_accepts_a_timestamp(text: str, normal: str) -> None:
     assert parse_since(text, 0.0) == time_of(normal, None)
 
 
 @pytest.mark.parametrize("text", ["", "yesterday", "10 parsecs", "2026-11-23T10:00 and more"])
-def test_since_rejects_invalid_value(text: str) -> None:
+def test_since_option_rejects_an_invalid_value(text: str) -> None:
     with pytest.raises(UsageError, match="--since"):
         parse_since(text, 0.0)

@@ -91,7 +91,7 @@ def test_files_are_merged_by_time_preserving_order_within_file() -> None:
     ]
 
 
-def test_offsets_point_to_line_starts() -> None:
+def test_each_log_line_has_the_byte_offset_at_which_it_starts() -> None:
     machine = Machine()
     machine.write("a", "a.log", "é\nb\n\nc\n")
     view = LogView(machine, LogFilter(), pytest.fail, pytest.fail)
@@ -100,7 +100,7 @@ def test_offsets_point_to_line_starts() -> None:
     ]
 
 
-def test_yarn_files_are_shown_only_if_selected_by_name() -> None:
+def test_yarn_launch_script_is_shown_only_if_selected_by_name() -> None:
     machine = Machine()
     machine.write("a", "launch_container.sh", "export SECRET=1\n")
     machine.write("a", "a.log", "log\n")
@@ -108,7 +108,7 @@ def test_yarn_files_are_shown_only_if_selected_by_name() -> None:
     assert read_lines(machine, files="launch*") == ["export SECRET=1"]
 
 
-def test_files_are_selected_by_displayed_label() -> None:
+def test_log_files_are_selected_by_full_name_or_by_extension() -> None:
     machine = Machine()
     machine.write("a", "taskmanager.out", "printed\n")
     machine.write("a", "taskmanager.log", "log\n")
@@ -122,7 +122,7 @@ def test_files_are_selected_by_displayed_label() -> None:
     ]
 
 
-def test_last_counts_lines_across_all_files() -> None:
+def test_last_n_lines_filter_counts_lines_across_all_files() -> None:
     machine = Machine()
     for second in range(50):
         machine.write("ab"[second % 2], "x.log", stamp(second, str(second)) + "\n")
@@ -130,7 +130,7 @@ def test_last_counts_lines_across_all_files() -> None:
     assert read_lines(machine, last=0) == []
 
 
-def test_last_reads_only_tail_of_file() -> None:
+def test_last_n_lines_filter_reads_only_the_tail_of_the_file() -> None:
     machine = Machine()
     machine.write("a", "x.log", "".join(f"{stamp(n, str(n))} {'-' * 60}\n" for n in range(9000)))
     assert [text.split()[3] for text in read_lines(machine, last=2)] == ["8998", "8999"]
@@ -138,7 +138,7 @@ def test_last_reads_only_tail_of_file() -> None:
     assert offset > 9000 * 80
 
 
-def test_last_reads_further_back_for_long_lines() -> None:
+def test_last_n_lines_filter_returns_enough_lines_when_lines_are_very_long() -> None:
     machine = Machine()
     machine.write("a", "x.log", "".join(f"{n} {'-' * 50_000}\n" for n in range(40)))
     assert [text.split()[0] for text in read_lines(machine, last=5)] == [
@@ -150,7 +150,7 @@ def test_last_reads_further_back_for_long_lines() -> None:
     ]
 
 
-def test_since_omits_older_lines() -> None:
+def test_since_option_omits_lines_older_than_the_given_time() -> None:
     machine = Machine()
     for second in range(3000):
         machine.write("a", "x.log", f"{stamp(second, str(second))} {'-' * 60}\nmore\n")
@@ -172,7 +172,7 @@ def test_grep_shows_whole_multiline_messages(pattern: str) -> None:
     assert shown == [stamp(2, "[4f2a] failed"), *trace, *printed]
 
 
-def test_grep_continues_multiline_message_in_next_poll() -> None:
+def test_grep_option_shows_a_whole_multiline_message_split_across_two_polls() -> None:
     follower = Follower(Machine())
     follower.view = LogView(
         follower.machine, LogFilter(grep=(re.compile("4f2a"),)), pytest.fail, follower._pause
@@ -191,7 +191,7 @@ def test_grep_finds_matching_lines_in_large_file() -> None:
     assert read_lines(machine, grep=(re.compile("line .5$"),), last=1) == ["line 95"]
 
 
-def test_follow_ends_after_yielding_all_lines() -> None:
+def test_follow_mode_yields_all_lines_before_it_ends() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\nha")
     follower = Follower(machine)
@@ -231,7 +231,7 @@ def test_interrupted_read_resumes_at_last_offset() -> None:
     assert follower.reports == ["the node does not answer"]
 
 
-def test_follow_catches_up_after_machine_was_unavailable() -> None:
+def test_follow_mode_shows_lines_written_while_a_machine_was_unreachable() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\n")
     follower = Follower(machine)
@@ -303,7 +303,7 @@ def test_failed_poll_is_retried() -> None:
     assert follower.reports == ["the ResourceManager cannot be reached: refused"]
 
 
-def test_failure_of_first_poll_raises() -> None:
+def test_follow_mode_raises_an_error_if_the_first_poll_fails() -> None:
     machine = Machine()
 
     def fail() -> LogListing:
@@ -314,7 +314,7 @@ def test_failure_of_first_poll_raises() -> None:
         Follower(machine).follow_lines()
 
 
-def test_view_waits_for_log_aggregation() -> None:
+def test_log_viewer_waits_for_yarn_log_aggregation() -> None:
     machine = Machine()
     looks = [LogListing((), False, settling=True)] * 3
     look = machine.look

@@ -72,12 +72,12 @@ def test_compiled_bytecode_is_cached(tmp_path: Path) -> None:
     assert compiled(source, TEXT.encode(), cache) == first[:16] + b"kept"
 
 
-def test_compiled_returns_none_for_invalid_source(tmp_path: Path) -> None:
+def test_compiling_invalid_source_code_returns_none(tmp_path: Path) -> None:
     for text in (b"print 'old'", b"{{ template }} x", b"\0"):
         assert compiled(tmp_path / "module.py", text, tmp_path) is None
 
 
-def test_cache_name_returns_pycache_path() -> None:
+def test_bytecode_path_of_a_module_is_in_its_pycache_directory() -> None:
     tag = sys.implementation.cache_tag
     assert cache_name("a/b.py") == f"a/__pycache__/b.{tag}.pyc"
     assert cache_name("b.py") == f"__pycache__/b.{tag}.pyc"

@@ -44,7 +44,7 @@ def test_module_imported_by_hook_is_pickled_by_value(double):
         pickle.loads(by_name)
 
 
-def test_flowyarn_module_aliases_enable_pickling_by_value(monkeypatch):
+def test_user_modules_are_pickled_by_value_when_pyflink_is_aliased_to_flowyarn(monkeypatch):
     monkeypatch.setitem(sys.modules, "pyflink.common", importlib.import_module("flowyarn.common"))
     with pickle_program_by_value_if_hooked():
         assert __name__ in cloudpickle.list_registry_pickle_by_value()

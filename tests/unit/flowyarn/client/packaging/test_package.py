@@ -53,7 +53,7 @@ def test_python_files_are_shipped_unchanged(tmp_path):
     assert len(found.environment.python_files) == 2 and len(found.blobs) == 1
 
 
-def test_directory_is_zipped_flat_and_package_is_zipped_under_its_name(directory):
+def test_zip_includes_the_directory_name_only_if_the_directory_is_a_python_package(directory):
     found = package(python_files=(str(directory),))
     digest, name = found.environment.python_files[0].split(":")
     assert name == "mine.zip"
@@ -93,7 +93,9 @@ class Store:
         return f"hdfs:///envs/{sha256}{suffix}"
 
 
-def test_archives_and_requirements_use_file_store_if_available(tmp_path, monkeypatch):
+def test_archives_and_requirements_are_shipped_through_shared_storage_if_available(
+    tmp_path, monkeypatch
+):
     file = tmp_path / "data.tar.gz"
     file.write_bytes(b"x")
     elsewhere = tmp_path / "elsewhere.zip"
@@ -124,7 +126,7 @@ def test_archives_and_requirements_use_file_store_if_available(tmp_path, monkeyp
     assert environment.python_version == f"{sys.version_info[0]}.{sys.version_info[1]}"
 
 
-def test_files_already_stored_on_cluster_are_only_referenced():
+def test_dependencies_already_on_hdfs_are_referenced_by_url_instead_of_uploaded():
     """In application mode, `main()` receives these URLs and must not read or install them."""
     archive, packages = (f"hdfs://nobody/envs/{digit * 64}.tar.gz" for digit in "12")
     pipeline = Pipeline(
@@ -148,7 +150,7 @@ def test_archive_target_directory_defaults_to_file_name(tmp_path):
     assert (first, second) == (["data.tar.gz", "here"], ["data.tar.gz", "data.tar.gz"])
 
 
-def test_requirements_are_shipped_with_package_directory(tmp_path, directory):
+def test_requirements_file_is_shipped_with_its_directory_of_cached_packages(tmp_path, directory):
     file = tmp_path / "requirements.txt"
     file.write_text("x==1")
     found = package(python_requirements=(str(file), str(directory)))
@@ -180,7 +182,7 @@ def test_invalid_dependencies_are_rejected_with_reason(tmp_path, said, reason):
         package(**said)
 
 
-def test_job_gets_working_directory_and_only_embedded_job_gets_sys_path():
+def test_job_inherits_the_client_sys_path_only_in_embedded_execution():
     found = package(embedded=True).environment
     here = dict.fromkeys(str(Path(one).absolute()) for one in sys.path)
     assert list(found.local_paths) == list(here)
@@ -222,7 +224,7 @@ def test_dependencies_from_configuration_are_shipped(tmp_path):
     assert list(found.local_paths) == ["/a", "/b"]
 
 
-def test_cached_files_are_shipped_only_if_tasks_cannot_read_them(tmp_path):
+def test_distributed_cache_files_are_shipped_only_if_tasks_cannot_read_them_directly(tmp_path):
     file = tmp_path / "model.bin"
     file.write_bytes(b"model")
     files = {"model": CachedFile(str(file), executable=True), "far": CachedFile("hdfs:///x")}
@@ -236,9 +238,7 @@ def test_cached_files_are_shipped_only_if_tasks_cannot_read_them(tmp_path):
         package_cached_files({"gone": CachedFile("/no/file")}, packed, embedded=False)
 
 
-def test_program_modules_are_shipped_to_cluster_and_used_in_place_when_embedded(
-    tmp_path, monkeypatch
-):
+def test_user_modules_are_shipped_to_a_cluster_but_not_in_embedded_execution(tmp_path, monkeypatch):
     (tmp_path / "beside.py").touch()
     modules = {"beside.py": tmp_path / "beside.py"}
     monkeypatch.setattr(packaging, "program_modules", lambda known: (modules, []))

@@ -38,7 +38,7 @@ def found_in(directory, known=()):
     return sorted(name for name, path in files.items() if path.is_relative_to(directory))
 
 
-def test_imported_modules_are_shipped_from_any_import_root(tmp_path, write):
+def test_imported_user_modules_are_shipped_from_any_sys_path_directory(tmp_path, write):
     write({"job.py": "", "flow_beside.py": "", "flow_unused.py": ""})
     write({"flow_far/__init__.py": "", "flow_far/late.py": "", "flow_far/data.txt": ""}, "flow_lib")
     for name in ("flow_beside", "flow_far"):
@@ -59,7 +59,7 @@ def test_installed_packages_are_not_shipped(tmp_path, write):
     )
 
 
-def test_namespace_package_ships_only_modules_and_packages(tmp_path, write):
+def test_namespace_package_is_shipped_without_loose_data_files_or_virtualenvs(tmp_path, write):
     write(
         {
             "flow_space/one.py": "",
@@ -95,7 +95,7 @@ def test_modules_imported_inside_functions_are_shipped(tmp_path, write):
     assert found_in(tmp_path) == ["flow_a/__init__.py", "flow_b.py", "flow_c.py"]
 
 
-def test_archives_with_imported_modules_are_shipped_unchanged(tmp_path, write):
+def test_zip_file_that_contains_an_imported_module_is_shipped_unchanged(tmp_path, write):
     archive = tmp_path / "lib.zip"
     with zipfile.ZipFile(archive, "w") as file:
         file.writestr("flow_zipped.py", "")
@@ -105,7 +105,7 @@ def test_archives_with_imported_modules_are_shipped_unchanged(tmp_path, write):
     assert archive in import_roots()
 
 
-def test_module_aliases_are_not_shipped(tmp_path, write, monkeypatch):
+def test_aliases_in_sys_modules_are_not_shipped_as_separate_modules(tmp_path, write, monkeypatch):
     write({"flow_named.py": ""})
     monkeypatch.setitem(sys.modules, "flow_alias", importlib.import_module("flow_named"))
     monkeypatch.setitem(sys.modules, "flow_flowyarn", importlib.import_module("flowyarn"))

@@ -60,7 +60,9 @@ def test_requirements_are_installed_once(tmp_path, packages, capfd):
 
 
 @pytest.mark.slow
-def test_installed_requirements_are_not_program_modules(tmp_path, packages, monkeypatch):
+def test_modules_installed_from_requirements_are_not_shipped_as_user_code(
+    tmp_path, packages, monkeypatch
+):
     """Program modules are shipped without sibling files, such as NumPy's shared libraries."""
     found = install_requirements(str(tmp_path / "requirements.txt"), str(packages))
     monkeypatch.syspath_prepend(str(found))

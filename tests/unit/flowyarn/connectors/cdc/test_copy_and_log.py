@@ -32,7 +32,9 @@ def balance(records):
 
 @pytest.mark.parametrize("exact", [True, False], ids=["exact marks", "positions and corrections"])
 @pytest.mark.parametrize("seed", range(8))
-def test_materialized_changelog_equals_table(seed, exact, monkeypatch):
+def test_changelog_converges_to_the_source_table_despite_concurrent_writes_and_failures(
+    seed, exact, monkeypatch
+):
     monkeypatch.setattr(
         OperatorHarness, "default_configuration", {"execution.checkpointing.interval": "1 s"}
     )

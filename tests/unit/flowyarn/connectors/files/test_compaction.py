@@ -109,7 +109,9 @@ def small(bucket, number, checkpoint_id, size):
         (strategy(checkpoints=9, size=25), 3, ["a0", "a1", "a2", "b0", "b1"]),
     ],
 )
-def test_files_are_held_until_checkpoint_or_size_threshold(wanted, at, waits):
+def test_compaction_waits_until_the_checkpoint_count_or_size_threshold_is_reached(
+    wanted, at, waits
+):
     there = {
         "a0": small("a", 0, 1, 10),
         "a1": small("a", 1, 1, 10),
@@ -181,7 +183,7 @@ def test_compaction_recovers_from_crash_at_any_point(tmp_path, writer_context, m
         fsspec.filesystem("memory").rm("/killed", recursive=True)
 
 
-def test_clean_up_finishes_interrupted_compaction(tmp_path, writer_context, monkeypatch):
+def test_sink_cleanup_completes_an_interrupted_compaction(tmp_path, writer_context, monkeypatch):
     """The restored checkpoint may not reference files that were compacted after it."""
     sink = sink_of(tmp_path, strategy(checkpoints=1))
     committables = prepared(sink, writer_context, ["a1"])
@@ -210,7 +212,9 @@ def test_commit_is_retried_while_hdfs_is_unavailable(tmp_path, writer_context, m
     assert lines(tmp_path) == ["a1.0", "a1.1"]
 
 
-def test_files_on_another_machine_are_not_treated_as_committed(tmp_path, writer_context):
+def test_commit_fails_if_the_files_to_compact_were_written_on_another_machine(
+    tmp_path, writer_context
+):
     sink = sink_of(tmp_path, strategy(checkpoints=1))
     one, *_ = prepared(sink, writer_context, ["a1"])
     part = Part(one.parts[0].path.replace("attempt0", "elsewhere"), 5, closed=True)

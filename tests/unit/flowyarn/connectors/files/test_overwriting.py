@@ -13,7 +13,7 @@ from flowyarn.io import filesystems as fs
 from flowyarn.io.part_file import Part, Pending
 
 
-def test_retried_commit_removes_only_old_files(
+def test_retried_overwrite_commit_deletes_the_old_files_but_keeps_the_new_ones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def unreachable(path: str) -> None:

@@ -20,7 +20,7 @@ TYPE = Types.ROW_NAMED(
 
 
 @pytest.mark.parametrize("keys", [["text"], ["ok", "day"], ["text", "day", "ok"]])
-def test_records_are_distributed_to_partitions_in_order(keys: list[str]) -> None:
+def test_records_are_grouped_by_partition_directory_in_arrival_order(keys: list[str]) -> None:
     rng = random.Random(len(keys))
     rows = []
     for number in range(200):

@@ -104,7 +104,7 @@ def test_bucket_check_interval_follows_rolling_policy(tmp_path, age_ms, check_ms
     assert sink_of(tmp_path, with_rolling_policy=policy).check_interval_ms == check_ms
 
 
-def test_writer_requests_commit_when_file_is_complete(tmp_path, writer_context):
+def test_writer_requests_a_commit_when_a_part_file_reaches_its_size_limit(tmp_path, writer_context):
     policy = RollingPolicy.default_rolling_policy(part_size=3)
     context = writer_context(bounded=False)
     writer = sink_of(tmp_path, with_rolling_policy=policy).create_writer(context)
@@ -251,7 +251,7 @@ def test_commit_is_retried_while_hdfs_is_unavailable(tmp_path, writer_context, m
     assert len(visible(tmp_path)) == 1
 
 
-def test_files_roll_on_checkpoint(tmp_path, writer_context):
+def test_checkpoint_rolling_policy_produces_one_part_file_per_checkpoint(tmp_path, writer_context):
     sink = sink_of(tmp_path, with_rolling_policy=RollingPolicy.on_checkpoint_rolling_policy())
     writer = sink.create_writer(writer_context())
     for text in ("a", "b"):
@@ -315,7 +315,7 @@ def test_custom_encoder_is_used(tmp_path, writer_context):
     writer.close()
 
 
-def test_bulk_format_writes_batches_and_rolls_only_on_checkpoint(tmp_path, writer_context):
+def test_bulk_format_sink_rolls_part_files_only_on_checkpoint(tmp_path, writer_context):
     schema = CsvSchema.builder().add_string_column("a").add_number_column("b").build()
     builder = FileSink.for_bulk_format(str(tmp_path), CsvBulkWriters.for_schema(schema))
     sink = builder.build()

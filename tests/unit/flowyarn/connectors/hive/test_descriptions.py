@@ -31,7 +31,7 @@ def test_hive_types_round_trip(text: str) -> None:
     assert kind is not None and hive_type(kind, "c") == text
 
 
-def test_types_without_equivalent_are_unsupported() -> None:
+def test_types_that_exist_only_in_hive_or_only_in_flink_are_unsupported() -> None:
     assert data_type("uniontype<int,string>") is None
     assert data_type("interval_day_time") is None
     with pytest.raises(SqlError, match="'c' has type TIME"):

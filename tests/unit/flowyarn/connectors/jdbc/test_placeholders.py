@@ -18,7 +18,9 @@ from flowyarn.connectors.jdbc.placeholders import count_placeholders, with_place
         ("SELECT j ?? 'key' WHERE c = ?", "SELECT j ? 'key' WHERE c = %s"),
     ],
 )
-def test_only_placeholders_are_replaced(sql: str, wanted: str) -> None:
+def test_question_marks_in_quotes_and_comments_are_not_treated_as_placeholders(
+    sql: str, wanted: str
+) -> None:
     assert with_placeholders(sql, "format") == wanted
     assert count_placeholders(sql) == wanted.count("%s")
 

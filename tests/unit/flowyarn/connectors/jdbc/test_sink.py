@@ -97,7 +97,7 @@ def test_writer_accepts_columnar_batches(table: Table) -> None:
     assert table.connection.execute("SELECT * FROM t").fetchall() == [(1, "1"), (2, None)]
 
 
-def test_writer_ignores_mutation_of_buffered_records(table: Table) -> None:
+def test_mutating_a_buffered_record_does_not_change_the_row_that_is_written(table: Table) -> None:
     writer, record = table.writer(Context()), Row(1, "1")
     writer.write_batch(RecordBatch.from_rows([record], type_info=PAIR), NO_TIMESTAMP)
     record[0] = 2
@@ -144,7 +144,9 @@ def test_writer_rejects_record_of_wrong_type(table: Table) -> None:
 
 
 @pytest.mark.parametrize("at_once", [True, False])
-def test_close_flushes_buffer_only_in_at_once_mode(table: Table, at_once: bool) -> None:
+def test_writer_flushes_on_close_only_in_unbounded_jobs_without_checkpointing(
+    table: Table, at_once: bool
+) -> None:
     writer = table.writer(Context(at_once))
     writer.write_batch(batch(1), NO_TIMESTAMP)
     writer.close()

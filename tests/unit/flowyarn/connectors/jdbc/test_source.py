@@ -91,7 +91,7 @@ def test_converter_rejects_unconvertible_value() -> None:
 
 
 @pytest.mark.parametrize("restore", [1, 3, 20])
-def test_ordered_splits_resume_after_last_row(
+def test_restored_split_of_an_order_by_query_resumes_after_the_last_emitted_row(
     read_all: Callable[..., Any], builder: JdbcSourceBuilder, restore: int
 ) -> None:
     ranges = JdbcNumericBetweenParametersProvider(0, COUNT - 1).of_batch_num(3)
@@ -134,7 +134,9 @@ def test_source_reports_invalid_query(
 
 
 @pytest.mark.parametrize(("least", "greatest"), [(0, 0), (-5, 5), (1, 1_000)])
-def test_parameter_ranges_cover_each_number_once(least: int, greatest: int) -> None:
+def test_numeric_between_parameter_ranges_have_no_gaps_or_overlaps(
+    least: int, greatest: int
+) -> None:
     for size in (1, 3, 2_000):
         made = JdbcNumericBetweenParametersProvider(least, greatest).of_batch_size(size)
         ranges = made.get_parameter_values()

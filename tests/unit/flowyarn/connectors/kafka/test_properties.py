@@ -83,5 +83,5 @@ def test_unsupported_properties_are_rejected(java: dict[str, str], hint: str) ->
         client_properties(java)
 
 
-def test_dropped_properties_are_not_passed_to_client() -> None:
+def test_explicitly_excluded_properties_are_not_passed_to_the_kafka_client() -> None:
     assert client_properties({"a": "1", "b": "2"}, drop=["a"]) == {"b": "2"}

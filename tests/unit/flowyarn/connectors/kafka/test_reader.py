@@ -153,7 +153,7 @@ def test_snapshot_stores_offset_after_last_emitted_record() -> None:
     assert reader.poll_next(2) is InputStatus.NOTHING_AVAILABLE
 
 
-def test_reader_groups_fetch_by_partition_and_ends_at_stopping_offset() -> None:
+def test_reader_emits_records_of_each_partition_up_to_its_stopping_offset() -> None:
     reader, fetcher = reader_of(
         KafkaPartitionSplit("t", 0, 0, 2), KafkaPartitionSplit("t", 1, 0, 3)
     )
@@ -211,7 +211,7 @@ def test_offsets_are_committed_periodically_and_on_close() -> None:
     assert fetcher.asked[1:] == [("commit", {("t", 0): 4}), ("commit", {("t", 0): 4}), ("stop",)]
 
 
-def test_deleted_offset_error_reports_number_of_lost_records() -> None:
+def test_error_for_an_offset_deleted_from_kafka_reports_the_number_of_lost_records() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 5))
     fetcher.fetched = [[Message(0, 5, error="_AUTO_OFFSET_RESET")]]
     with pytest.raises(
@@ -237,7 +237,7 @@ def json_schema() -> JsonRowDeserializationSchema:
     return JsonRowDeserializationSchema.builder().type_info(ROW).build()
 
 
-def test_columnar_batches_respect_poll_limit_and_track_offset() -> None:
+def test_columnar_batches_do_not_exceed_the_maximum_number_of_records_per_poll() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 0), schema=json_schema())
     fetcher.fetched = [[Message(0, 2 * i, b'{"a": %d}' % i) for i in range(60)]]
     sizes = []
@@ -255,7 +255,7 @@ def test_deserialization_error_reports_partition_and_offset() -> None:
         reader.poll_next(60)
 
 
-def test_user_schema_error_keeps_exception_type() -> None:
+def test_exception_from_a_custom_deserialization_schema_keeps_its_type() -> None:
     class Schema(DeserializationSchema):
         def deserialize(self, message: bytes) -> Any:
             return {}[message]
@@ -297,7 +297,7 @@ def test_unreadable_records_are_skipped_and_counted(schema: Any, tag: str | None
 
 
 @pytest.mark.parametrize("skips", [False, True])
-def test_service_error_is_not_treated_as_unreadable_record(skips: bool) -> None:
+def test_schema_registry_outage_is_raised_instead_of_skipping_the_record(skips: bool) -> None:
     class Schema(DeserializationSchema):
         def deserialize(self, message: bytes) -> Any:
             raise ServiceError("the registry does not answer")

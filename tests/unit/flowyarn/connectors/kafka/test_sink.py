@@ -72,7 +72,7 @@ def test_messages_contain_keys_timestamps_and_headers() -> None:
     ]
 
 
-def test_non_utf8_strings_are_encoded_by_schema() -> None:
+def test_strings_are_encoded_in_the_charset_of_the_serialization_schema() -> None:
     made = schema(value_serialization_schema=SimpleStringSchema("latin-1"))
     assert made.messages(["é"], None) == [Messages("orders", ["é"], [b"\xe9"])]
 
@@ -215,7 +215,7 @@ def write(writer: TransactionWriter, *rows: str) -> list[Transaction]:
     return writer.prepare_commit()
 
 
-def test_each_transaction_has_own_producer_and_ids_are_reused(kafka: Kafka) -> None:
+def test_transactional_id_is_reused_only_after_its_transaction_completes(kafka: Kafka) -> None:
     writer = writer_of(kafka)
     assert write(writer) == []  # An empty transaction cannot be committed.
     [first] = write(writer, "a", "b")
@@ -232,7 +232,7 @@ def test_each_transaction_has_own_producer_and_ids_are_reused(kafka: Kafka) -> N
     assert (again.generation, again.epoch) == (1, 1)
 
 
-def test_factory_creates_more_producers_ahead_when_creation_is_slow(kafka: Kafka) -> None:
+def test_more_producers_are_created_in_advance_when_producer_creation_is_slow(kafka: Kafka) -> None:
     admitted = Semaphore(0)
 
     def make(name: str, timeout_ms: int) -> Outlet:
@@ -274,7 +274,7 @@ def test_write_does_not_block_on_producer_creation(kafka: Kafka) -> None:
     assert write(writer) == []
 
 
-def test_aborted_transaction_fails_flush(kafka: Kafka) -> None:
+def test_flush_fails_if_kafka_aborted_the_transaction(kafka: Kafka) -> None:
     writer = writer_of(kafka)
     writer.write_batch(RecordBatch.from_rows(["a"]), NO_TIMESTAMP)
     kafka.change("mine-0a-12ef12ef12ef12ef-1-0", "CompleteAbort")

@@ -70,7 +70,7 @@ def test_builder_rejects_invalid_configuration(build: Callable[[], Any], message
         build()
 
 
-def test_missing_client_error_has_install_hint(
+def test_error_for_a_missing_kafka_client_library_explains_how_to_install_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)

@@ -101,7 +101,9 @@ def test_commit_of_aborted_transaction_raises_lost_transaction_error(
         replace(STATE, state="CompleteAbort", timeout_ms=timeout_of(0, 900_000)),
     ],
 )
-def test_transaction_with_reused_id_counts_as_committed(later: TransactionState) -> None:
+def test_transaction_counts_as_committed_if_a_later_transaction_reused_its_id(
+    later: TransactionState,
+) -> None:
     client(Brokers(90, states={ONE.id: later})).commit(ONE)
 
 
@@ -120,7 +122,7 @@ def test_committer_returns_transactions_to_retry_when_broker_is_unavailable() ->
     assert committer.commit(others) == []
 
 
-def test_committer_can_ignore_lost_transactions() -> None:
+def test_committer_can_be_configured_to_ignore_transactions_that_kafka_aborted() -> None:
     with pytest.raises(LostTransactionError):
         KafkaCommitter(client(Brokers(90))).commit([ONE])
     brokers = Brokers(90, 0)
@@ -128,7 +130,7 @@ def test_committer_can_ignore_lost_transactions() -> None:
     assert len(brokers.asked) == 2
 
 
-def test_clear_aborts_only_open_transactions_of_same_sink() -> None:
+def test_transaction_cleanup_aborts_only_open_transactions_of_the_same_sink() -> None:
     written = {
         "orders-0a-12ef-0-3": STATE,
         "orders-0a-12ef-1-0": replace(STATE, state="Empty"),
@@ -146,13 +148,13 @@ def test_clear_aborts_only_open_transactions_of_same_sink() -> None:
     assert brokers.taken == {"orders-0a-12ef-0-3": 105, "orders-0a-12ef-1-0": 105}
 
 
-def test_timeout_encodes_generation() -> None:
+def test_reuse_count_of_a_transactional_id_is_encoded_in_the_transaction_timeout() -> None:
     timeouts = [timeout_of(generation, 900_000) for generation in range(100)]
     assert len({one % 100 for one in timeouts}) == 100
     assert min(timeouts) == 899_900 and max(timeouts) < 900_000
 
 
-def test_settings_are_translated_to_coordinator_client_options() -> None:
+def test_connection_settings_are_translated_for_the_transaction_coordinator_client() -> None:
     settings = {
         "bootstrap.servers": "a:1,b:2",
         "security.protocol": "sasl_ssl",

@@ -39,7 +39,7 @@ def test_pods_use_configured_memory_and_cpu() -> None:
     }
 
 
-def test_pods_start_modules_that_exist() -> None:
+def test_pod_commands_refer_to_python_modules_that_exist() -> None:
     for pod in (
         job_manager_pod("mine", configuration()),
         task_manager_pod("mine", configuration()),
@@ -99,6 +99,8 @@ spec:
         ("pod-template-file.taskmanager", "/there/is/none.yaml", "cannot load the pod template"),
     ],
 )
-def test_invalid_options_are_rejected(key: str, value: str, what: str) -> None:
+def test_invalid_kubernetes_options_are_rejected_when_building_a_pod_spec(
+    key: str, value: str, what: str
+) -> None:
     with pytest.raises(ConfigurationError, match=what):
         task_manager_pod("mine", configuration(**{key: value}))

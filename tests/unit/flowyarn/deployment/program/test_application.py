@@ -47,7 +47,9 @@ def test_package_includes_transitive_local_imports_of_script(work: Path) -> None
     assert names == {f"main/{name}.py" for name in modules}
 
 
-def test_package_includes_task_files_and_driver_imports(work: Path) -> None:
+def test_application_package_includes_local_python_files_and_import_path_entries(
+    work: Path,
+) -> None:
     said, names = packed(
         work,
         "unused.py",
@@ -67,21 +69,21 @@ def test_package_includes_task_files_and_driver_imports(work: Path) -> None:
     assert {"imports/0/near.py", "imports/1/lib/module.py", "files/near.py"} <= names
 
 
-def test_package_includes_entry_module_and_its_imports(work: Path) -> None:
+def test_application_package_includes_the_entry_point_module_and_its_imports(work: Path) -> None:
     said, names = packed(work, "near.py", entry="near:main")
     assert said["program"]["kind"] == "entry"
     assert said["program"]["search_paths"] == ["program/main"]
     assert "main/near.py" in names and "main/package/inner.py" in names
 
 
-def test_local_imports_include_namespace_package(work: Path) -> None:
+def test_scan_for_local_imports_finds_a_namespace_package(work: Path) -> None:
     (work / "space").mkdir()
     (work / "space" / "inner.py").touch()
     (work / "uses.py").write_text("import space.inner, near")
     assert imported_siblings(work / "uses.py")[-1] == work / "space"
 
 
-def test_package_includes_archive_unextracted(work: Path) -> None:
+def test_application_package_includes_a_zipped_program_without_extracting_it(work: Path) -> None:
     with zipfile.ZipFile(work / "bundle.zip", "w") as bundle:
         bundle.writestr("m.py", "")
     said, names = packed(work, "bundle.zip", entry="m:main")

@@ -77,14 +77,14 @@ def test_detached_job_prints_no_completion_message(capsys):
     assert capsys.readouterr().out == ""
 
 
-def test_job_failure_is_propagated_and_marks_job_ended(capsys):
+def test_job_client_raises_the_job_failure_and_considers_the_job_ended(capsys):
     client = reported(Job(JobFailedError("no")))
     with pytest.raises(JobFailedError):
         client.get_job_execution_result().result()
     assert client.over and capsys.readouterr().out == ""
 
 
-def test_reported_client_delegates_to_wrapped_client():
+def test_progress_reporting_job_client_delegates_calls_to_the_wrapped_client():
     job = Job()
     client = reported(job)
     assert client.get_job_id() == JOB
@@ -104,7 +104,7 @@ def test_reported_client_delegates_to_wrapped_client():
     assert client.over
 
 
-def test_collect_reports_job_restarts(monkeypatch, capsys):
+def test_job_restarts_are_printed_while_results_are_being_collected(monkeypatch, capsys):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     monkeypatch.setattr(progress, "INTERVAL_S", 0.001)
     asked = threading.Semaphore(0)
@@ -123,7 +123,7 @@ def test_collect_reports_job_restarts(monkeypatch, capsys):
     assert capsys.readouterr().err == "restarted from checkpoint 7 (1st time): ValueError\n"
 
 
-def test_cancel_marks_job_ended():
+def test_job_client_considers_the_job_ended_after_canceling_it():
     job = Job()
     client = reported(job)
     client.cancel()

@@ -49,7 +49,7 @@ def test_driver_fails_if_program_never_calls_execute(ended, capsys):
     assert ended(raising(SystemExit(None))) == 1
 
 
-def test_driver_reports_execute_error_caught_by_program(ended, capsys):
+def test_driver_reports_an_error_from_execute_even_if_the_program_caught_it(ended, capsys):
     set_context(ended.run.context)
 
     def program():
@@ -83,19 +83,19 @@ def test_program_exception_prints_traceback_without_driver_frames(ended, capsys)
     assert "deployment/driver" not in said
 
 
-def test_flowyarn_error_reports_program_line(ended, capsys):
+def test_flowyarn_error_is_printed_with_the_user_program_line_that_caused_it(ended, capsys):
     source = "from flowyarn.client.rest_client import parse_address\nparse_address('')"
     assert ended(lambda: exec(compile(source, "job.py", "exec"))) == 2
     assert "\nin job.py, line 2\n" in capsys.readouterr().err
 
 
-def test_failed_job_prints_task_traceback_without_program_line(ended, capsys):
+def test_job_failure_prints_the_task_traceback_but_no_location_in_the_user_program(ended, capsys):
     error = JobFailedError("job failed", cause_traceback="Traceback\nValueError: x")
     assert ended(raising(error), ["id"]) == 1
     assert capsys.readouterr().err == "Traceback\nValueError: x\nerror: job failed\n"
 
 
-def test_driver_succeeds_after_plan_is_captured(ended):
+def test_driver_exits_with_zero_when_only_the_execution_plan_was_requested(ended):
     assert ended(raising(PlanCaptured())) == 0
 
 
@@ -107,20 +107,22 @@ def test_pending_sigint_prevents_program_start(ended):
     assert not begun
 
 
-def test_ctrl_c_notifies_run_and_exits_with_130(ended, monkeypatch):
+def test_ctrl_c_calls_the_interrupt_handler_and_exits_with_code_130(ended, monkeypatch):
     told = []
     monkeypatch.setattr(ProgramRun, "interrupted", lambda self: told.append(True))
     assert ended(raising(KeyboardInterrupt())) == 130
     assert told == [True]
 
 
-def test_verbose_prints_traceback_of_flowyarn_error(ended, capsys):
+def test_verbose_mode_prints_the_traceback_of_a_flowyarn_error(ended, capsys):
     ended.run.verbose = True
     ended(raising(ProgramError("no")))
     assert capsys.readouterr().err.startswith("Traceback")
 
 
-def test_broken_pipe_is_silent_only_if_stdout_reader_closed(ended, capsys, monkeypatch):
+def test_broken_pipe_error_is_silenced_only_if_the_reader_of_stdout_has_closed_the_pipe(
+    ended, capsys, monkeypatch
+):
     """Simulate `flow run job.py | head`."""
     reading, writing = os.pipe()
     with os.fdopen(writing, "w") as output:

@@ -48,7 +48,7 @@ def jobs(tmp_path, monkeypatch):
         ("flowjobs.nested:optional", None),
     ],
 )
-def test_find_entry_resolves_supported_name_forms(jobs, name, found, monkeypatch):
+def test_entry_point_is_resolved_from_every_supported_name_format(jobs, name, found, monkeypatch):
     monkeypatch.setattr(sys, "argv", [name, "--x"])
     assert find_entry(name)() == found
 
@@ -64,23 +64,23 @@ def test_find_entry_resolves_supported_name_forms(jobs, name, found, monkeypatch
         ("flowjobs.nested:number", "must be a function, got int"),
     ],
 )
-def test_find_entry_reports_why_name_is_invalid(jobs, name, reason):
+def test_error_for_an_invalid_entry_point_name_explains_the_reason(jobs, name, reason):
     with pytest.raises(ProgramError, match=reason):
         find_entry(name)
 
 
-def test_missing_entry_error_lists_available_names(jobs):
+def test_error_for_a_missing_entry_point_lists_the_names_defined_in_the_module(jobs):
     with pytest.raises(ProgramError) as caught:
         find_entry("flowjobs.nested:stop")
     assert caught.value.detail == "it defines: App, Empty, Java, main, optional, start"
 
 
-def test_find_entry_propagates_import_error_of_program(jobs):
+def test_import_error_inside_the_entry_point_module_is_propagated(jobs):
     with pytest.raises(ModuleNotFoundError, match="not_there_at_all"):
         find_entry("flowjobs.broken:start")
 
 
-def test_check_module_accepts_only_runnable_modules(jobs, tmp_path):
+def test_main_module_must_be_an_existing_module_or_a_package_with_a_main_file(jobs, tmp_path):
     check_module("flowjobs.nested")
     with pytest.raises(ProgramError, match="-pym flowjobs: the package has no __main__"):
         check_module("flowjobs")

@@ -7,7 +7,7 @@ import pytest
 from flowyarn.deployment.program import interrupts
 
 
-def test_signals_in_quick_succession_interrupt_once(monkeypatch):
+def test_signals_in_quick_succession_raise_only_one_keyboard_interrupt(monkeypatch):
     now = [10.0]
     monkeypatch.setattr(interrupts.time, "monotonic", lambda: now[0])
     handler = interrupts.Interrupts()
@@ -37,7 +37,7 @@ def test_interrupt_is_deferred_inside_import_machinery(monkeypatch):
         handler._handle(signal.SIGINT, None)
 
 
-def test_import_is_interrupted_when_retries_are_exhausted(monkeypatch):
+def test_sigint_interrupts_an_import_once_it_cannot_be_deferred_any_longer(monkeypatch):
     monkeypatch.setattr(interrupts, "IMPORT_TRIES", 0)
     locking = SimpleNamespace(f_code=SimpleNamespace(co_filename=interrupts._IMPORT_MACHINERY))
     with pytest.raises(KeyboardInterrupt):

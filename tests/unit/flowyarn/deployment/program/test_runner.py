@@ -61,7 +61,9 @@ def test_directory_and_archive_run_as_main_module(tmp_path, out):
     assert [one[2] for one in out] == [str(directory), str(tmp_path / "app.zip")]
 
 
-def test_module_runs_as_main_and_entry_is_called(tmp_path, out, monkeypatch):
+def test_program_can_be_started_as_a_main_module_or_through_an_entry_point_function(
+    tmp_path, out, monkeypatch
+):
     (tmp_path / "flow_test_job.py").write_text(SHOW + "def main(): out.append('called')\n")
     start_program(run("module", "flow_test_job", tmp_path))
     monkeypatch.delitem(sys.modules, "flow_test_job", raising=False)
@@ -74,7 +76,7 @@ def test_module_runs_as_main_and_entry_is_called(tmp_path, out, monkeypatch):
     ]
 
 
-def test_from_environment_reads_and_removes_program_variable(monkeypatch):
+def test_program_settings_are_read_from_an_environment_variable_that_is_then_removed(monkeypatch):
     said = {"kind": "file", "target": "j.py", "search_paths": ["a"], "arguments": ["b"]}
     monkeypatch.setenv("FLOWYARN_PROGRAM", json.dumps(said | {"plan_only": "json"}))
     monkeypatch.setattr(sys, "argv", ["driver.py", "-c", "d"])
@@ -97,7 +99,7 @@ def pipeline():
     return Pipeline(name="job", sinks=[sink], configuration={})
 
 
-def test_text_plan_prints_graph_and_flink_execution_plan(capsys):
+def test_plan_in_text_format_shows_the_job_graph_and_the_flink_execution_plan(capsys):
     with pytest.raises(PlanCaptured):
         one = run("file", "x")
         one.plan_only = "text"
@@ -113,7 +115,9 @@ def test_text_plan_prints_graph_and_flink_execution_plan(capsys):
     assert lines[end + 1 :] == ["", "No description provided."]
 
 
-def test_json_plan_is_only_output_on_stdout(capsys, monkeypatch, tmp_path):
+def test_stdout_contains_nothing_but_the_plan_when_a_json_plan_is_requested(
+    capsys, monkeypatch, tmp_path
+):
     monkeypatch.setattr(sys, "__stdout__", sys.stdout)
     (tmp_path / "job.py").write_text("print('of the program')")
     one = run("file", str(tmp_path / "job.py"))
@@ -163,7 +167,7 @@ def test_ctrl_c_detaches_from_cluster_job_and_prints_cancel_command(capsys):
     assert "is still running" in said and "flow cancel -m http://h:1 J" in said
 
 
-def test_ctrl_c_cancels_all_jobs_with_shutdown_on_attached_exit(capsys):
+def test_ctrl_c_cancels_all_jobs_if_the_shutdown_on_attached_exit_option_is_set(capsys):
     one = run("file", "x", configuration={"execution.shutdown-on-attached-exit": "true"})
     one.clients = [Client(embedded=True), Client(embedded=False)]
     one.interrupted()
@@ -171,7 +175,7 @@ def test_ctrl_c_cancels_all_jobs_with_shutdown_on_attached_exit(capsys):
     assert capsys.readouterr().err == "Cancelling job J.\nCancelled job J.\n"
 
 
-def test_termination_cancels_no_jobs_and_suspension_prints_resume_command(capsys):
+def test_interruption_not_caused_by_the_user_does_not_cancel_jobs(capsys):
     one = run("file", "x", configuration={"execution.shutdown-on-attached-exit": "true"})
     one.clients = [Client(embedded=True), Client(embedded=False)]
     one.interrupted(by_user=False)

@@ -46,7 +46,9 @@ def parsed(values: dict[str, str]) -> ApplicationOptions:
         ({"containerized.master.env.TZ": "UTC"}, "task_manager_variables", {}),
     ],
 )
-def test_option_is_honored(values: dict[str, str], field: str, expected: object) -> None:
+def test_each_yarn_application_option_is_parsed_into_the_matching_field(
+    values: dict[str, str], field: str, expected: object
+) -> None:
     assert getattr(parsed(values), field) == expected
 
 
@@ -85,7 +87,7 @@ def test_acl_uses_hadoop_format(text: str, expected: str) -> None:
     ],
     ids=str,
 )
-def test_option_is_rejected_by_name(values: dict[str, str]) -> None:
+def test_error_for_a_rejected_yarn_option_includes_the_option_name(values: dict[str, str]) -> None:
     with pytest.raises(ConfigurationError, match=re.escape(next(iter(values)))):
         parsed(values)
 
@@ -98,7 +100,9 @@ def test_glibc_requirement_matches_the_version_strings_in_the_binary() -> None:
 
 
 @pytest.mark.parametrize("version, code", [("2.9", 0), ("2.999", 1)])
-def test_glibc_check_names_both_versions(version: str, code: int, tmp_path: Path) -> None:
+def test_failed_glibc_check_reports_the_installed_and_the_required_version(
+    version: str, code: int, tmp_path: Path
+) -> None:
     script = GlibcRequirement(version, ("it's.so",)).shell_check() + f"{sys.executable} -c ''"
     environ = {"LOG_DIRS": f"{tmp_path},/other", "NM_HOST": "node7", "PATH": "/usr/bin:/bin"}
     result = subprocess.run(["bash", "-c", script], env=environ, capture_output=True, text=True)
@@ -108,7 +112,7 @@ def test_glibc_check_names_both_versions(version: str, code: int, tmp_path: Path
         assert re.match(r"node node7 has glibc 2\.\d+, .* needs glibc 2\.999 for it's.so", reason)
 
 
-def test_merged_page_groups_samples_and_adds_labels() -> None:
+def test_merging_prometheus_pages_groups_samples_by_metric_and_adds_labels() -> None:
     text = (
         '# HELP a x y\n# TYPE a gauge\na{host="h"} 1\n# HELP b z\n# TYPE b gauge\nb{host="h"} 2\n'
     )

@@ -69,7 +69,7 @@ def test_local_default_file_system_is_rejected(tmp_path: Path, values: dict[str,
         _ = _configuration(tmp_path, core_site=values).default_fs
 
 
-def test_load_rejects_missing_or_malformed_configuration(tmp_path: Path) -> None:
+def test_missing_or_malformed_hadoop_configuration_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match="HADOOP_CONF_DIR is not set"):
         HadoopConfiguration.load({})
     with pytest.raises(ConfigurationError, match="does not exist"):
@@ -79,13 +79,15 @@ def test_load_rejects_missing_or_malformed_configuration(tmp_path: Path) -> None
         HadoopConfiguration.load({"HADOOP_CONF_DIR": str(tmp_path)})
 
 
-def test_load_falls_back_to_hadoop_home(tmp_path: Path) -> None:
+def test_configuration_is_loaded_from_hadoop_home_if_hadoop_conf_dir_is_unset(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "etc" / "hadoop").mkdir(parents=True)
     found = HadoopConfiguration.load({"HADOOP_HOME": str(tmp_path)})
     assert found.directory == tmp_path / "etc" / "hadoop"
 
 
-def test_check_tools_requires_yarn_and_java(tmp_path: Path) -> None:
+def test_prerequisite_check_fails_if_the_yarn_or_java_command_is_missing(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match="`yarn` command"):
         check_tools({"PATH": str(tmp_path)})
     (tmp_path / "yarn").touch(0o755)
@@ -98,7 +100,9 @@ def test_check_tools_requires_yarn_and_java(tmp_path: Path) -> None:
     check_tools({"PATH": str(tmp_path), "JAVA_HOME": str(tmp_path)})
 
 
-def test_master_site_file_shortens_liveness_expiry(tmp_path: Path) -> None:
+def test_yarn_site_file_for_the_application_master_has_a_short_liveness_timeout(
+    tmp_path: Path,
+) -> None:
     """The short expiry makes skein send heartbeats, with container requests, twice a second."""
     given = {"yarn.resourcemanager.hostname": "rm", "a": "${b}"}
     hadoop = _configuration(tmp_path, yarn_site=given)

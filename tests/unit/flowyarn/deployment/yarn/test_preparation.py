@@ -44,7 +44,7 @@ def _yarn_at_hand(yarn: Any, hadoop: HadoopConfiguration, monkeypatch: pytest.Mo
     monkeypatch.setattr(SkeinDriver, "start", lambda **_: Driver())
 
 
-def test_failed_preparation_stops_background_upload(
+def test_failure_before_submission_stops_the_background_upload_of_the_environment(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The process aborts if Python shuts down while the upload is inside hdfs-native."""
@@ -64,7 +64,7 @@ def test_failed_preparation_stops_background_upload(
     assert ended == ["upload"]
 
 
-def test_sweep_removes_results_older_than_a_week(tmp_path: Path) -> None:
+def test_cleanup_removes_job_result_files_older_than_a_week(tmp_path: Path) -> None:
     results = tmp_path / "user/me/.flowyarn/results"
     results.mkdir(parents=True)
     for name, days in (("old", 8), ("young", 6)):
@@ -77,7 +77,7 @@ def test_sweep_removes_results_older_than_a_week(tmp_path: Path) -> None:
     assert [one.name for one in results.iterdir()] == ["young"]
 
 
-def test_sweep_removes_directories_of_killed_applications(yarn: Any, tmp_path: Path) -> None:
+def test_cleanup_removes_the_directories_of_killed_applications(yarn: Any, tmp_path: Path) -> None:
     for number, state in ((1, "KILLED"), (2, "RUNNING"), (4, "KILLED")):
         one = {"id": f"application_1_000{number}", "state": state, "user": "me", "queue": "root"}
         yarn.answers[f"/apps/{one['id']}"] = {"app": one}

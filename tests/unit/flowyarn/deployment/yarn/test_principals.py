@@ -29,5 +29,7 @@ RULES = """
         ("a.b.c@X", "RULE:[1:$1]s/\\./_/g", "a_b_c"),
     ],
 )
-def test_local_name_applies_auth_to_local_rules(principal: str, rules: str, name: str) -> None:
+def test_kerberos_principal_is_mapped_to_a_user_name_by_auth_to_local_rules(
+    principal: str, rules: str, name: str
+) -> None:
     assert local_name(principal, rules) == name

@@ -127,7 +127,7 @@ def test_client_waits_for_active_resource_manager(
     assert capsys.readouterr().err.count("waiting for one") == 1
 
 
-def test_running_nodes_waits_for_nodes_to_reregister(
+def test_listing_running_nodes_waits_until_a_node_manager_has_registered_again(
     yarn: Any, hadoop: HadoopConfiguration, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """NodeManagers register again after a ResourceManager failover."""
@@ -165,7 +165,7 @@ def pair(hadoop: HadoopConfiguration, address: str) -> HadoopConfiguration:
     return replace(hadoop, values=values)
 
 
-def test_single_standby_or_unreachable_resource_manager_raises(
+def test_client_raises_if_the_only_resource_manager_is_on_standby_or_unreachable(
     yarn: Any, hadoop: HadoopConfiguration, tmp_path: Path
 ) -> None:
     yarn.answers["/metrics"] = "standby"
@@ -184,7 +184,9 @@ def test_http_error_raises_cluster_error(yarn: Any, hadoop: HadoopConfiguration)
         ResourceManager(hadoop).metrics()
 
 
-def test_kill_sends_rest_request(yarn: Any, hadoop: HadoopConfiguration) -> None:
+def test_killing_an_application_sends_a_rest_request(
+    yarn: Any, hadoop: HadoopConfiguration
+) -> None:
     yarn.answers["/apps/a/state"] = {"state": "KILLED"}
     ResourceManager(hadoop).kill("a")
     method, path, body = yarn.requests[-1]
@@ -192,7 +194,7 @@ def test_kill_sends_rest_request(yarn: Any, hadoop: HadoopConfiguration) -> None
     assert path.endswith("/apps/a/state?user.name=me")
 
 
-def test_kill_falls_back_to_yarn_command_if_rest_is_forbidden(
+def test_killing_an_application_uses_the_yarn_command_if_the_rest_call_is_forbidden(
     yarn: Any, hadoop: HadoopConfiguration, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     yarn.answers["/apps/a/state"] = 403
@@ -206,7 +208,9 @@ def test_kill_falls_back_to_yarn_command_if_rest_is_forbidden(
         ResourceManager(hadoop).kill("b")
 
 
-def test_setting_is_read_from_conf_endpoint(yarn: Any, hadoop: HadoopConfiguration) -> None:
+def test_yarn_setting_is_read_from_the_conf_endpoint_of_the_resource_manager(
+    yarn: Any, hadoop: HadoopConfiguration
+) -> None:
     manager = ResourceManager(hadoop)
     assert manager.setting("a.key") is None
     yarn.answers["/conf"] = {"property": {"key": "a.key", "value": "true", "isFinal": False}}

@@ -58,7 +58,7 @@ def submitter(yarn: Any, hadoop: HadoopConfiguration) -> RestSubmitter:
     return RestSubmitter(hadoop, ResourceManager(hadoop), security)
 
 
-def test_submit_sends_yarn_request_and_writes_skein_spec(
+def test_submission_posts_the_application_request_to_the_yarn_rest_api(
     yarn: Any, submitter: RestSubmitter, request_: ApplicationRequest, tmp_path: Path
 ) -> None:
     import skein

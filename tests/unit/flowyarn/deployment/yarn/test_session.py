@@ -8,7 +8,7 @@ from flowyarn.deployment.yarn import session
 from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachableError
 
 
-def test_attached_session_tolerates_report_errors_and_prints_each_once(
+def test_attached_session_survives_status_polling_errors_and_prints_each_error_once(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     over = SimpleNamespace(ended=True, final_status="KILLED", diagnostics="by somebody")
@@ -40,8 +40,13 @@ def test_attached_session_tolerates_report_errors_and_prints_each_once(
 
 
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-def test_signal_stops_session(monkeypatch: pytest.MonkeyPatch, how: signal.Signals) -> None:
-    """Uses a fake cluster; tests/e2e/test_yarn_session.py stops a real session."""
+def test_termination_signal_stops_an_attached_session_cluster(
+    monkeypatch: pytest.MonkeyPatch, how: signal.Signals
+) -> None:
+    """Uses a fake cluster;
+    tests/e2e/test_yarn_session.py stops a real
+    session.
+    """
     done: list[object] = []
 
     class Cluster:

@@ -38,7 +38,7 @@ def test_shipped_files_include_files_directories_and_archives(tmp_path: Path) ->
         ({"yarn.ship-files": "hdfs://h/a/x;hdfs://h/b/x"}, "two shipped files are called x"),
     ],
 )
-def test_shipped_files_rejects_invalid_options(
+def test_invalid_options_for_shipping_files_are_rejected(
     tmp_path: Path, values: dict[str, str], words: str
 ) -> None:
     with pytest.raises(ConfigurationError, match=words):
@@ -46,7 +46,7 @@ def test_shipped_files_rejects_invalid_options(
 
 
 @pytest.mark.parametrize("name", ["secret", "tmp", ".skein.sh"])
-def test_reserved_container_file_names_are_rejected(name: str) -> None:
+def test_file_cannot_be_shipped_under_a_name_that_is_reserved_in_the_container(name: str) -> None:
     shipped = ShippedFiles({"words.txt": "/data/words.txt", name: "/data/x"})
     with pytest.raises(ConfigurationError, match=f"^{re.escape(name)} cannot be shipped"):
         shipped.check_names({"env", "secret"})

@@ -54,7 +54,7 @@ def _closed_here() -> Iterator[None]:
     gc.collect()
 
 
-def test_request_is_converted_to_skein_specification() -> None:
+def test_yarn_application_request_is_converted_to_a_skein_specification() -> None:
     import skein
 
     security = skein.Security(cert_bytes=b"c", key_bytes=b"k")
@@ -130,7 +130,7 @@ def test_close_is_idempotent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     driver.close()
 
 
-def test_uploaded_jar_references_skein_jar_in_manifest(tmp_path: Path) -> None:
+def test_uploaded_stub_jar_lists_the_real_skein_jar_in_its_class_path(tmp_path: Path) -> None:
     path = _stub_jar(tmp_path)
     assert path.stat().st_size < 1_000
     with zipfile.ZipFile(path) as jar:

@@ -77,7 +77,7 @@ QUEUE = Queue(
         (replace(REPORT, state="RUNNING", host="h:1"), None, "the JobManager is starting on h"),
     ],
 )
-def test_wait_reason_describes_each_startup_phase(
+def test_status_message_explains_the_reason_for_waiting_in_each_startup_phase(
     report: ApplicationReport | None, queue: Queue | None, text: str
 ) -> None:
     assert reason(report, queue, WANTED) == text
@@ -113,7 +113,7 @@ def test_request_exceeding_queue_limit_is_detected() -> None:
     assert not queue_limit_reason(2, started, None, WANTED)
 
 
-def test_first_line_skips_blank_lines_and_strips_timestamp() -> None:
+def test_diagnostics_are_shortened_to_the_first_non_blank_line_without_its_timestamp() -> None:
     assert first_line("\n[2026] [x] said") == "[x] said"
     assert first_line("") == ""
 
@@ -148,7 +148,7 @@ def test_cluster_specification_reads_sizes_from_configuration() -> None:
     assert (found.slots, found.task_manager_vcores, found.minimum_task_managers) == (3, 3, 2)
 
 
-def test_memory_below_minimum_is_rejected() -> None:
+def test_job_manager_or_task_manager_memory_below_the_minimum_is_rejected() -> None:
     for values in (
         {"jobmanager.memory.process.size": "511m"},
         {"taskmanager.memory.process.size": "255m"},
@@ -176,7 +176,7 @@ def test_task_manager_memory_scales_with_slots_unless_configured() -> None:
         ClusterSpecification.from_configuration(Configuration(ten)).fitted(3000, 0)
 
 
-def test_resources_text_lists_running_nodes_and_totals() -> None:
+def test_cluster_resource_summary_lists_running_nodes_and_their_total_resources() -> None:
     node = Node(
         host="h",
         web_address="h:1",

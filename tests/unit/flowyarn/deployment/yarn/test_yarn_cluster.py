@@ -120,7 +120,7 @@ def test_cluster_lookup_errors_name_the_cause(cluster: YarnCluster, yarn: Any) -
         cluster.address()
 
 
-def test_remove_files_cleans_up_after_killed_application(
+def test_files_left_by_a_killed_application_can_be_removed(
     cluster: YarnCluster, tmp_path: Path
 ) -> None:
     cluster.directory.create()
@@ -222,7 +222,7 @@ def start_up(cluster: YarnCluster, timeout: str) -> StartUp:
     return StartUp(cluster, configuration, WANTED, StatusLine())
 
 
-def test_startup_wait_returns_when_cluster_is_ready(
+def test_waiting_for_startup_returns_once_the_cluster_is_ready(
     cluster: YarnCluster, job_manager: JobManager
 ) -> None:
     cluster.directory.create()
@@ -253,7 +253,7 @@ def test_startup_timeout_reports_free_queue_memory(
     assert "queue default is full" in capsys.readouterr().err
 
 
-def test_task_manager_wait_reports_insufficient_queue_capacity(
+def test_waiting_for_task_managers_reports_insufficient_queue_capacity(
     cluster: YarnCluster, yarn: Any, job_manager: JobManager
 ) -> None:
     cluster.directory.create()
@@ -277,7 +277,7 @@ def test_task_manager_wait_reports_insufficient_queue_capacity(
     ("state", "words"),
     [("KILLED", "was killed during startup"), ("FAILED", "ended before its JobManager")],
 )
-def test_startup_wait_raises_if_application_ends_early(
+def test_waiting_for_startup_raises_if_the_application_ends_early(
     cluster: YarnCluster, yarn: Any, state: str, words: str
 ) -> None:
     app = {**RUNNING, "state": state, "diagnostics": "it broke"}

@@ -46,7 +46,7 @@ def file(tmp_path):
 
 
 @pytest.mark.parametrize("restore", [None, 1, 3])
-def test_reader_reads_all_records_across_restore(file, read_all, restore):
+def test_reader_returns_all_records_when_restored_from_a_checkpoint(file, read_all, restore):
     source = AvroInputFormat(file, AvroSchema.parse_string(TEXT))
     assert read_all(source, parallelism=2, max_rows=7, restore_after=restore) == RECORDS
     assert "reading" in repr(source.get_produced_type())
@@ -76,7 +76,7 @@ def test_file_sink_writes_avro_files(tmp_path, writer_context):
     assert written == [*RECORDS, {"id": "r", "value": None, "tags": []}]
 
 
-def test_rows_round_trip_as_messages():
+def test_rows_round_trip_through_the_avro_serialization_schemas():
     writer = AvroRowSerializationSchema(avro_schema_string=TEXT)
     reader = pickle.loads(pickle.dumps(AvroRowDeserializationSchema(avro_schema_string=TEXT)))
     row = Row(id="a", value=0.5, tags=[1, 2])
@@ -89,7 +89,7 @@ def test_rows_round_trip_as_messages():
         reader.deserialize(b"")
 
 
-def test_generic_records_round_trip_as_messages():
+def test_generic_records_round_trip_through_the_avro_serialization_schemas():
     schema = AvroSchema(TEXT)
     writer = AvroSerializationSchema.for_generic(schema)
     reader = pickle.loads(pickle.dumps(AvroDeserializationSchema.for_generic(schema)))
@@ -101,7 +101,7 @@ def test_generic_records_round_trip_as_messages():
         reader.deserialize_all([*messages, messages[0][:-2]])
 
 
-def test_subclass_overrides_are_called_for_each_message():
+def test_overridden_serialize_and_deserialize_methods_are_called_for_each_message():
     class Marked(AvroRowDeserializationSchema):
         def deserialize(self, message):
             return super().deserialize(message[1:])
@@ -118,7 +118,7 @@ def test_subclass_overrides_are_called_for_each_message():
     assert schema.deserialize_all(messages) == rows
 
 
-def test_flat_messages_are_deserialized_as_columns():
+def test_messages_without_nested_fields_are_deserialized_into_a_columnar_batch():
     fields = [("a", "long"), ("b", ["null", "string"]), ("c", "double"), ("d", "boolean")]
     text = json.dumps(
         {"type": "record", "name": "r", "fields": [{"name": n, "type": t} for n, t in fields]}

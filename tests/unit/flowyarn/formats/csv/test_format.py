@@ -245,7 +245,7 @@ def test_reader_reads_output_of_python_csv_writer(tmp_path_factory, drive, rows,
         (b"abc", 0),
     ],
 )
-def test_last_record_end_ignores_quoted_newlines(data, end):
+def test_search_for_the_end_of_the_last_record_ignores_newlines_inside_quotes(data, end):
     assert last_record_end(data, TEXTS) == end
 
 
@@ -340,7 +340,7 @@ def test_row_serialization_round_trips(field_info, text, value):
     )
 
 
-def test_deserializer_rejects_or_ignores_corrupt_rows():
+def test_deserializer_rejects_corrupt_rows_unless_parse_errors_are_ignored():
     _, schema = row_schemas(Types.INT())
     with pytest.raises(InputError, match="cannot parse CSV line as"):
         schema.deserialize(b"a;b;c")

@@ -44,7 +44,7 @@ def test_large_file_is_divided_into_splits(tmp_path, drive, monkeypatch):
     assert [row for split in splits for row in driver.read([split])] == EXPECTED
 
 
-def test_corrupt_line_is_reported_or_skipped(tmp_path, read_all):
+def test_corrupt_line_raises_an_error_unless_parse_errors_are_ignored(tmp_path, read_all):
     path = tmp_path / "a.json"
     path.write_text(LINES + "\n{\n" + LINES)
     with pytest.raises(InputError, match=r"a\.json: line 3002 \(at byte \d+\) is not a record"):

@@ -106,7 +106,7 @@ def test_vectorized_deserialization_matches_row_deserialization(name):
     assert by_columns
 
 
-def test_deserialize_columns_returns_none_for_unsupported_input():
+def test_columnar_deserialization_returns_none_for_unsupported_input():
     messages = [b'{"f": 1}'] * 60
     plain = Types.ROW_NAMED(["f"], [Types.INT()])
     assert reader(plain).deserialize_columns(messages).num_rows == 60
@@ -136,7 +136,7 @@ def written(write):
         return str(error)
 
 
-def test_serialize_all_matches_serialize():
+def test_serializing_a_batch_gives_the_same_result_as_serializing_each_row():
     names = ["a%s", 'ä"']
     schema = JsonRowSerializationSchema(Types.ROW_NAMED(names, [Types.STRING(), Types.LONG()]))
     several = [[Row(value, 1), Row("x", 2)] for value in WRITTEN]
@@ -157,7 +157,7 @@ def test_serialize_all_matches_serialize():
     assert JsonRowSerializationSchema(twice).serialize_all([Row(1, 2)]) == [b'{"a":2}']
 
 
-def test_missing_and_unknown_fields():
+def test_missing_fields_become_null_and_unknown_fields_are_ignored_by_default():
     type_info = Types.ROW_NAMED(["a", "b"], [Types.INT(), Types.INT()])
     assert reader(type_info).deserialize(b'{"b": 1, "c": 2}') == Row(a=None, b=1)
     with pytest.raises(InputError, match="not a record") as raised:

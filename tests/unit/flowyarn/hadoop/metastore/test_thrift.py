@@ -44,7 +44,7 @@ def _sent(value: Struct) -> bytes:
     return channel.sent[16:-1]  # without the message header, the field header and the stop byte
 
 
-def test_unknown_fields_survive_modification() -> None:
+def test_unknown_fields_are_preserved_when_a_struct_is_modified_and_sent_back() -> None:
     table = Table("t", "d", storage=Storage([Column("a", "int")], "/t"), parameters={"k": "v"})
     answer = b"\x0c\0\0" + _sent(table)
     older = thrift.call(_Answering(2, answer), "f", result=struct_of(_Older))

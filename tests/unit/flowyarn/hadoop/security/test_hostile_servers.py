@@ -96,13 +96,17 @@ def test_digest_accepts_a_server_that_knows_the_password() -> None:
     ],
     ids=lambda _: "",
 )
-def test_digest_rejects_a_server_without_proof(messages: list[Any]) -> None:
+def test_digest_md5_rejects_a_server_that_does_not_prove_it_knows_the_password(
+    messages: list[Any],
+) -> None:
     with pytest.raises(SaslRejectedError):
         SaslChannel(Server(messages), DigestMd5Mechanism(TOKEN))
 
 
 @pytest.mark.parametrize("protection", ["integrity", "privacy"])
-def test_digest_rejects_a_downgrade(protection: str) -> None:
+def test_digest_md5_rejects_a_server_with_weaker_protection_than_configured(
+    protection: str,
+) -> None:
     with pytest.raises(SaslRejectedError, match="hadoop.rpc.protection"):
         SaslChannel(Server(HONEST), DigestMd5Mechanism(TOKEN, protection))
 
@@ -151,7 +155,7 @@ def test_gssapi_rejects_an_incomplete_or_weak_handshake(messages: Iterable[Any])
         SaslChannel(Server(messages), GssapiMechanism("hive", "host", None, "privacy"))
 
 
-def test_metastore_protection_is_read_from_core_site(
+def test_metastore_rpc_protection_level_is_read_from_core_site_xml(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HADOOP_CONF_DIR", str(tmp_path))

@@ -32,7 +32,7 @@ def test_token_file_round_trips() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 127, 128, 255, 256, 70_000])
-def test_identifiers_of_any_length_round_trip(size: int) -> None:
+def test_token_identifiers_of_any_length_survive_serialization(size: int) -> None:
     credentials = Credentials((token("a:1", size=size),))
     assert Credentials.from_bytes(credentials.to_bytes()) == credentials
 
@@ -53,12 +53,12 @@ def test_hdfs_token_is_available_by_host_name_and_ip_address() -> None:
     ]
 
 
-def test_token_is_not_duplicated_when_name_is_ip_address() -> None:
+def test_token_is_not_duplicated_when_its_host_name_is_already_an_ip_address() -> None:
     credentials = Credentials((token("10.0.0.7:8020"),))
     assert credentials.named({"10.0.0.7:8020": "10.0.0.7:8020"}) == credentials
 
 
-def test_addresses_omits_unresolvable_hosts() -> None:
+def test_address_resolution_omits_hosts_that_cannot_be_resolved() -> None:
     assert addresses(["localhost:9000", "no.such.host.invalid:1"]) == {
         "localhost:9000": "127.0.0.1:9000"
     }

@@ -72,7 +72,7 @@ def test_watermark_strategy_is_pushed_into_source(options: str) -> None:
         ),
     ],
 )
-def test_watermark_times_follow_watermark_expression(
+def test_watermark_of_each_row_is_computed_from_the_sql_watermark_expression(
     time: str, watermark: str, expected: list[int]
 ) -> None:
     times = strategy_of(time, watermark).batch_times

@@ -61,7 +61,7 @@ def tables() -> StreamTableEnvironment:
          "{}", ""),
     ],
 )  # fmt: skip
-def test_relation_derives_order_and_key_traits(
+def test_planner_derives_the_changelog_ordering_and_unique_keys_of_a_query(
     tables: StreamTableEnvironment, query: str, order: str, keys: str
 ) -> None:
     assert str(tables.sql_query(query)._relation.traits) == f"order=[{order}], keys=[{keys}]"
@@ -78,7 +78,7 @@ def test_relation_derives_order_and_key_traits(
         (f"SELECT y, x, ts FROM {NEAR} JOIN t ON y = ts", {0, 2}),
     ],
 )
-def test_buffering_on_one_time_attribute_invalidates_others(
+def test_operator_that_buffers_rows_by_one_time_attribute_invalidates_the_other_ones(
     tables: StreamTableEnvironment, query: str, times: set[int]
 ) -> None:
     assert set(tables.sql_query(query)._relation.times) == times
@@ -96,7 +96,7 @@ def test_buffering_on_one_time_attribute_invalidates_others(
         ("SELECT id, k FROM t", [0], False, None),
     ],
 )
-def test_sink_materializes_upserts_only_if_primary_key_is_not_unique(
+def test_upsert_materializer_is_added_only_if_sink_key_is_not_a_unique_key_of_the_query(
     tables: StreamTableEnvironment, query: str, key: list[int], materializes: bool, by: set[int]
 ) -> None:
     written = upsert_input(TableConfig().settings, tables.sql_query(query)._relation, key)
@@ -125,7 +125,9 @@ def test_every_relation_class_defines_traits() -> None:
         "SELECT id + 1 FROM (SELECT * FROM t ORDER BY v LIMIT 3)",
     ],
 )
-def test_plan_does_not_rebalance_rows(tables: StreamTableEnvironment, query: str) -> None:
+def test_parallel_operators_receive_rows_only_through_forward_or_hash_partitioning(
+    tables: StreamTableEnvironment, query: str
+) -> None:
     """A change that is sent to a different subtask can overtake earlier changes."""
     plan = tables.sql_query(query).explain(ExplainDetail.JSON_EXECUTION_PLAN)
     nodes = json.loads(plan.partition("== Physical Execution Plan ==")[2])["nodes"]

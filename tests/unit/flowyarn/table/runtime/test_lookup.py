@@ -40,7 +40,7 @@ class Asked:
         (LookupCache(1), [2, 3, 2, 3, 2, 3, 2, 3]),
     ],
 )
-def test_cache_settings_determine_repeated_lookups(
+def test_lookup_cache_settings_determine_when_a_key_is_queried_again(
     cache: LookupCache, expected: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = [0.0]
@@ -59,7 +59,7 @@ def test_cache_settings_determine_repeated_lookups(
 
 
 @pytest.mark.parametrize(("found_at", "asked"), [(1, 1), (3, 3), (9, 4)])
-def test_lookup_is_retried_on_miss(found_at: int, asked: int) -> None:
+def test_lookup_is_retried_when_it_finds_no_row(found_at: int, asked: int) -> None:
     class Later(Asked):
         def rows(self, keys: Sequence[Record]) -> dict[Record, list[Record]]:
             super().rows(keys)

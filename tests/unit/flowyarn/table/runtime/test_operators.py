@@ -163,7 +163,7 @@ def test_group_aggregate_matches_reference_result(
 
 @settings(max_examples=25, deadline=None)
 @given(records=records, each=st.integers(1, 9))
-def test_combined_records_aggregate_like_individual_records(
+def test_group_aggregate_result_is_the_same_with_and_without_local_pre_aggregation(
     records: list[tuple[Any, ...]], each: int
 ) -> None:
     aggregates = "COUNT(*), COUNT(v), SUM(v), MIN(v), MAX(ts), AVG(v)"
@@ -364,7 +364,7 @@ def test_window_aggregate_matches_reference_result(
     assert found == expected
 
 
-def test_open_windows_await_event_time() -> None:
+def test_window_operator_reports_that_it_awaits_a_watermark_while_a_window_is_open() -> None:
     query = f"SELECT k, COUNT(*) FROM TABLE({WINDOWS['TUMBLE'][0]}) GROUP BY k, window_start"
     make = operator(f"{query}, window_end", "WindowAggregate")
     [(_, row, timestamp, _)] = as_given(new_rows([("a", 1, 3000)]), make).steps[:1]

@@ -40,7 +40,7 @@ LATEST = """(SELECT id, customer, price FROM (
         (f"SELECT * FROM {LATEST} UNION ALL SELECT * FROM {LATEST}", [0], False),
     ],
 )
-def test_order_trait_holds_only_if_one_subtask_emits_all_changes_of_key(
+def test_changes_of_a_key_count_as_ordered_only_if_one_subtask_emits_them_all(
     query: str, key: list[int], expected: bool
 ) -> None:
     tables = StreamTableEnvironment.create()

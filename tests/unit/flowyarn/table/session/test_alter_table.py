@@ -77,7 +77,9 @@ def test_invalid_alter_is_rejected_and_leaves_table_unchanged(
     assert described(tables) == before
 
 
-def test_alter_changes_options_and_renames_tables_and_views(tables: TableEnvironment) -> None:
+def test_alter_statements_update_the_names_and_definitions_of_tables_and_views(
+    tables: TableEnvironment,
+) -> None:
     tables.execute_sql("ALTER TABLE t SET ('rows-per-second' = '7', 'fields.id.min' = '1')")
     tables.execute_sql("ALTER TABLE t RESET ('fields.id.min')")
     tables.execute_sql("ALTER TABLE t RENAME TO u")
@@ -104,7 +106,7 @@ def test_alter_changes_options_and_renames_tables_and_views(tables: TableEnviron
         ("CATALOGS NOT LIKE 'default%'", []),
     ],
 )
-def test_show_filters_by_pattern_and_database(
+def test_show_statements_filter_their_results_by_pattern_and_database(
     tables: TableEnvironment, statement: str, expected: list[str]
 ) -> None:
     tables.execute_sql("CREATE DATABASE other")
@@ -118,7 +120,7 @@ def test_show_jars_reflects_add_and_remove_jar(tables: TableEnvironment) -> None
     assert shown(tables, "JARS") == ["/b.jar"]
 
 
-def test_show_create_table_round_trips(tables: TableEnvironment) -> None:
+def test_output_of_show_create_table_recreates_the_same_table(tables: TableEnvironment) -> None:
     tables.execute_sql("""CREATE TABLE orders (
         id INT NOT NULL COMMENT 'it''s a number', millis BIGINT, `a day` STRING,
         offset_ BIGINT METADATA FROM 'offset' VIRTUAL,

@@ -46,7 +46,7 @@ def test_fields_are_mapped_by_name_or_by_position(given, found):
         assert columns(FIELDS, *given) == found
 
 
-def test_atomic_type_accepts_any_column_name():
+def test_single_column_of_a_stream_of_atomic_values_can_be_given_any_name():
     given = col("t").rowtime, col("n"), col("p").proctime
     assert columns(VALUE, *given) == ["t $timestamp", "n f0", "p PROCTIME()"]
     with pytest.raises(ProgramError, match="no field for 'm'"):

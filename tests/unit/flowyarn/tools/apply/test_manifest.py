@@ -10,7 +10,7 @@ from flowyarn.errors import ConfigurationError
 from flowyarn.tools.apply.manifest import JobSpec, read_manifest
 
 
-def test_manifest_is_parsed_into_job_specs(tmp_path: Path) -> None:
+def test_jobs_yaml_is_parsed_into_job_specifications(tmp_path: Path) -> None:
     (tmp_path / "jobs.yaml").write_text(
         "target: yarn-session\n"
         "configuration: {execution.checkpointing.interval: 10s, state: {backend.type: rocksdb}}\n"
@@ -59,7 +59,7 @@ def test_manifest_is_parsed_into_job_specs(tmp_path: Path) -> None:
         ("configuration: {execution.checkpointing.intervall: 1s}\njobs: {a: a.py}", "intervall"),
     ],
 )
-def test_invalid_manifest_error_includes_file_and_line(
+def test_error_for_an_invalid_jobs_yaml_includes_the_file_and_line(
     tmp_path: Path, text: str, error: str
 ) -> None:
     (tmp_path / "jobs.yaml").write_text(text)
@@ -69,7 +69,7 @@ def test_invalid_manifest_error_includes_file_and_line(
     assert "jobs.yaml" in raised.value.message
 
 
-def test_missing_manifest_raises_with_hint(tmp_path: Path) -> None:
+def test_missing_jobs_yaml_raises_an_error_with_a_hint(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match=r"cannot read .*jobs.yaml") as raised:
         read_manifest(tmp_path)
     assert raised.value.hint is not None

@@ -75,7 +75,7 @@ def found(
         ),
     ],
 )
-def test_action_depends_on_observed_status_and_version(
+def test_flow_apply_chooses_its_action_from_the_status_and_version_of_the_deployed_job(
     there: list[ObservedJob], action: Action, why: str, begins_from: str | None
 ) -> None:
     (change,) = decide([wanted()], there)
@@ -87,12 +87,12 @@ def test_new_job_starts_from_initial_savepoint() -> None:
     assert change.restore_path == "first"
 
 
-def test_stateless_job_restarts_without_state() -> None:
+def test_failed_job_with_stateless_upgrade_mode_restarts_without_its_checkpoint() -> None:
     (change,) = decide([wanted(upgrade_mode="stateless")], [found(JobStatus.FAILED, kept="chk-7")])
     assert (change.reason, change.restore_path) == ("was failed; starting without state", None)
 
 
-def test_suspended_job_is_stopped_and_not_restarted() -> None:
+def test_job_declared_as_suspended_is_stopped_and_not_restarted() -> None:
     running = found(JobStatus.RUNNING)
     (change,) = decide([wanted(state="suspended")], [running])
     assert (change.action, change.job) == (Action.STOP, running)
@@ -100,13 +100,13 @@ def test_suspended_job_is_stopped_and_not_restarted() -> None:
     assert change.action is Action.KEEP
 
 
-def test_jobs_removed_from_manifest_are_stopped_only_with_prune() -> None:
+def test_job_removed_from_jobs_yaml_is_stopped_only_with_the_prune_option() -> None:
     running = found(JobStatus.RUNNING)
     assert [one.action for one in decide([], [running])] == [Action.KEEP]
     assert [one.action for one in decide([], [running], prune=True)] == [Action.STOP]
     assert decide([], [found(JobStatus.FINISHED, kept="savepoint")], prune=True) == []
 
 
-def test_two_running_jobs_for_one_entry_are_rejected() -> None:
+def test_flow_apply_fails_if_two_running_jobs_match_one_declared_job() -> None:
     with pytest.raises(ClusterError, match="2 jobs are running for job"):
         decide([wanted()], [found(JobStatus.RUNNING), found(JobStatus.RUNNING, start_ms=2)])

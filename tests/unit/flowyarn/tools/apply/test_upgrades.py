@@ -87,7 +87,9 @@ def runs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RestJobClient, "progress", lambda self: progress)
 
 
-def test_start_times_out_if_no_checkpoint_completes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_starting_a_job_times_out_if_no_checkpoint_completes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     runs(monkeypatch)
     cluster = Cluster()
     monkeypatch.setattr(Upgrades, "_cancel", lambda self, job_id: None)
@@ -110,7 +112,7 @@ def test_interrupted_upgrade_rolls_back_to_old_version(monkeypatch: pytest.Monke
     assert new.savepoint_path == again.savepoint_path == "/savepoint-1"
 
 
-def test_sigterm_during_stop_restarts_old_version() -> None:
+def test_sigterm_while_an_upgrade_is_stopping_the_job_restarts_the_old_version() -> None:
     class Terminating(Cluster):
         def post(self, path: str, body: Any = None) -> Any:
             if path.endswith("/stop"):

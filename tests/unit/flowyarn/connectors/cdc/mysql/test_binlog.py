@@ -128,7 +128,7 @@ def test_missing_column_fails_job() -> None:
             log.take(event, [])
 
 
-def test_commit_has_binlog_offset_and_gtid() -> None:
+def test_change_event_has_the_binlog_offset_and_gtid_of_its_transaction() -> None:
     log, changes = reader("mariadb-10.11", BEGIN), list[Change]()
     for event in events("mariadb-10.11"):
         log.take(event, changes)
@@ -189,7 +189,7 @@ def test_statements_that_change_rows_without_row_events_fail_job(
         assert log.position.offset == 1000 + len(event)
 
 
-def test_truncate_can_be_ignored() -> None:
+def test_binlog_reader_can_be_configured_to_ignore_truncate_statements() -> None:
     reader("mysql-9.7", BEGIN, ignores_truncate=True).take(_statement("TRUNCATE recorded"), [])
 
 

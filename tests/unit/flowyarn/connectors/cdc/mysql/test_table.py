@@ -59,7 +59,7 @@ def test_invalid_options_are_rejected(options: dict[str, str], message: str) -> 
         MySqlCdc().check(table(**options))
 
 
-def test_options_configure_startup_server_and_tables() -> None:
+def test_connector_options_set_the_startup_mode_server_settings_and_captured_tables() -> None:
     options = {
         "scan.startup.mode": "specific-offset",
         "scan.startup.specific-offset.file": "binlog.000003",
@@ -86,7 +86,7 @@ def test_instants_are_converted_to_local_time() -> None:
     assert LocalTime("Europe/Berlin")(noon) == noon
 
 
-def test_key_range_condition_can_use_index() -> None:
+def test_sql_condition_for_a_composite_key_range_is_written_to_allow_index_use() -> None:
     orders = Table("shop", "orders", ("a", "b", "c"), (0, 1))
     condition, values = between(orders, (1, "x"), (2, "y"))
     assert condition == (

@@ -66,7 +66,9 @@ def test_dev_and_kubernetes_extras_are_excluded_unless_requested_or_required(
     assert scan_distributions([tmp_path]).left_out == ["browser", "driver", "pods"]
 
 
-def test_requirement_markers_are_evaluated_and_invalid_specifiers_tolerated(tmp_path: Path) -> None:
+def test_dependency_scan_honors_environment_markers_and_tolerates_invalid_versions(
+    tmp_path: Path,
+) -> None:
     install(tmp_path, "pytest", "Old_Style", "colors")
     install(tmp_path, "mine", "old.style (>=1.0.*foo)", "colors; sys_platform == 'win32'")
     install(tmp_path, "old_style")
@@ -93,7 +95,7 @@ def test_editable_distributions_are_identified(tmp_path: Path) -> None:
     assert sorted(scan_distributions([tmp_path]).editable_info) == sorted([str(mine), str(own)])
 
 
-def test_editable_sources_resolves_pth_file_paths(tmp_path: Path) -> None:
+def test_sources_of_an_editable_install_are_found_through_its_pth_file(tmp_path: Path) -> None:
     project = tmp_path / "project"
     for file in ("package/__init__.py", "tests/data.txt", "my-data/x.py", "venv/pyvenv.cfg"):
         (project / file).parent.mkdir(parents=True, exist_ok=True)
@@ -108,7 +110,9 @@ def test_editable_sources_resolves_pth_file_paths(tmp_path: Path) -> None:
     assert code == ["import sys; sys.x = 1"]
 
 
-def test_editable_sources_resolves_setuptools_finder_mapping(tmp_path: Path) -> None:
+def test_sources_of_an_editable_install_are_found_through_its_setuptools_finder(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "src" / "package").mkdir(parents=True)
     finder = "__editable___mine_1_0_finder"
     (tmp_path / f"{finder}.py").write_text(

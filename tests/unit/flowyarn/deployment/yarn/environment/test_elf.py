@@ -14,7 +14,7 @@ PROGRAMS = [PYTHON, Path(shutil.which("ls") or "/bin/ls").resolve()]
 
 
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda path: path.name)
-def test_with_rpath_sets_rpath_and_preserves_needed_libraries(
+def test_setting_the_rpath_preserves_the_list_of_needed_libraries(
     program: Path, tmp_path: Path
 ) -> None:
     changed = tmp_path / "program"
@@ -27,7 +27,7 @@ def test_with_rpath_sets_rpath_and_preserves_needed_libraries(
     assert (after.rpath, after.runpath) == (("$ORIGIN/../lib",), ())
 
 
-def test_patched_program_runs_and_searches_rpath(tmp_path: Path) -> None:
+def test_executable_with_a_patched_rpath_runs_and_looks_for_libraries_there(tmp_path: Path) -> None:
     (tmp_path / "bin").mkdir()
     (tmp_path / "lib").mkdir()
     program = tmp_path / "bin" / "ls"
@@ -43,7 +43,7 @@ def test_patched_program_runs_and_searches_rpath(tmp_path: Path) -> None:
     assert str(tmp_path) in failed.stderr
 
 
-def test_with_rpath_replaces_previous_rpath(tmp_path: Path) -> None:
+def test_setting_the_rpath_replaces_the_previous_rpath(tmp_path: Path) -> None:
     once = with_rpath(PROGRAMS[1].read_bytes(), "/a")
     program = tmp_path / "program"
     program.write_bytes(with_rpath(once, "/b:/c"))
@@ -52,7 +52,7 @@ def test_with_rpath_replaces_previous_rpath(tmp_path: Path) -> None:
     assert dynamic.rpath == ("/b", "/c")
 
 
-def test_inheriting_converts_runpath_to_rpath(tmp_path: Path) -> None:
+def test_runpath_of_a_shared_library_can_be_converted_to_an_rpath(tmp_path: Path) -> None:
     import pyarrow
 
     library = next(Path(pyarrow.__file__).parent.glob("lib.*.so"))
@@ -67,7 +67,7 @@ def test_inheriting_converts_runpath_to_rpath(tmp_path: Path) -> None:
     assert after.needed == before.needed
 
 
-def test_read_dynamic_returns_none_for_invalid_elf_files(tmp_path: Path) -> None:
+def test_reading_the_dynamic_section_of_an_invalid_elf_file_returns_none(tmp_path: Path) -> None:
     for name, data in {"empty": b"", "script": b"#!/bin/sh\n", "magic": b"\x7fELF\x01\x01"}.items():
         (tmp_path / name).write_bytes(data)
         assert read_dynamic(tmp_path / name) is None

@@ -13,14 +13,14 @@ from flowyarn.deployment.yarn.environment.shared_libraries import LibrarySearch,
     "name",
     ["libc.so.6", "ld-linux-x86-64.so.2", "libm.so.6", "libnsl.so.1", "libcuda.so.1", "libGL.so.1"],
 )
-def test_glibc_and_driver_libraries_are_provided_by_node(name: str) -> None:
+def test_glibc_and_gpu_driver_libraries_are_assumed_to_exist_on_cluster_nodes(name: str) -> None:
     assert is_provided_by_node(name)
 
 
 @pytest.mark.parametrize(
     "name", ["libcrypto.so.3", "libcrypt.so.1", "libnsl.so.2", "libstdc++.so.6", "libmd.so.0"]
 )
-def test_other_system_libraries_are_shipped(name: str) -> None:
+def test_system_libraries_other_than_glibc_and_gpu_drivers_are_shipped(name: str) -> None:
     assert not is_provided_by_node(name)
 
 

@@ -16,12 +16,14 @@ from flowyarn.deployment.yarn.logs.containers import ContainerNames, ContainerNu
         ("container_e17_1795475686483_12345_02_000007", "taskmanager", "tm-7#2"),
     ],
 )
-def test_container_id_determines_role_and_short_name(container: str, role: str, short: str) -> None:
+def test_container_id_determines_the_process_role_and_its_short_display_name(
+    container: str, role: str, short: str
+) -> None:
     process = ContainerNames().process(container, "node-1")
     assert (process.id, process.role, process.short) == (container, role, short)
 
 
-def test_short_names_stay_unique_after_resource_manager_failover() -> None:
+def test_container_display_names_stay_unique_after_a_resource_manager_failover() -> None:
     names = ContainerNames()
     ids = [
         f"container_{epoch}1795475686483_0042_{attempt:02}_{number:06}"

@@ -30,7 +30,7 @@ class JobManager:
         return SimpleNamespace(body=b"text", headers={"x-flow-log-size": "4"})
 
 
-def test_logs_of_hidden_application_are_fetched_from_job_manager(
+def test_logs_are_fetched_from_the_job_manager_if_the_user_lacks_yarn_view_permission(
     yarn: Any, hadoop: HadoopConfiguration
 ) -> None:
     yarn.answers[f"/apps/{ID}"] = {"app": HIDDEN}
@@ -43,7 +43,7 @@ def test_logs_of_hidden_application_are_fetched_from_job_manager(
     assert said == [f"{ID} has ended; `flow logs` shows its last lines"]
 
 
-def test_logs_of_ended_hidden_application_are_searched_on_hdfs(
+def test_logs_of_an_ended_application_are_sought_on_hdfs_if_yarn_denies_view_permission(
     yarn: Any, hadoop: HadoopConfiguration, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     yarn.answers[f"/apps/{ID}"] = {"app": {**HIDDEN, "state": "FINISHED"}}

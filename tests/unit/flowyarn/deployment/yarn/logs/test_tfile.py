@@ -104,7 +104,7 @@ def test_tfile_values_are_readable_from_any_offset() -> None:
     [0, 127, -32, -33, 128, 5119, -5120, 5120, -5121, 1 << 20, -(1 << 20), -(1 << 20) - 1]
     + [1 << 27, -(1 << 27), (1 << 27) - 1, 1 << 31, -(1 << 40), (1 << 62) + 3],
 )
-def test_vint_decodes_all_encoded_lengths(number: int) -> None:
+def test_variable_length_integers_of_every_size_are_decoded(number: int) -> None:
     from flowyarn.deployment.yarn.logs.tfile import _Block, _Cursor
 
     data = vint(number)
@@ -181,7 +181,7 @@ def test_unknown_log_format_error_names_file(tmp_path: Path) -> None:
     )
 
 
-def test_log_directories_follow_configuration(tmp_path: Path) -> None:
+def test_aggregated_log_directories_are_derived_from_the_yarn_configuration(tmp_path: Path) -> None:
     directories = collected(
         tmp_path,
         **{

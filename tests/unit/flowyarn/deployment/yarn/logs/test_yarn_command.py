@@ -47,7 +47,7 @@ End of LogType:taskmanager.log
 """
 
 
-def test_parse_splits_files_by_log_length() -> None:
+def test_yarn_logs_output_is_split_into_files_by_the_length_in_each_header() -> None:
     files = yarn_command.parse(io.BytesIO(OUTPUT))
     assert [(one.process.short, one.process.host, one.name, one.size) for one in files] == [
         ("jm", "node-1", "jobmanager.log", 27),
@@ -59,7 +59,7 @@ def test_parse_splits_files_by_log_length() -> None:
     assert b"".join(files[2].read(0)) == b"two\n"
 
 
-def test_failed_yarn_logs_fallback_reports_both_errors(
+def test_failed_fallback_to_the_yarn_logs_command_also_reports_the_original_error(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv("PATH", "/nonexistent")

@@ -62,7 +62,7 @@ def test_fetching_page_of_closed_query_raises() -> None:
         operation.page(1)
 
 
-def test_wait_raises_when_statement_is_canceled() -> None:
+def test_waiting_for_a_statement_raises_an_error_when_it_is_canceled() -> None:
     never = threading.Event()
     operation = Operation(TableResult, is_query=False, after=never)
     with ThreadPoolExecutor(1) as threads:

@@ -47,8 +47,8 @@ class FlowyarnError(Exception):
     #: Whether the job would fail the same way again. If true, the job is not restarted, regardless
     #: of its restart strategy.
     suppresses_restarts = False
-    #: Whether the error is probably permanent. The job is no longer restarted if it fails with this
-    #: error repeatedly.
+    #: Whether the error is probably, but not certainly, permanent. If true, the job is restarted at
+    #: first, but restarts stop once it has failed with this error repeatedly.
     persists = False
 
     def __init__(self, message: str, *, detail: str | None = None, hint: str | None = None):
@@ -100,7 +100,10 @@ class ProgramError(FlowyarnError):
 
 
 class ReadOnlyError(ProgramError):
-    """A read-only command blocked a side effect on an external system."""
+    """A program attempted to modify an external system while in read-only mode.
+
+    Commands that only inspect a program, such as `flow info`, run it in this mode.
+    """
 
     suppresses_restarts = True
 
@@ -169,7 +172,10 @@ class JobFailedError(JobError):
         hint: str,
         traceback: str,
     ) -> JobFailedError:
-        """Create the error from a cluster's failure report. Empty strings mean unknown."""
+        """Create the error from a cluster's failure report.
+
+        An empty string for an argument means that its value is unknown.
+        """
         cause = ": ".join(part for part in (error_class, message) if part)
         location = f" in {task}" if task else ""
         return cls(
@@ -186,11 +192,17 @@ class JobCancelledError(JobError):
 
 
 class JobSuspendedError(JobCancelledError):
-    """A job ended without being cancelled because its host, such as its cluster, shut down."""
+    """A job was suspended because the cluster or process that ran it shut down.
+
+    The user did not cancel the job.
+    """
 
     @classmethod
     def because(cls, job_id: str, cause: str, hint: str) -> JobSuspendedError:
-        """Create the error from the reason a cluster reported. Empty strings mean unknown."""
+        """Create the error from the suspension reason that the cluster reported.
+
+        An empty `cause` or `hint` means that it is unknown.
+        """
         reason = f": {cause}" if cause else ""
         return cls(f"job {job_id} was suspended{reason}", hint=hint or None)
 

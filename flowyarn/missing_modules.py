@@ -12,9 +12,9 @@ from typing import Final, NoReturn
 
 _CONNECTORS: Final = "flowyarn.datastream.connectors."
 
-#: Maps name fragments of unsupported PyFlink connectors to the systems they connect to. The
-#: fragments match both modules and classes, because programs for PyFlink 1.15 and earlier import
-#: classes directly from the package.
+#: Maps a name fragment of each unsupported PyFlink connector to the name of its external system. A
+#: fragment must match class names as well as module names, because programs for PyFlink 1.15 and
+#: earlier import connector classes directly from the `connectors` package.
 _ABSENT_CONNECTORS: Final = {
     "cassandra": "Cassandra",
     "kinesis": "Kinesis",
@@ -23,7 +23,9 @@ _ABSENT_CONNECTORS: Final = {
     "rmq": "RabbitMQ",
 }
 
-#: Maps patterns of qualified names, without the `flowyarn.` prefix, to suggested alternatives.
+#: Advice for PyFlink modules and names that flowyarn does not provide. Each key is a regular
+#: expression for a qualified name without the `flowyarn.` prefix. The value is the alternative that
+#: the import error suggests.
 _ALTERNATIVES: Final = {
     r"datastream\.connectors\.(?i:mongo).*": "MongoDB is in the package flowyarn-mongodb",
     r"datastream\.data_stream\._get_\w+_operator": "call map, flat_map or process on the stream",
@@ -57,8 +59,8 @@ def no_attribute(module: str, name: str) -> NoReturn:
     """Raise the error for a missing module attribute. Called from a module's `__getattr__`.
 
     Raises:
-        ImportError: If the name is a known PyFlink name. `from ... import` would discard the
-            message of an `AttributeError`.
+        ImportError: If the name is a known PyFlink name. The message suggests an alternative. This
+            is not an `AttributeError`, because `from ... import` would discard its message.
         AttributeError: If the name is unknown.
     """
     message = _suggest_alternative(f"{module}.{name}")
@@ -84,7 +86,10 @@ def explanation(name: str) -> str | None:
 
 
 class MissingFinder:
-    """A meta path finder that runs after all other finders have failed to find a module."""
+    """An import hook that explains why an unsupported PyFlink module is missing.
+
+    It is last in `sys.meta_path`, so it runs only if no other finder has found the module.
+    """
 
     @staticmethod
     def find_spec(name: str, path: Sequence[str] | None = None, target: object = None) -> None:

@@ -21,10 +21,12 @@ _OURS: Final = "flowyarn"
 
 
 class PyFlinkNames(MetaPathFinder, Loader):
-    """Resolves PyFlink module names to the corresponding flowyarn module objects, not copies.
+    """An import hook that resolves `pyflink` modules to the matching flowyarn modules.
+
+    Both names refer to the same module object, not to copies.
 
     Args:
-        announces: Whether to print a notice to standard error on the first import.
+        announces: Whether to print a notice to standard error on the first `pyflink` import.
     """
 
     def __init__(self, announces: bool = False) -> None:

@@ -69,18 +69,21 @@ def apply(
 
     if allowed and not (dry_run or rehearse):
         raise UsageError("--allow needs --dry-run or --rehearse")
-    allowed = with_absolute_paths(allowed)  # programs run in the manifest's directory
+    allowed = with_absolute_paths(allowed)  # programs run in the directory of jobs.yaml
     manifest = read_manifest(directory)
     if not (cluster.target or cluster.jobmanager or cluster.executor or yarn.application_id):
         cluster = replace(cluster, target=manifest.target)
     require_session_cluster(cluster, yarn, "`flow apply`")
     if config_dir := cluster.config_dir or os.environ.get("FLOW_CONF_DIR"):
-        # Programs run in the manifest's directory, where a relative path would be wrong.
+        # The jobs' programs run in the directory that contains jobs.yaml. A relative `config_dir`
+        # would resolve to the wrong path there.
         cluster = replace(cluster, config_dir=os.path.abspath(config_dir))
     rest = cluster_client(cluster, yarn)
     upgrades = Upgrades(rest, timeout_s=timeout_s, report=click.echo)
     with contextlib.chdir(manifest.directory), tempfile.TemporaryDirectory() as scratch:
-        # The comparison never executes DDL, so the tables of unchanged jobs are left alone.
+        # Build the jobs in read-only mode first, to compare them with the deployed jobs. This build
+        # never executes DDL, even with all exemptions, so the tables of unchanged jobs are not
+        # modified.
         exempt = allowed if dry_run or rehearse else (EVERYTHING,)
         built = _build_all(manifest, manifest.jobs, cluster, yarn, Path(scratch, "plan"), exempt)
         observed = list(discover_jobs(rest, manifest.name))
@@ -111,7 +114,11 @@ def apply(
 def _from_earlier_applications(
     manifest: Manifest, observed: Sequence[ObservedJob], cluster: ClusterOptions, yarn: YarnOptions
 ) -> list[ObservedJob]:
-    """Return the latest jobs of other YARN applications for entries not running here."""
+    """Look up jobs from jobs.yaml that last ran in a different YARN application.
+
+    For each job definition that is not running in the target cluster, return its most recent job if
+    another application ran it. The list is empty if the target is not on YARN.
+    """
     from msgspec.structs import replace as replace_fields
 
     from flowyarn.tools.apply.discovery import recorded_jobs
@@ -137,7 +144,11 @@ def _build_all(
     scratch: Path,
     allowed: Sequence[str] | None,
 ) -> dict[str, tuple[DesiredJob, Submission]]:
-    """Run the programs to build their jobs, in read-only mode unless `allowed` is None."""
+    """Run the program of each job definition in `specs` to build its job.
+
+    If `allowed` is None, the programs run normally. Otherwise they run in read-only mode, which
+    blocks changes to external systems other than the targets in `allowed`.
+    """
     scratch.mkdir()
     built = {}
     for number, spec in enumerate(specs):
@@ -166,7 +177,7 @@ def _build(
     from flowyarn.tools.apply.versions import version_of
     from flowyarn.tools.launch import build_submission
 
-    # `-D` options apply to every job, as if they were set in the manifest.
+    # `-D` options apply to every job, as if they were set in the jobs.yaml manifest.
     configuration = {**spec.configuration, **cluster.properties}
     spec = msgspec.structs.replace(spec, configuration=configuration)
     options = {"pipeline.name": spec.name, **configuration}
@@ -179,7 +190,7 @@ def _build(
 
 
 def _program_of(spec: JobSpec) -> ProgramOptions:
-    """Convert a manifest entry to the program options of `flow run`."""
+    """Convert a job definition from jobs.yaml to the program options of `flow run`."""
     return ProgramOptions(
         program=spec.program or None,
         arguments=spec.args,
@@ -204,7 +215,11 @@ def _rehearse(
     yarn: YarnOptions,
     allowed: Sequence[str],
 ) -> int:
-    """Rehearse the changed jobs, and return 1 if any rows differ and 0 otherwise."""
+    """Compare the output of the old and new version of each job that would be upgraded.
+
+    Each comparison is a rehearsal (a dry run with sinks disabled). Return 1 if any rows differ,
+    otherwise 0.
+    """
     from flowyarn.cli.rehearse import rehearse_program
     from flowyarn.tools.apply.plan import Action
 

@@ -60,7 +60,8 @@ def _with_savepoint(client: RestClient, job_id: str, directory: str | None) -> N
 def _retained_checkpoint_directory(client: RestClient, path: str) -> str:
     """Return the directory of the job's retained checkpoints, or "" if there are none.
 
-    The latest checkpoint is not known yet, because another checkpoint may be about to complete.
+    The path of the latest checkpoint is not returned, because another checkpoint may still complete
+    while the job is being canceled.
     """
     try:
         externalization = client.get(f"{path}/config")["externalization"]

@@ -21,14 +21,18 @@ if TYPE_CHECKING:
 def jobs_of_cluster(
     ctx: click.Context, parameter: click.Parameter | None, incomplete: str
 ) -> list[CompletionItem]:
-    """Return completions for the selected cluster's jobs, or none if it is unreachable."""
+    """Return shell completions for the IDs of the selected cluster's jobs.
+
+    The list is empty if the cluster is unreachable.
+    """
     from click.shell_completion import CompletionItem
 
     names = {field.name for field in fields(ClusterOptions)}
     values: dict[str, Any] = {name: ctx.params[name] for name in names if ctx.params.get(name)}
     yarn = YarnOptions(application_id=ctx.params.get("application_id"))
     try:
-        # Errors would be printed into the line that is being typed.
+        # Discard stderr, because error messages would garble the command line that the user is
+        # typing.
         with contextlib.redirect_stderr(io.StringIO()):
             jobs = cluster_client(ClusterOptions(**values), yarn).get("/jobs/overview")["jobs"]
     except FlowyarnError:

@@ -22,16 +22,19 @@ from flowyarn.system.text import printable
 from flowyarn.tools.debug.failed_jobs import directory_of
 from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
 
-#: Environment variables that pass the failed call to the child process. See
-#: `flowyarn/tools/debug/process.py`.
+#: Environment variables for the child process (`flowyarn/tools/debug/process.py`) that replays a
+#: failed call, which is the recorded input of a user function that raised. CALL_VARIABLE holds the
+#: path of the call's file. ALONE_VARIABLE is set to replay without a debugger. TRUSTED_VARIABLE is
+#: set if the call comes from a job, not from a `--case` file.
 CALL_VARIABLE, ALONE_VARIABLE = "FLOWYARN_FAILED_CALL", "FLOWYARN_CALL_ALONE"
 TRUSTED_VARIABLE = "FLOWYARN_CALL_TRUSTED"
-#: The environment variable with the port on which `flowyarn/tools/debug/post_mortem.py` waits for
-#: an editor.
+#: The environment variable that holds the `--listen` port. `flowyarn/tools/debug/post_mortem.py`
+#: waits on that port for an editor's debugger to attach.
 LISTEN_VARIABLE = "FLOWYARN_DEBUG_LISTEN"
 RESULT_SUFFIX = ".result"
 
-#: Maps an option to the options of which it requires at least one.
+#: Dependencies between command-line options. If the option in a key is specified, at least one of
+#: the options in its value must be specified too.
 _NEEDS = {
     "--operator": ("--record",),
     **dict.fromkeys(("--record", "--key", "--timestamp", "--input"), ("--operator",)),
@@ -50,10 +53,16 @@ if TYPE_CHECKING:
 
 
 class _DebugCommand(FlowCommand):
-    """A command that accepts options before the job and between the job and the program."""
+    """The `flow debug` command, which accepts options both before and after JOB.
+
+    All options must precede PROGRAM.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse the arguments, then parse them again without the job to find later options."""
+        """Parse the arguments in two passes, to accept options between JOB and PROGRAM.
+
+        The first pass stops at JOB. The second pass parses the arguments again with JOB removed.
+        """
         rest = super().parse_args(ctx, args)
         job, trailing = ctx.params["program"], list(ctx.params["arguments"])
         if job is None or ctx.params["case"] is not None:
@@ -259,7 +268,8 @@ def debug(
             shutil.copyfile(result_path, result)
         if test is not None:
             output = result_path.read_text() if result_path.exists() else None
-            # The function may have found a masked value elsewhere, such as in a lookup table.
+            # Check that no value hidden with `--mask` leaks into the generated test. The function's
+            # output may contain such a value from another source, such as a lookup table.
             original.check_masked(masked, [read_literals(output or "None"), program.arguments])
             _write_test(Path(test), call, program, output)
     return code
@@ -287,7 +297,9 @@ def _check_options(context: click.Context) -> None:
 
 
 def _check_can_listen(port: int) -> None:
-    """Check that an editor can attach, before spending time on a replay.
+    """Check that an editor's debugger will be able to attach on `port`.
+
+    The check runs early so that the command does not fail after a lengthy replay of the job.
 
     Raises:
         FlowyarnError: If debugpy is missing or too old, or the port is unavailable.
@@ -311,7 +323,10 @@ def _check_can_listen(port: int) -> None:
 
 
 def _version(program: ProgramOptions, directory: Path | None) -> ProgramOptions | Path:
-    """Return the specified program, or else the directory of the deployed program.
+    """Return the version of the program to debug.
+
+    This is `program` if the command line specifies one. Otherwise it is `directory`, which contains
+    the program as it was deployed.
 
     Raises:
         UsageError: If neither is available.
@@ -337,11 +352,12 @@ def _call(
     *,
     unattended: bool = False,
 ) -> int:
-    """Run the call that is stored at `path` in a child process and return the exit code.
+    """Replay a recorded user function call in a child process and return the exit code.
 
     Args:
-        version: The current program, or the directory of the deployed program.
-        allowed: The targets that are exempt from read-only mode.
+        path: The file that contains the call.
+        version: The program from the command line, or the directory of the deployed program.
+        allowed: The hosts, programs, paths and plug-ins that are exempt from read-only mode.
         unattended: Whether to run without an interactive debugger.
     """
     from flowyarn.tools.launch import launch
@@ -360,7 +376,11 @@ def _call(
 
 
 def _write_test(path: Path, call: FailedCall, program: ProgramOptions, output: str | None) -> None:
-    """Write a test that reproduces a call and, if it succeeded, expects its output."""
+    """Write a test that replays the recorded call of a user function that raised.
+
+    If the call succeeds with the current program, `output` is its result, and the test asserts that
+    result.
+    """
     from flowyarn.tools.debug.reproducer import test_of
 
     assert program.program is not None, "checked by the caller"
@@ -371,7 +391,7 @@ def _write_test(path: Path, call: FailedCall, program: ProgramOptions, output: s
 
 
 def _write(path: Path, text: str) -> None:
-    """Write a file that only its owner can read, because it contains records.
+    """Write a file with owner-only permissions, because it contains a job's data.
 
     Raises:
         FlowyarnError: If the file cannot be written.

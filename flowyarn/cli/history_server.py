@@ -8,7 +8,8 @@ import click
 
 from flowyarn.cli.options import FlowCommand, configuration_options
 
-#: The actions for a daemon that runs separately from a cluster.
+#: The command-line actions that control a daemon that is not part of a cluster, such as the history
+#: server.
 ACTIONS = ("start", "start-foreground", "stop")
 
 

@@ -29,7 +29,11 @@ def _is_job(argument: str | None) -> bool:
 
 
 class _InfoCommand(FlowCommand):
-    """A command that passes arguments after a program to it, but parses those after a job ID."""
+    """The `flow info` command, whose first argument is a program or a job ID.
+
+    Arguments after a program are passed to that program. Arguments after a job ID are parsed as
+    options of this command.
+    """
 
     def complete_program(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Return completions for files and job IDs."""

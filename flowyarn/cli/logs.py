@@ -162,7 +162,11 @@ def _source(
 
 
 def _application_id(cluster: ClusterOptions) -> str | None:
-    """Return the YARN application ID from -m, the configuration or the properties file."""
+    """Return the ID of the selected YARN application, or None if the cluster is not on YARN.
+
+    The ID comes from `-m`, from `yarn.application.id`, or from the properties file that records the
+    last YARN session started from this machine.
+    """
     from flowyarn.config.file import load_configuration
     from flowyarn.deployment.yarn.properties_file import properties_file, read_properties
 
@@ -212,8 +216,9 @@ def _json(line: LogLine) -> str:
 
 
 class _Plain:
-    """A formatter that prefixes each line with its process and, except for the main log, its
-    file.
+    """A log line formatter that prefixes each line with the process that wrote it.
+
+    The prefix also names the file, unless the line is from the process's main `.log` file.
     """
 
     def __init__(self, *, coloured: bool) -> None:
@@ -229,8 +234,8 @@ class _Plain:
 
     def _prefix(self, line: LogLine) -> str:
         process = line.file.process
-        # Most lines are from the main log, so only lines from other files show a file name. The
-        # role prefix is omitted from that name.
+        # Most lines are from the main `.log` file, so only lines from other files show a file name.
+        # The name is shortened by the process's role: `taskmanager.out` becomes `.out`.
         name = line.file.name.removeprefix(process.role)
         text = printable(f"{process.short}@{process.host}{f' {name}' if name != '.log' else ''} |")
         if not self._coloured:

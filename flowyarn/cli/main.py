@@ -121,7 +121,11 @@ def run_command(command: click.Command, name: str, arguments: Sequence[str] | No
 
 
 def _environment_error(error: OSError) -> FlowyarnError | None:
-    """Return an error for a full disk or a deleted working directory, otherwise `None`."""
+    """Convert an `OSError` caused by the local environment into a user-facing error.
+
+    The recognized causes are a full disk and a deleted working directory. Return `None` for any
+    other cause.
+    """
     if error.errno == errno.ENOSPC:
         return FlowyarnError(
             f"{error.filename or 'the output, or a temporary file,'} cannot be written: the disk "

@@ -40,7 +40,7 @@ def metrics(address: str | None, cluster: ClusterOptions) -> None:
     host, _, port = address.rpartition(":")
     if not (port.isascii() and port.isdecimal() and len(port) <= 5 and int(port) < 1 << 16):
         raise UsageError(f"--serve must be PORT or HOST:PORT, got {address!r}")
-    scrape(configuration)  # report a missing Hadoop or Kerberos ticket before serving
+    scrape(configuration)  # fail early if Hadoop or a Kerberos ticket is missing
     _serve(host or "127.0.0.1", int(port), configuration)
 
 
@@ -57,7 +57,7 @@ def _serve(host: str, port: int, configuration: Mapping[str, str]) -> None:
         timeout = 30
 
         def do_GET(self) -> None:
-            """Answer a scrape."""
+            """Respond to a Prometheus scrape of `/metrics`."""
             if self.path.partition("?")[0] != "/metrics":
                 self.send_error(HTTPStatus.NOT_FOUND)
                 return
@@ -75,7 +75,7 @@ def _serve(host: str, port: int, configuration: Mapping[str, str]) -> None:
             self.wfile.write(body)
 
         def log_message(self, format: str, *arguments: object) -> None:
-            """Log no requests."""
+            """Suppress the default logging of each HTTP request."""
 
     try:
         server = ThreadingHTTPServer((host, port), Handler)

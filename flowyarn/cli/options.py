@@ -56,7 +56,7 @@ class FlowCommand(click.Command):
                 next(rest)
             elif not arg.startswith("-"):
                 if not ctx.allow_interspersed_args:
-                    break  # this is the program, and the remaining arguments belong to it
+                    break  # `arg` is the user's program; the remaining arguments belong to it
             elif _LETTERS.fullmatch(arg) and arg not in takes_value:
                 raise click.NoSuchOption(arg, ctx=ctx)
         try:
@@ -72,7 +72,11 @@ _LETTERS = re.compile(r"-(?!D)[A-Za-z]{2,}")
 
 
 def _group_options(function: F, argument: str, options_type: type) -> F:
-    """Group the options named like the fields of a dataclass into a single argument."""
+    """Wrap a command so that it receives several options as one dataclass instance.
+
+    Options named like the fields of `options_type` are collected into an instance of that class.
+    The instance is passed to `function` as the keyword argument named by `argument`.
+    """
     names = {field.name for field in fields(options_type)}
 
     @functools.wraps(function)
@@ -86,13 +90,19 @@ def _group_options(function: F, argument: str, options_type: type) -> F:
 
 
 def cluster_options(function: F) -> F:
-    """Add `target_options` and -e, the legacy alias of -t."""
+    """Add the click options that select a cluster to a command.
+
+    These are the options of `target_options`, and -e as a legacy alias of -t.
+    """
     executor = click.option("-e", "--executor", hidden=True, help="Legacy alias of -t.")
     return executor(target_options(function))
 
 
 def target_options(function: F) -> F:
-    """Add -m, -t and `configuration_options` as the parameter `cluster`."""
+    """Add the click options -m, -t, -D, --configDir and -v to a command.
+
+    The command receives them as one `ClusterOptions` in its parameter `cluster`.
+    """
     function = configuration_options(_group_options(function, "cluster", ClusterOptions))
     for decorate in reversed(
         (
@@ -152,7 +162,10 @@ def _complete_program(
 
 
 def program_options(function: F) -> F:
-    """Add the options for the program and its dependencies as the parameter `program`."""
+    """Add the click options for the user's program and its dependencies to a command.
+
+    The command receives them as one `ProgramOptions` in its parameter `program`.
+    """
     function = _group_options(function, "program", ProgramOptions)
     for decorate in reversed(
         (
@@ -231,7 +244,8 @@ def program_options(function: F) -> F:
                 "first_arguments",
                 metavar="ARGUMENT",
                 multiple=True,
-                # For compatibility with Flink: arguments that follow PROGRAM need no option.
+                # This option exists only for compatibility with Flink. Users can put the program's
+                # arguments directly after PROGRAM instead.
                 hidden=True,
                 help="An argument of the program.",
             ),
@@ -260,9 +274,10 @@ def _ignored_jar_option(short: str, long: str) -> Callable[[F], F]:
 
 
 def optional_directory(short: str, long: str, *, help: str) -> Callable[[F], F]:
-    """Add an option with an optional value as the parameter `directory`.
+    """Create a click option whose value, a directory, may be omitted.
 
-    See `directory_and_job`.
+    The command receives the value as its parameter `directory`. If the directory is omitted, click
+    may take the job ID as the value, so resolve both with `directory_and_job`.
     """
     return click.option(
         short, long, "directory", is_flag=False, flag_value="", metavar="DIR", help=help
@@ -272,10 +287,11 @@ def optional_directory(short: str, long: str, *, help: str) -> Callable[[F], F]:
 def directory_and_job(
     directory: str | None, job_id: str | None, purpose: str
 ) -> tuple[str | None, str]:
-    """Resolve the values of an `optional_directory` option and a job ID argument.
+    """Determine the directory and the job ID from arguments such as `-s [DIR] JOBID`.
 
     Args:
-        directory: The option's value. In `-s ID`, this value is the job ID, as in Flink.
+        directory: The value of an `optional_directory` option. If `job_id` is None, as in `-s
+            JOBID`, this value is used as the job ID, as in Flink.
         job_id: The job ID argument.
         purpose: The action to name in the error message, such as "cancel a job".
 
@@ -305,7 +321,11 @@ def directory_and_job(
 
 
 def allow_option(function: F) -> F:
-    """Add `--allow`, the exemptions from read-only mode, as the parameter `allowed`."""
+    """Add the `--allow` option, passed to the command as `allowed`.
+
+    Each value exempts a host, program, path or plug-in from read-only mode, which blocks changes to
+    external systems.
+    """
     return click.option(
         "--allow",
         "allowed",
@@ -321,7 +341,10 @@ def json_option(function: F) -> F:
 
 
 def _use_directory(ctx: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
-    """Export the configuration directory for all code and processes that the command runs."""
+    """Set `FLOW_CONF_DIR` to the value of `--configDir` until the command ends.
+
+    All code in this process and in its child processes then uses that configuration directory.
+    """
     if value:
         before = os.environ.get(_DIRECTORY_VARIABLE)
         os.environ[_DIRECTORY_VARIABLE] = os.path.abspath(value)

@@ -25,10 +25,17 @@ if TYPE_CHECKING:
 
 
 class _RehearseCommand(FlowCommand):
-    """A command that accepts its options either before the program or all after it."""
+    """The `flow rehearse` command, whose options may precede or follow PROGRAM.
+
+    The options must be either all before PROGRAM or all after it.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse the arguments, retrying with interspersed options if `--against` is missing."""
+        """Parse the arguments, accepting options either before or after PROGRAM.
+
+        If the required `--against` option is not found before PROGRAM, parse again and look for
+        options after PROGRAM too.
+        """
         try:
             return super().parse_args(ctx, args)
         except click.MissingParameter:
@@ -148,7 +155,7 @@ def rehearse_program(
     agreed: bool = False,
     timeout_s: int = 300,
 ) -> int:
-    """Compare the results of a program with those of its old version.
+    """Rehearse a program: compare its results with the old version's, with sinks disabled.
 
     Args:
         program: The new version.
@@ -158,10 +165,12 @@ def rehearse_program(
         from_savepoint: The savepoint or checkpoint to start from (`--fromSavepoint`).
         duration: Time to wait for input after taking a savepoint (`--duration`).
         key: Comma-separated fields that identify a row (`--key`).
-        allowed: The values of `--allow`.
+        allowed: The hosts, programs, paths and plug-ins that are exempt from read-only mode
+            (`--allow`).
         output_dir: The directory in which to save the rows (`--output-dir`).
         on_cluster: Whether to run both versions on the cluster.
-        promote: Whether to replace the old job with the new version afterward.
+        promote: Whether to promote the new version afterward, that is, to replace the old job with
+            it.
         agreed: Whether to promote without asking for confirmation (`--yes`).
         timeout_s: Seconds that the promoted job has to complete its first checkpoint.
 
@@ -223,7 +232,10 @@ def rehearse_program(
 
 
 def _check_program(program: ProgramOptions) -> None:
-    """Check that the new version exists before taking a savepoint and waiting for input.
+    """Check that the program to rehearse (the job's new version) exists.
+
+    The check runs first so that the command does not fail after taking a savepoint and waiting for
+    input.
 
     Raises:
         FlowyarnError: If the program is missing or is read from standard input.
@@ -281,7 +293,7 @@ def _prepare_output_directory(directory: Path) -> Path:
 
 
 def _with_program(new: ProgramOptions, path: str) -> ProgramOptions:
-    """Return the options of the new program with its path replaced by that of the old one.
+    """Return a copy of the options `new` that runs the old program file at `path`.
 
     Raises:
         UsageError: If the new program was not specified as a positional argument.
@@ -296,7 +308,10 @@ def _with_program(new: ProgramOptions, path: str) -> ProgramOptions:
 def _fetch_deployed_job(
     job: str, cluster: ClusterOptions, yarn: YarnOptions, temporary: Path
 ) -> tuple[str, Path]:
-    """Download the program of a running job and return the job ID and the directory.
+    """Download the program of a running job into a subdirectory of `temporary`.
+
+    Returns:
+        The job ID and that subdirectory.
 
     Raises:
         FlowyarnError: If the job does not exist.
@@ -334,7 +349,10 @@ def _savepoint(job_id: str, span: str, cluster: ClusterOptions, yarn: YarnOption
 
 
 def _check_can_promote(against: str, cluster: ClusterOptions, yarn: YarnOptions) -> None:
-    """Check that `against` is not a program file and that the cluster outlives its jobs.
+    """Check that `--promote` can replace the old job with the new version.
+
+    `against` must name a running job, not a program file. The cluster must be a session cluster,
+    which keeps running after the old job stops.
 
     Raises:
         UsageError: If either condition is not met.
@@ -345,7 +363,9 @@ def _check_can_promote(against: str, cluster: ClusterOptions, yarn: YarnOptions)
 
 
 def _reject_applied_job(deployed: Path) -> None:
-    """Reject a job managed by `flow apply`, which would not recognize the promoted job.
+    """Reject `--promote` for a job that is managed by `flow apply`.
+
+    `--promote` replaces the job with a new one, which `flow apply` would not recognize as its own.
 
     Raises:
         UsageError: If `flow apply` manages the job.
@@ -361,7 +381,7 @@ def _reject_applied_job(deployed: Path) -> None:
 
 
 def _confirm_promotion() -> bool:
-    """Ask the user whether to promote a version whose rows differ."""
+    """Ask the user whether to deploy the new version although its output differs."""
     if sys.stdin.isatty():
         click.echo()
         return click.confirm("Rows differ. Promote the new version?")
@@ -377,10 +397,11 @@ def _promote(
     timeout_s: int,
     path: Path,
 ) -> None:
-    """Replace the running job with the new version.
+    """Replace the running job `job_id` with a job built from `program`.
 
     Raises:
-        FlowyarnError: If the new version fails to start. The old version runs in that case.
+        FlowyarnError: If the new job fails to start. The old version of the job is running in that
+            case.
     """
     from flowyarn.tools.apply.upgrades import Upgrades
     from flowyarn.tools.launch import build_submission

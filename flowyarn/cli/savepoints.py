@@ -160,7 +160,8 @@ def stop(
 
 @click.command("checkpoint", cls=FlowCommand)
 @job_argument
-# Accepted as in Flink, without effect: every such checkpoint is full.
+# `--full` is accepted for compatibility with Flink. It has no effect, because manually triggered
+# checkpoints are always full checkpoints.
 @click.option("-full", "--full", is_flag=True, hidden=True, expose_value=False)
 @cluster_options
 @application_options

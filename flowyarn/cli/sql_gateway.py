@@ -9,7 +9,7 @@ from flowyarn.cli.options import FlowCommand, target_options
 from flowyarn.errors import UsageError
 from flowyarn.tools.options import ClusterOptions
 
-#: Configuration keys that identify the gateway's cluster.
+#: The configuration keys that identify the cluster to which the SQL gateway submits jobs.
 _ADDRESS = ("execution.target", "rest.address", "rest.port", "yarn.application.id")
 
 

@@ -1,4 +1,7 @@
-"""YARN options of `yarn-session`, which `flow run` accepts with a `y` prefix."""
+"""Command-line options for YARN, shared by `yarn-session` and `flow`.
+
+`flow` commands accept them with a `y` prefix, such as `-yqu` for `-qu`.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,8 @@ from flowyarn.tools.options import DETACHED, YarnOptions
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-#: For each option: short name without the prefix, long name, arguments for click, help text.
+#: The options that configure a new YARN cluster. Each tuple contains the short name (without the
+#: `y` prefix of `flow run`), the long name, keyword arguments for `click.option` and the help text.
 _NEW_CLUSTER: tuple[tuple[str, str, dict[str, Any], str], ...] = (
     ("n", "container", {"metavar": "N"}, "Number of TaskManagers to start up front and keep."),
     ("s", "slots", {"metavar": "N"}, "Slots per TaskManager; its memory scales with them."),
@@ -114,8 +118,8 @@ def _build_yarn_options(values: dict[str, Any], prefix: str) -> YarnOptions:
             properties[f"{process}.memory.process.size"] = size
     if values.get("ship"):
         properties["yarn.ship-files"] = ";".join(values["ship"])
-    # An empty id comes from an unset variable in a script ("$ID"), and must not start another
-    # cluster.
+    # An empty application ID usually comes from an unset shell variable ("$ID"). Reject it, because
+    # treating it as absent would start a new cluster.
     if values.get("applicationid") == "":
         raise UsageError(f"-{prefix}id requires an application ID, got an empty string")
     containers = values.get("container")

@@ -124,8 +124,8 @@ def _show(cluster: YarnCluster, address: JobManagerAddress) -> None:
 
 
 def _stop_instructions(application_id: str, values: Mapping[str, str]) -> str:
-    # The session's address is stored under the staging directory, so the stop command needs this
-    # option too.
+    # The printed stop command must repeat a custom `yarn.staging-directory`, because `yarn-session
+    # -id` looks up the session's address in that directory.
     key = "yarn.staging-directory"
     staging_option = f" -D {key}={values[key]}" if key in values else ""
     return (

@@ -21,13 +21,20 @@ from flowyarn_engine.rpc.zookeeper import find_leader, is_elected
 
 
 def connect(configuration: Mapping[str, str]) -> RestClient:
-    """Return a REST client for the cluster at `rest.address` and `rest.port`, or on Kubernetes.
+    """Return a REST client for the cluster that the configuration specifies.
 
-    Without `rest.address`, the client connects to the leading JobManager if ZooKeeper leader
-    election is enabled (`high-availability.type`). Otherwise it uses the first available of the
-    standalone cluster on this machine, `jobmanager.rpc.address` and localhost. A local cluster
-    owned by this user is accessed through its Unix sockets, whether its REST port or its RPC port
-    was specified.
+    For a Kubernetes target, the client connects through the Kubernetes API server. Otherwise it
+    connects to `rest.address` and `rest.port`.
+
+    If `rest.address` is not set, the client uses the first of these that applies:
+
+    1. The leading JobManager, if ZooKeeper leader election is enabled (`high-availability.type`).
+    2. The standalone cluster on this machine.
+    3. `jobmanager.rpc.address`.
+    4. localhost.
+
+    A local cluster owned by this user is accessed through its Unix sockets. Either its REST port or
+    its RPC port may be specified.
 
     Raises:
         UsageError: If the address is invalid.
@@ -76,7 +83,10 @@ def connect(configuration: Mapping[str, str]) -> RestClient:
 
 
 def _own_socket(url: str) -> Path | None:
-    """Return the REST socket for `url` if it points to this user's local cluster, else None."""
+    """Return the path of the Unix socket that serves the REST API of the cluster at `url`.
+
+    Return None unless the cluster runs on this machine and belongs to this user.
+    """
     parts = urlsplit(url)
     if parts.path or parts.port is None or not is_loopback(parts.hostname or ""):
         return None
@@ -92,23 +102,34 @@ def _own_socket(url: str) -> Path | None:
 
 
 def _read_socket_metadata(socket: Path) -> tuple[str | None, str | None]:
-    """Return the token and web UI address that the server stored next to its socket."""
+    """Return the REST token and web UI address of the server behind a Unix socket.
+
+    The server stores both in a JSON file next to the socket. Both values are None if that file is
+    unreadable.
+    """
     try:
         metadata = json.loads(socket.with_suffix(".json").read_text())
         return str(metadata["token"]), str(metadata["page"])
     except (OSError, ValueError, KeyError, TypeError):
-        # The server has just exited or runs an older version.
+        # The metadata file is missing or invalid. The server has just exited or runs an older
+        # flowyarn version.
         return None, None
 
 
 def _is_listening(path: Path) -> bool:
-    """Return whether a process listens on the socket, which a killed process does not remove."""
+    """Return whether a process is listening on the Unix socket at `path`.
+
+    The existence of the file is not enough, because a killed process leaves its socket file behind.
+    """
     with socket.socket(socket.AF_UNIX) as probe:
         return probe.connect_ex(str(path)) == 0
 
 
 class _Secret:
-    """The cluster secret, read lazily if this user has it."""
+    """Lazy access to the cluster's shared authentication secret and its REST token.
+
+    The secret file is read on first use. This user may not have the file.
+    """
 
     def __init__(self, values: Configuration) -> None:
         self._token = values.get(options.REST_TOKEN)
@@ -116,7 +137,9 @@ class _Secret:
 
     @cached_property
     def bytes(self) -> bytes | None:
-        """The secret from the configured file or the user's default file, or None if missing.
+        """The cluster secret, or None if the secret file does not exist.
+
+        The secret is read from the configured file, by default `~/.flowyarn/secret`.
 
         Raises:
             AuthenticationError: If the file is not secure.
@@ -134,10 +157,13 @@ class _Secret:
 
 
 def _server_verifications(values: Configuration, secret: _Secret) -> list[ServerVerification]:
-    """Return the ways to verify the server: by the cluster secret, then by a trusted CA.
+    """Return the methods for verifying the REST server's TLS certificate, in order.
 
-    The system CAs prove only the host name, so a server verified by them does not receive the token
-    derived from the secret.
+    The first method uses the CA derived from the cluster secret, if this user has the secret. The
+    second uses the configured truststore, or else the system CAs.
+
+    The system CAs prove only the host name, not that the server belongs to the cluster. A server
+    verified by them therefore does not receive the REST token derived from the secret.
     """
     verifications = []
     if secret.bytes is not None:

@@ -1,4 +1,7 @@
-"""Reprocessing of an earlier job's dead letters in a new job."""
+"""Reprocessing of an earlier job's dead letters in a new job.
+
+Dead letters are records that a job stored and skipped because a user function raised on them.
+"""
 
 from __future__ import annotations
 
@@ -19,14 +22,15 @@ if TYPE_CHECKING:
 
 
 def add_calls(built: BuiltJob, directory: Path) -> None:
-    """Add an earlier job's dead letters to a job that starts from that job's savepoint.
+    """Add an earlier job's dead letters to a new job, which then reprocesses them.
 
-    Dead letters from after the savepoint are skipped because the job reads those records again.
+    The new job must start from a savepoint of the earlier job. Dead letters from after the
+    savepoint are skipped because the new job reads those records again.
 
     Args:
         built: The new job, which is modified in place.
-        directory: The earlier job's failed-call directory. See
-            `flowyarn_engine/jobmanager/storage/failed_call_store.py`.
+        directory: The directory in which the earlier job recorded the user function calls that
+            raised. See `flowyarn_engine/jobmanager/storage/failed_call_store.py`.
 
     Raises:
         ConfigurationError: If the job does not start from a savepoint.
@@ -60,7 +64,10 @@ def add_calls(built: BuiltJob, directory: Path) -> None:
 
 
 def _by_operator(directory: Path, checkpoint_id: int) -> Iterator[tuple[str, tuple[str, ...]]]:
-    """Return the dead-lettered calls that precede a checkpoint, grouped by operator ID."""
+    """Return the dead letters recorded before a checkpoint, grouped by operator ID.
+
+    Each dead letter is the serialized call of a user function that raised.
+    """
     calls_by_operator: dict[str, list[str]] = {}
     for path in sorted((directory / "dead-lettered-calls").glob("[!.]*")):
         operator_id, _, after, _ = path.name.split("-")

@@ -33,17 +33,22 @@ class StandaloneCluster:
 
 @dataclass(frozen=True)
 class Stale:
-    """An address file that is outdated, unreadable or untrusted, with the reason."""
+    """An unusable JobManager address file, and the reason why it cannot be used.
+
+    A standalone JobManager publishes its address in such a file. The file is unusable if it is
+    outdated, unreadable or owned by an untrusted user.
+    """
 
     path: Path
     reason: str
 
 
 def find_standalone() -> StandaloneCluster | Stale | None:
-    """Return the most recently started cluster that is still running.
+    """Return the most recently started standalone cluster that runs on this machine.
 
-    Files owned by another user (except root) are not trusted because they could redirect programs
-    to that user's cluster.
+    Clusters are found through the address files that their JobManagers write. A file is trusted
+    only if this user or root owns it. Another user's file could redirect programs to that user's
+    cluster.
 
     Returns:
         The cluster. If none is running, `Stale` for the newest unusable address file, or None if

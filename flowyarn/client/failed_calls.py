@@ -1,4 +1,7 @@
-"""Retrieval of a job's failed calls and program from this machine or from a cluster."""
+"""Retrieval of a job's failed calls and program from this machine or from a cluster.
+
+A failed call is the recorded input of a user function that raised. `flow debug` replays it.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,10 @@ from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
 
 def find_local(job: str | None) -> Path | None:
-    """Return the failed-call directory of a job that ran on this machine, or None.
+    """Return the directory with the failed calls of a job that ran on this machine.
+
+    A failed call is the recorded input of a user function that raised. Return None if no job
+    matches.
 
     Args:
         job: A job ID, ID prefix or name. None selects the job that failed most recently.
@@ -38,6 +44,8 @@ def _name_of(directory: Path) -> str:
 
 def fetch(client: RestClient, job: str, directory: Path) -> Path:
     """Download a job's failed calls into `directory` and return that directory.
+
+    A failed call is the recorded input of a user function that raised.
 
     Args:
         client: The cluster's REST client.
@@ -92,7 +100,10 @@ def unpack(archive: bytes, directory: Path) -> Path:
 
 
 def calls_of(directory: Path) -> list[Path]:
-    """Return the files of a job's failed calls and dead letters, newest first."""
+    """Return the files that record a job's failed user function calls, newest first.
+
+    The list includes both calls that failed their task and calls whose records were dead-lettered.
+    """
     files = [
         path for name in ("calls", "dead-lettered-calls") for path in directory.glob(f"{name}/*")
     ]
@@ -101,7 +112,10 @@ def calls_of(directory: Path) -> list[Path]:
 
 
 def _time_of(call: Path) -> int:
-    """Return the time of the call in milliseconds, which is the first field in the file."""
+    """Return the timestamp of a recorded user function call, in milliseconds.
+
+    Only the start of the file `call` is read, because the timestamp is its first field.
+    """
     with open(call, "rb") as file:
         match = re.match(rb"{'at_ms': (\d+)", file.read(64))
     return int(match[1]) if match else 0

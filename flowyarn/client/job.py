@@ -1,4 +1,4 @@
-"""Translation of a pipeline into a job that is ready for submission."""
+"""Translation of the dataflow that a program defined into a job ready for submission."""
 
 from __future__ import annotations
 
@@ -33,9 +33,10 @@ _next_id: Callable[[], str] = random_id
 
 
 def number_jobs(application_id: str) -> None:
-    """Derive this process's job IDs from the application ID and the submission order.
+    """Make the IDs of the jobs that this process builds deterministic.
 
-    This lets the program find its jobs when it runs again in the next application attempt.
+    Each ID is derived from `application_id` and the submission order. When the program runs again
+    in the next application attempt, it computes the same IDs and can find its earlier jobs.
     """
     global _next_id
     numbers = itertools.count()
@@ -50,7 +51,8 @@ def number_jobs(application_id: str) -> None:
 def ends_with_client(graph: JobGraph, *, attached: bool) -> bool:
     """Return whether a job must end when its client's heartbeats stop.
 
-    That applies with `-sae`, and to queries, whose rows no other client can fetch.
+    This is true for an attached job submitted with `-sae` (`--shutdownOnAttachedExit`). It is also
+    true for a job that only sends rows to its client, because no other client can fetch those rows.
     """
     configuration = Configuration(dict(graph.configuration))
     return is_query(graph) or (attached and configuration.get(options.SHUTDOWN_ON_ATTACHED_EXIT))
@@ -101,10 +103,13 @@ def build_job(pipeline: Pipeline, *, embedded: bool, store: FileStore | None = N
 
 
 def _check_dead_letters(graph: JobGraph) -> None:
-    """Check that failed calls are retained if dead-lettering is enabled.
+    """Check that the capture of failed calls is enabled if dead-lettering is enabled.
+
+    A failed call is the recorded input of a user function that raised. Dead-lettered records would
+    be lost without this capture.
 
     Raises:
-        ConfigurationError: If dead letters would be lost.
+        ConfigurationError: If dead-lettering is enabled and the capture is disabled.
     """
     configuration = Configuration(dict(graph.configuration))
     keeps = configuration.get(options.KEEP_FAILED_CALLS)
@@ -117,10 +122,14 @@ def _check_dead_letters(graph: JobGraph) -> None:
 
 
 def _check_time_order(graph: JobGraph) -> None:
-    """Check that a batch job that interleaves timers also groups its records by key.
+    """Check the prerequisites of `execution.batch.interleave-timers` in a batch job.
+
+    This option fires a key's event-time timers between its records, so the records must be grouped
+    by key.
 
     Raises:
-        ConfigurationError: If sorted inputs or the batch state backend are disabled in such a job.
+        ConfigurationError: If the option is enabled, but sorted inputs or the batch state backend
+            are disabled.
     """
     configuration = Configuration(dict(graph.configuration))
     by_key = (options.SORTED_INPUTS, options.BATCH_STATE_BACKEND)

@@ -29,8 +29,8 @@ T = TypeVar("T")
 
 #: Seconds to keep retrying an unreachable JobManager, which may be restarting.
 UNREACHABLE_LIMIT_S = 5.0
-#: The retry limit in seconds for jobs that outlive their JobManager. It is longer because a
-#: replacement JobManager has to be started.
+#: Seconds to keep retrying an unreachable JobManager if the job survives a JobManager failover.
+#: This is longer than `UNREACHABLE_LIMIT_S` because a replacement JobManager has to start first.
 TAKEOVER_LIMIT_S = 300.0
 
 _LENGTH = struct.Struct(">I")
@@ -53,7 +53,7 @@ class RestJobClient(JobClient):
         self._path = f"/jobs/{self._job_id}"
         self._sleep = sleep
         self._limit_s = UNREACHABLE_LIMIT_S
-        #: The total number of restarts, and the most recent restarts.
+        #: The job's total number of restarts, and the details of its most recent restarts.
         self._restarts: tuple[int, tuple[Restart, ...]] = (0, ())
 
     @property
@@ -63,7 +63,7 @@ class RestJobClient(JobClient):
 
     @property
     def output(self) -> str:
-        """A line with the command that shows the job's printed output."""
+        """A hint for the user: the `flow logs` command that shows the job's printed output."""
         return f"Output: flow logs {self.options} {self._job_id}"
 
     def start_heartbeats(self, interval_s: float) -> None:
@@ -76,7 +76,7 @@ class RestJobClient(JobClient):
                     if self._status().is_globally_terminal_state():
                         return
                 except ClusterUnreachableError:
-                    pass  # the JobManager may recover before the job is canceled
+                    pass  # keep trying: the JobManager may recover in time
                 except FlowyarnError:
                     return  # the cluster no longer knows the job
                 self._sleep(interval_s)
@@ -154,7 +154,8 @@ class RestJobClient(JobClient):
         response = self._rest.get(self._path)
         count, last = self._restarts
         if response.get("restarts", 0) > count or (last and last[-1].checkpoint_id is None):
-            # The restart causes are returned only to requests with the owner's token.
+            # Fetch the restart causes in a separate request. The server returns them only to
+            # clients that send the cluster owner's token.
             restarts = self._rest.get(f"{self._path}/exceptions")["restarts"]
             self._restarts = restarts["count"], tuple(map(_restart, restarts["last"]))
         return JobProgress(
@@ -271,7 +272,10 @@ def _vertex(entry: Mapping[str, Any]) -> VertexProgress:
 
 
 def _chunks(body: bytes) -> Iterator[bytes]:
-    """Yield the chunks from a collect sink, each prefixed with a 4-byte big-endian length."""
+    """Split the body of a collect sink's response into serialized batches of records.
+
+    In `body`, each batch is preceded by its length as a 4-byte big-endian integer.
+    """
     start = 0
     while start < len(body):
         (length,) = _LENGTH.unpack_from(body, start)

@@ -53,7 +53,8 @@ class KubernetesRestClient(RestClient):
         self._api = KubernetesApi.of(values)
         self._configured_token = configuration.get(options.REST_TOKEN)
         self._pod = ""
-        # A truncated response means that the server has died, not that the address is wrong.
+        # The forwarded port is known to be the REST port. This flag makes `RestClient` treat a
+        # truncated response as a dead server instead of looking for another port.
         self._resolved = True
 
     @property
@@ -114,7 +115,10 @@ def forwarded_page() -> str:
 
 
 def token_of(api: KubernetesApi, cluster_id: str) -> str | None:
-    """Derive a cluster's REST token from its Secret, or return None if that is unreadable."""
+    """Return a cluster's REST token, derived from the cluster's Kubernetes Secret.
+
+    Return None if the Secret is missing or unreadable.
+    """
     try:
         secret = api.get("secret", cluster_id)
         if not secret:

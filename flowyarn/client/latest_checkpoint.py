@@ -13,8 +13,8 @@ NO_INTERVAL_MS: Final = 2**63 - 1
 def latest_snapshot_path(status: JobStatus, latest: dict[str, Any]) -> str | None:
     """Return the path of a job's latest retained savepoint or checkpoint, or None.
 
-    For a finished job, only a stop-with-savepoint counts. A job that ran to completion has nothing
-    to resume from, even if it took savepoints.
+    For a FINISHED job, only a savepoint taken by stop-with-savepoint is returned. A job that ran to
+    completion has nothing to resume from, even if it took savepoints.
 
     Args:
         status: The job's status.

@@ -25,24 +25,35 @@ class JobListener(Protocol):
     """Callbacks for a job submission, called on the submitting thread with `before` first."""
 
     def before(self, pipeline: Pipeline) -> None:
-        """Handle a pipeline that is about to be built. An exception aborts the submission."""
+        """Handle a job before its job graph is built and submitted.
+
+        `pipeline` is the job description that `execute()` created. Raising an exception aborts the
+        submission.
+        """
         ...
 
     def submitted(self, job_id: str, *cluster: str) -> None:
-        """Handle an accepted job, before any of it runs on this thread.
+        """Handle a job that was accepted for execution.
+
+        If the job runs on the submitting thread, this method is called before the job starts.
 
         Args:
             job_id: The ID of the job.
-            cluster: Lines that describe the cluster, if one was started for this job.
+            cluster: Lines of text that describe the cluster, if one was started for this job.
         """
         ...
 
     def follow(self, client: JobClient, *, attached: bool, embedded: bool) -> JobClient:
-        """Return the client that the program receives instead of `client`."""
+        """Return the job client to hand to the user's program.
+
+        A listener can wrap `client`, for example to report the job's progress and result.
+        """
         ...
 
     def suspended(self, job_id: str, directory: str) -> None:
-        """Handle an embedded job that was stopped unintentionally because its program ended.
+        """Handle an embedded (in-process) job that was suspended because its program exited.
+
+        The user did not request the stop, and can resume the job from its last checkpoint.
 
         Args:
             job_id: The ID of the job.
@@ -63,7 +74,9 @@ class _NoListener:
         return client
 
     def suspended(self, job_id: str, directory: str) -> None:
-        """Print the resume command. `python job.py` takes the same arguments as `flow run
+        """Print the `flow run` command that resumes the suspended job.
+
+        The command reuses `sys.argv`, because `flow run job.py` takes the same arguments as `python
         job.py`.
         """
         main_file = getattr(sys.modules["__main__"], "__file__", None)
@@ -74,7 +87,10 @@ class _NoListener:
 
 
 def print_resume_command(job_id: str, directory: str, command: Sequence[str]) -> None:
-    """Print the `flow run` command that resumes a suspended job, ending with `command`."""
+    """Print the `flow run` command that resumes a suspended job.
+
+    The printed command is `flow run -s <directory>`, followed by the arguments in `command`.
+    """
     line = shlex.join(("flow", "run", "-s", directory, *command))
     print_to_stderr(
         f"job {job_id} is suspended and its last checkpoint is retained; to resume it, run:\n "

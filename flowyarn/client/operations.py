@@ -9,15 +9,16 @@ from typing import Any
 from flowyarn.client.rest_client import RestClient
 from flowyarn.errors import ClusterError
 
-#: The initial interval (seconds), growth factor and maximum interval (seconds) for polling. Polling
-#: starts fast for short jobs and backs off to limit the load on the cluster.
+#: Exponential backoff for status polling. The interval starts at POLL_FIRST_S seconds and is
+#: multiplied by POLL_GROWTH after each poll, up to POLL_LAST_S seconds. Short operations are
+#: noticed quickly, and long operations put little load on the cluster.
 POLL_FIRST_S = 0.01
 POLL_GROWTH = 1.3
 POLL_LAST_S = 0.5
 
 
 def begin(rest: RestClient, path: str, body: Mapping[str, Any]) -> str:
-    """Trigger an operation and return its trigger ID."""
+    """Trigger an asynchronous REST operation and return the trigger ID for polling it."""
     response = rest.post(path, {name: value for name, value in body.items() if value is not None})
     return str(response.json()["request-id"])
 
@@ -50,8 +51,9 @@ def run_operation(
 def wait_done(
     rest: RestClient, status_path: str, sleep: Callable[[float], None] = time.sleep
 ) -> dict[str, Any]:
-    """Poll `status_path` until the operation completes and return its result. See
-    `run_operation`.
+    """Poll an asynchronous REST operation until it completes, and return its result.
+
+    See `run_operation` for the result and the errors.
     """
     wait_s = POLL_FIRST_S
     while True:

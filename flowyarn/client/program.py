@@ -25,11 +25,12 @@ from flowyarn.errors import ProgramError, UsageError
 
 #: The environment variable that describes the program to the child process.
 PROGRAM_VARIABLE = "FLOWYARN_PROGRAM"
-#: The environment variable with the process ID of the command that started the child.
+#: The environment variable that passes the process ID of `flow run` to its child process.
 PARENT_VARIABLE = "FLOWYARN_PARENT"
 DRIVER_MODULE = "flowyarn.deployment.program.driver"
 
-#: SIGCHLD may arrive before it is waited for, so the child is also checked at this interval (s).
+#: The interval in seconds at which the parent checks whether its child has exited. This prevents a
+#: lost wakeup if SIGCHLD arrives before the parent starts waiting for it.
 CHILD_POLL_S = 1.0
 
 _PR_SET_PDEATHSIG = 1
@@ -64,7 +65,11 @@ class Program:
         plan_only: str | None = None,
         job_file: str | None = None,
     ) -> str:
-        """Return the value of FLOWYARN_PROGRAM. See `run_program` for the parameters."""
+        """Serialize the program and its run options for the child process.
+
+        The result is the value of the FLOWYARN_PROGRAM environment variable. See `run_program` for
+        the parameters.
+        """
         return json.dumps(
             {
                 "kind": self.kind,
@@ -119,7 +124,8 @@ def find_program(
     if file.suffix == ".sql" and entry is None:
         return Program(kind="sql", target=str(file.resolve()))
     if entry is None:
-        # A pipe cannot be opened by its resolved path, so that is used for regular files only.
+        # Resolve symbolic links only for regular files. The resolved path of a pipe cannot be
+        # opened.
         resolved = file.resolve() if file.is_file() else file.absolute()
         return Program(kind="file", target=str(resolved))
     if file.suffix != ".py":
@@ -130,7 +136,10 @@ def find_program(
 
 
 def _in_directory(directory: Path, entry: str | None) -> Program:
-    """Return the program in a directory that is a package or contains modules and packages."""
+    """Locate the program in a directory.
+
+    The directory is either a package itself or a search path that contains modules and packages.
+    """
     is_package = (directory / "__init__.py").exists()
     search = str(directory.parent if is_package else directory)
     ship = (str(directory),)
@@ -220,10 +229,12 @@ def run_program(
         # passed on the command line because a long list would not fit into one environment
         # variable.
         command = [python, "-P", "-m", DRIVER_MODULE, *arguments]
-        # The child starts with Ctrl-C blocked, and unblocks it when it can handle it.
+        # Block SIGINT (Ctrl-C) so that the child inherits the blocked signal. The child unblocks
+        # SIGINT when it is ready to handle it.
         previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
         try:
-            # The child inherits all open files, as for `flow run <(make_program)`.
+            # The child inherits all open file descriptors, so that process substitution works, as
+            # in `flow run <(make_program)`.
             child = subprocess.Popen(command, env=variables, close_fds=False)
             code = _wait(child)
         except OSError as error:
@@ -261,10 +272,11 @@ def check_interpreter(python: str) -> None:
 def end_with_parent() -> tuple[str, ...]:
     """Arrange for this process to receive SIGTERM when its parent exits for any reason.
 
-    The child process calls this function first.
+    The child process of `flow run` calls this function first, so that it does not outlive the
+    command.
 
     Returns:
-        The command-line arguments after `flow run`, or () if they are unknown.
+        The parent's command-line arguments after `flow run`, or () if they are unknown.
     """
     parent = os.environ.pop(PARENT_VARIABLE, None)
     if parent is None:
@@ -299,18 +311,19 @@ def without_savepoint(command: Sequence[str], arguments: Sequence[str]) -> list[
 
 
 def _wait(child: subprocess.Popen[bytes]) -> int:
-    """Wait for the child to exit and forward signals to it, avoiding duplicates where possible.
+    """Wait for the child process to exit, forward signals to it, and return its exit code.
 
-    Ctrl-C in a terminal reaches the child directly because both processes are in the foreground
-    process group. SIGINT from another process and every SIGTERM are forwarded.
+    SIGTERM is always forwarded. SIGINT is forwarded only if another process sent it. Ctrl-C in a
+    terminal already reaches the child, which is in the same foreground process group, so forwarding
+    it would deliver it twice.
     """
     watched = {signal.SIGINT, signal.SIGTERM, signal.SIGCHLD}
     previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, watched)
     try:
         while (code := child.poll()) is None:
             signal_info = signal.sigtimedwait(watched, CHILD_POLL_S)
-            # After this process was stopped (Ctrl-Z) and continued, Python may return an empty
-            # result.
+            # Keep waiting after a timeout or SIGCHLD. `sigtimedwait` may also return an empty
+            # result after this process was stopped (Ctrl-Z) and continued.
             if signal_info is None or signal_info.si_signo not in (signal.SIGINT, signal.SIGTERM):
                 continue
             # Forward signals sent by a process. Ctrl-C in the terminal reaches the child directly.

@@ -2,9 +2,10 @@
 
     RUNNING  2/3 tasks  1,204,551 in  88,120 out  00:12
 
-The line is drawn on standard error if that is a terminal. Wait reasons and restarts are printed as
-permanent lines, even without a terminal. If standard output is a terminal too, the progress line is
-erased before each write so that it does not mix with the job's output.
+The line is drawn on standard error if that is a terminal. Restarts and the resources that the job
+is waiting for are printed as ordinary lines, even without a terminal. If standard output is a
+terminal too, the progress line is erased before each write so that it does not mix with the job's
+output.
 """
 
 from __future__ import annotations
@@ -22,10 +23,11 @@ from flowyarn.system.text import printable
 #: Progress is drawn only for jobs that take longer than this (s).
 FIRST_DRAWN_S = 0.7
 INTERVAL_S = 0.5
-#: The number of failed requests (3 s) after which the JobManager is reported as unresponsive. The
-#: delay avoids a false alarm when a single-job cluster shuts down with its job.
+#: The number of consecutive failed progress requests (about 3 s) after which the JobManager is
+#: reported as unresponsive. The delay avoids a false alarm when a single-job cluster shuts down
+#: with its job.
 _FAILED_POLLS_MAX = 6
-#: The timeout for the last progress request when closing (s).
+#: The time in seconds that `close` waits for a progress request that is still in flight.
 _LAST_POLL_TIMEOUT_S = 1.0
 
 _WIPE = "\r\033[K"
@@ -37,8 +39,8 @@ class ProgressLine:
     Args:
         client: The job's client.
         stream: The standard error stream.
-        width: The terminal width in columns. Longer lines are truncated. If 0, only the permanent
-            lines are printed.
+        width: The terminal width in columns. A longer progress line is truncated. If 0, no progress
+            line is drawn, and only messages about restarts and waiting are printed.
     """
 
     def __init__(self, client: JobClient, stream: TextIO, width: int = 80) -> None:
@@ -48,7 +50,8 @@ class ProgressLine:
         self._terminal = width > 0 and stream.isatty()
         self._reported_waiting = ""
         self._reported_restarts = 0
-        #: The number of the last restart whose cause was reported while it was in progress.
+        #: The ordinal number of the last restart whose cause was printed while the restart was
+        #: waiting for slots. It prevents printing the same cause twice.
         self._reported_failures = 0
         self._restarting = False
         self._failed_polls = 0
@@ -103,7 +106,8 @@ class ProgressLine:
             return  # the code that waits for the result reports the error
         self._failed_polls = 0
         with self._lock:
-            # An embedded job may still run when the program has closed the stream.
+            # Stop reporting if the user's program has closed the output stream. An embedded
+            # (in-process) job may still be running at that point.
             if self._stream.closed:
                 self._closed.set()
             if not self._closed.is_set():
@@ -133,20 +137,24 @@ class ProgressLine:
             self._drawn = True
             self._stream.write(wipe + printable(progress_text(progress))[: self._width - 1])
         self._stream.flush()
-        # (A suspended job may continue with another JobManager.)
+        # Stop only at a globally terminal state. A suspended job may continue on another
+        # JobManager.
         if progress.status.is_globally_terminal_state():
             self._closed.set()
 
 
 def failure_line(progress: JobProgress, last_reported: int) -> str:
-    """Format the cause of a restart that is waiting for slots, which may never become available.
+    """Format a message with the cause of a restart that is still waiting for slots.
+
+    The cause is reported before the restart completes, because the slots may never become
+    available.
 
     Args:
         progress: The job's progress.
-        last_reported: The number of the last restart whose cause was already reported.
+        last_reported: The ordinal number of the last restart whose cause was already reported.
 
     Returns:
-        The line, or "" if there is nothing to report.
+        The message, or "" if there is nothing to report.
     """
     in_progress = max(last_reported, _completed_restarts(progress)) < progress.restarts
     if not (progress.waiting and in_progress):
@@ -155,11 +163,13 @@ def failure_line(progress: JobProgress, last_reported: int) -> str:
 
 
 def restart_lines(progress: JobProgress, last_reported: int) -> list[str]:
-    """Return the lines that report the restarts after the first `last_reported`, if their causes
-    are known.
+    """Return the output lines for the completed restarts that were not reported yet.
 
-    Each restart produces one line, followed by the traceback unless the previous restart had the
-    same cause.
+    `last_reported` is the number of restarts that were already reported. Only the restarts in
+    `progress.last_restarts` are included, because the causes of older restarts are unknown.
+
+    Each restart produces one line, followed by the traceback. The traceback is omitted if the
+    previous restart had the same cause.
     """
     first = progress.restarts - len(progress.last_restarts) + 1
     lines, previous_cause = [], ""
@@ -173,7 +183,11 @@ def restart_lines(progress: JobProgress, last_reported: int) -> list[str]:
 
 
 def _completed_restarts(progress: JobProgress) -> int:
-    """Return the number of restarts, excluding an ongoing one whose restore point is unknown."""
+    """Return the number of completed restarts.
+
+    The latest restart does not count until the checkpoint that it restores is known or the job has
+    terminated.
+    """
     last = progress.last_restarts[-1:]
     in_progress = last and last[0].checkpoint_id is None
     if in_progress and not progress.status.is_globally_terminal_state():

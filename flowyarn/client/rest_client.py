@@ -3,9 +3,10 @@
 Paths and JSON follow Flink's REST API, except for job submission (a multipart POST /jobs). `_send`
 converts every HTTP and connection error into a flowyarn error.
 
-Tokens and programs are sent only to an authenticated server, and only such a server's results are
-unpickled. A server is authenticated by a Unix socket that the user owns or by a valid certificate.
-With any other server, the client can only read, and cancel jobs if the server allows it.
+The client sends tokens and programs only to an authenticated server, and unpickles results only
+from such a server. A server is authenticated by a Unix socket that the user owns or by a valid
+certificate. With an unauthenticated server, the client is limited to read requests and, if the
+server allows it, to canceling jobs.
 """
 
 from __future__ import annotations
@@ -90,10 +91,10 @@ class ServerVerification:
 
 @dataclass(frozen=True)
 class Route:
-    """A way to reach the server.
+    """An HTTP client and the credentials for one way of connecting to the REST server.
 
     Attributes:
-        token: The token to send, or None.
+        token: The bearer token to send, or None.
         authenticated: Whether a successful connection establishes the server's identity.
     """
 
@@ -110,15 +111,16 @@ class RestClient:
             proxy.
         socket_path: A Unix socket owned by the user, to connect to instead of `address`.
         token: The token for the server at `socket_path`.
-        page: The web UI address at which the user's browser has the user's permissions. Defaults to
-            `address`.
+        page: The address at which the user's browser opens the web UI with the user's permissions.
+            Defaults to `address`.
         proofs: The verification methods for an HTTPS server. The server must pass one of them.
         trusted_token: The token for a plain HTTP server in a trusted network, or None if the
             network is not trusted.
-        find: Called with the URL if the server does not speak HTTP, for example because the port is
-            the JobManager's RPC port. Returns the REST port on the same host, or None. The reply is
-            unauthenticated, so it must not redirect the client to another host, which would pass
-            verification under its own name.
+        find: Looks up the REST port if the server does not speak HTTP, for example because
+            `address` has the JobManager's RPC port. It is called with the URL and returns a port on
+            the same host, or None. It cannot change the host, because the lookup is
+            unauthenticated. Otherwise, an attacker could redirect the client to a host that has a
+            valid certificate for its own name.
         timeout_s: The timeout for one response, in seconds.
         successor: Returns a client for the current leader JobManager. None if the leader never
             changes.
@@ -269,7 +271,8 @@ class RestClient:
     ) -> Response:
         def exchange(route: Route) -> Response:
             if not route.authenticated and method in ("POST", "DELETE"):
-                route.client.probe()  # raises the more helpful error if there is no server at all
+                # if no server is listening, raise that more helpful error first
+                route.client.probe()
                 raise self._unauthenticated_error()
             authorization = {"Authorization": f"Bearer {route.token}"} if route.token else {}
             target = f"{urlsplit(self.url).path}/v1{path}"
@@ -284,13 +287,20 @@ class RestClient:
         return response
 
     def _probe(self, route: Route) -> str | None:
-        """Return the route's token, after verifying the server's certificate if it has one."""
+        """Return the bearer token of a connection route, after verifying an HTTPS server.
+
+        Over HTTPS, the method connects once to check the server's certificate.
+        """
         if self._socket_path is None and self.url.startswith("https"):
             route.client.probe()
         return route.token
 
     def _first_verified(self, action: Callable[[Route], T]) -> T:
-        """Call `action` with each route until the server's certificate passes verification."""
+        """Call `action` with each connection route in turn and return the first result.
+
+        The next route is tried only if the server's certificate fails verification. If all routes
+        fail, the last verification error is raised.
+        """
         for route in self._routes():
             with route.client:
                 try:

@@ -17,15 +17,16 @@ from flowyarn.common.config_options import ConfigOption, OptionType, format_valu
 from flowyarn.config.options import all_options
 from flowyarn.errors import ConfigurationError
 
-#: Patterns of keys with secret values. Such a key contains one of these words or names a
-#: cryptographic or access key.
+#: `_SECRET_WORD` matches words that indicate a secret, such as "password", "token" or "api-key".
+#: `_SECRET_KEY` finds these words in a configuration key.
 _SECRET_WORD = (
     r"(?:passw|passphrase|secret|token|credential|auth-params|basic-auth|authorization|jaas"
     r"|basic\.auth|key\.pem|\bpwd\b|\bsig\b"
     r"|(?:api|access|account|private|service|encryption)[._-]?key|[._-]key(?![\w.-]))"
 )
 _SECRET_KEY = re.compile(_SECRET_WORD, re.IGNORECASE)
-#: Patterns of secrets inside a value: `user:password@` in a URL, `token=...` in a query string, and
+#: Patterns of secrets inside a configuration value. `_URL_PASSWORD` matches the password in a URL
+#: with `user:password@`. `_ASSIGNED_SECRET` matches assignments such as `token=...` and
 #: `password="..."`.
 _URL_PASSWORD = re.compile(r"(://[^/\s:@]*:(?!\d+/)|:thin:\w+/)[^\s']*(?=@)")
 _ASSIGNED_SECRET = re.compile(
@@ -44,10 +45,10 @@ def _by_spelling() -> dict[str, ConfigOption[Any]]:
 
 @cache
 def flink_keys() -> dict[str, str]:
-    """Return the Flink keys that flowyarn does not support, each with its no-op value.
+    """Return a mapping from each unsupported Flink option key to its no-op value.
 
-    The no-op value matches flowyarn's behavior, such as `false` for a missing feature. It is "" if
-    no such value exists.
+    The no-op value is the setting that describes what flowyarn does anyway, such as `false` for a
+    missing feature. It is "" if the option has no such setting.
     """
     text = Path(__file__).with_name("flink_keys.txt").read_text(encoding="utf-8")
     parts = [line.partition(" = ") for line in text.splitlines() if not line.startswith("#")]
@@ -60,7 +61,10 @@ def find(key: str) -> ConfigOption[Any] | None:
 
 
 def _find_by_pattern(key: str) -> ConfigOption[Any] | None:
-    """Return the option for a key that contains a user-defined name."""
+    """Return the option whose `<name>` pattern matches `key`, or None.
+
+    For example, `containerized.master.env.TZ` matches `containerized.master.env.<name>`.
+    """
     for option in all_options():
         prefix, placeholder, suffix = option.key.partition("<name>")
         name = "[^.]+" if suffix else ".+"
@@ -97,7 +101,7 @@ def check(values: Mapping[str, Any], origin: str = "") -> tuple[dict[str, str], 
         if raw is None:
             continue  # `key:` without a value means that the option is not set
         if key.endswith(".acls") and str(raw).startswith(" "):
-            raw = f",{raw}"  # the leading space marks a list of groups, and would be stripped
+            raw = f",{raw}"  # in an ACL, a leading space means groups only; protect it from strip()
         value = _parsed(option, raw, prefix)
         if option.no_effect:
             warnings.append(f"{prefix}{key} has no effect: {option.no_effect}")
@@ -122,7 +126,11 @@ def _parsed(option: ConfigOption[Any], raw: Any, prefix: str) -> Any:
 
 
 def _is_no_op(key: str, raw: Any) -> bool:
-    """Return whether an unsupported Flink key is unset or set to its no-op value."""
+    """Return whether an unsupported Flink option can be ignored safely.
+
+    This is the case if its value is None or describes what flowyarn does anyway, such as `false`
+    for a missing feature.
+    """
     value = flink_keys().get(key)
     if value is None:
         return False
@@ -149,7 +157,10 @@ _REPORTER_HINT = (
 
 @cache
 def _prefixes() -> tuple[str, ...]:
-    """Return the fixed prefixes of the Flink keys that contain a user-defined name."""
+    """Return the prefixes of unsupported Flink keys that have a placeholder such as `<name>`.
+
+    A prefix is the part of the key before the placeholder.
+    """
     return tuple(key.partition("<")[0] for key in flink_keys() if "<" in key)
 
 
@@ -162,7 +173,7 @@ def _did_you_mean(key: str) -> str:
 
 def is_secret(key: str) -> bool:
     """Return whether the value of a key is a secret that must not be displayed."""
-    if key.startswith("kubernetes."):  # these options hold names of Secrets, not their content
+    if key.startswith("kubernetes."):  # these options name Kubernetes Secrets and are not secret
         return False
     return _SECRET_KEY.search(key) is not None and not key.endswith(
         ("-file", ".file", "config-key")
@@ -170,7 +181,11 @@ def is_secret(key: str) -> bool:
 
 
 def hide_secrets(values: Mapping[str, str]) -> dict[str, str]:
-    """Return a copy with the values of secret keys and secrets inside other values masked."""
+    """Return a copy of the configuration values with all secrets masked.
+
+    The value of a secret option, such as a password, is masked entirely. In other values, only
+    embedded secrets are masked, such as a password in a URL.
+    """
     return {
         key: HIDDEN if is_secret(key) else without_secrets(value) for key, value in values.items()
     }

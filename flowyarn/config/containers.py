@@ -1,4 +1,4 @@
-"""Options whose keys contain a name that the user chooses: container variables and resources."""
+"""Container options with a user-chosen name in the key: environment variables and resources."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.configuration import Configuration
 from flowyarn.errors import ConfigurationError
 
-#: Variables that flowyarn, skein or YARN set in every container.
+#: Names of the environment variables that flowyarn, YARN or skein (the library that launches YARN
+#: applications) set in every container. Users cannot override them.
 _RESERVED: Final = re.compile(
     r"(FLOW|FLOWYARN|SKEIN)_\w*|CLASSPATH|CONTAINER_ID|HADOOP_(CONF_DIR|USER_NAME|TOKEN_\w*)"
 )

@@ -38,8 +38,8 @@ class ExecutionConfig:
     """Job-wide execution settings. Setters return this object for chaining.
 
     Args:
-        configuration: The configuration to read and modify, usually that of the execution
-            environment. If None, a new configuration is created.
+        configuration: The configuration to read and modify, usually the execution environment's
+            configuration. If None, a new configuration is created.
     """
 
     PARALLELISM_DEFAULT: Final = -1

@@ -24,8 +24,8 @@ FILE_NAME = "flow-conf.yaml"
 LOGGING_FILE = "logging.yaml"
 
 _WORD = r"[\w/.+-]+(?::[\w/.+-]+)*"
-#: A line `key: value` whose value consists of plain words without a special meaning in YAML; a
-#: comment may follow.
+#: Matches a simple `key: value` line that can be parsed without PyYAML. The value consists of words
+#: that have no special meaning in YAML, and a comment may follow.
 _FLAT_LINE = re.compile(rf"([\w.-]+):[ \t]+((?=[\w/]){_WORD}(?: {_WORD})*)[ \t]*(?:[ \t]#.*)?")
 
 
@@ -80,8 +80,8 @@ def find_config_dir(
 ) -> Path | None:
     """Return the configuration directory, or None if none is found.
 
-    The search order is `--configDir`, $FLOW_CONF_DIR, $FLOW_HOME/conf, the installation's
-    share/flowyarn/conf, and the checkout's conf/.
+    The search order is `--configDir`, $FLOW_CONF_DIR, $FLOW_HOME/conf, share/flowyarn/conf under
+    `sys.prefix`, and conf/ in a source checkout of flowyarn.
 
     Raises:
         ConfigurationError: If an explicitly specified directory does not exist.
@@ -123,7 +123,8 @@ def read_file(path: Path) -> dict[str, Any]:
 def read_flat(text: str) -> dict[str, Any] | None:
     """Parse a file that has only plain `key: value` lines, or return None for other files.
 
-    Most files have this form. Importing PyYAML takes longer than running a small local job.
+    This fast path handles most configuration files without PyYAML. Importing PyYAML takes longer
+    than running a small local job.
     """
     values: dict[str, Any] = {}
     for line in text.splitlines():

@@ -8,12 +8,14 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 
 MIB: Final = 1 << 20
-#: The memory of skein's JVM in the JobManager's container on YARN.
+#: The memory for the JVM of skein (the library that launches YARN applications), which runs in the
+#: JobManager's container.
 SKEIN_BYTES: Final = 300 * MIB
 #: Flink's default for the memory of a TaskManager, which has one slot by default.
 _TASK_MANAGER_MIB: Final = 1728
-#: The base memory of a TaskManager with its zygote, and the memory per slot. A busy slot uses up to
-#: 180 MiB before its functions store any data. YARN counts shared memory once per process.
+#: `_BASE_MIB` is the memory for a TaskManager and its zygote (the process that forks the slot
+#: processes). `_SLOT_MIB` is the additional memory per slot. A busy slot uses up to 180 MiB before
+#: user functions store any data. YARN counts shared memory again for each process that maps it.
 _BASE_MIB: Final = 256
 _SLOT_MIB: Final = 384
 

@@ -1406,7 +1406,7 @@ MINI_BATCH_SIZE: ConfigOption[int] = _option(
 
 
 def all_options() -> list[ConfigOption[Any]]:
-    """Return all supported options, in the order of the reference page."""
+    """Return all supported options, in the order of docs/reference/configuration.md."""
     return list(_all.values())
 
 

@@ -17,7 +17,8 @@ from typing import Any, Final, TypeVar
 
 from flowyarn.missing_modules import no_attribute
 
-#: PyFlink's type variables. Editors insert them when a method is overridden.
+#: The type variables of PyFlink's signatures. An IDE copies these names into user code when it
+#: generates a method override, so they must be importable.
 ACC = TypeVar("ACC")
 IN = TypeVar("IN")
 IN1 = TypeVar("IN1")
@@ -47,7 +48,10 @@ _PUBLIC: Final = (
 
 
 def all_names(module_name: str) -> Callable[[str], Any]:
-    """Return a module-level `__getattr__` function that resolves any public name."""
+    """Create a module `__getattr__` that looks up missing names in the public modules.
+
+    This supports PyFlink programs that import a name from a module that only re-exports it.
+    """
 
     def get(name: str) -> Any:
         if not name.startswith("_"):

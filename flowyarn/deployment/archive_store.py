@@ -1,4 +1,7 @@
-"""Archive storage on the cluster's file system, deduplicated by SHA-256 digest."""
+"""Storage of Python environments and other archives on the cluster's file system.
+
+Each archive is named after its SHA-256 digest, so identical archives are uploaded only once.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +65,7 @@ class ArchiveStore:
         return f"{self._directory}/{sha256}{suffix}"
 
     def has(self, sha256: str, suffix: str = SUFFIX) -> bool:
-        """Return whether an archive exists, and renew its lease if it does.
+        """Return whether an archive exists, and mark it as used so that it does not expire.
 
         Raises:
             ClusterError: If the file system cannot be queried.
@@ -72,7 +75,8 @@ class ArchiveStore:
             self._filesystem.info(url)
         except FileNotFoundError:
             return False
-        with contextlib.suppress(OSError, FlowyarnError):  # another client is renewing the lease
+        # another client may be updating the archive's last-use marker
+        with contextlib.suppress(OSError, FlowyarnError):
             renew_lease(self._filesystem, url, SystemClock().now_ms())
         return True
 
@@ -93,8 +97,8 @@ class ArchiveStore:
     def make_directory(self) -> None:
         """Create the archive directory if necessary and restrict access to its owner.
 
-        The base directory is also restricted, which protects its other contents, such as
-        checkpoints.
+        The parent directory (the user's flowyarn directory) is restricted too, which protects its
+        other contents, such as checkpoints.
 
         Raises:
             ClusterError: If the file system is unreachable or currently read-only.

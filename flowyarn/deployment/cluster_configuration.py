@@ -8,7 +8,8 @@ from collections.abc import Mapping
 
 from flowyarn.common.configuration import Configuration
 
-#: Options that are specific to this machine or submission and are not passed to the cluster.
+#: Options that apply only to the client's machine or to one submission. They are omitted from the
+#: cluster's flow-conf.yaml.
 _LOCAL = frozenset(
     {
         "jobmanager.rpc.address",
@@ -54,7 +55,5 @@ def cluster_configuration(configuration: Configuration, overrides: Mapping[str, 
 
 
 def _yaml(value: str) -> str:
-    """Format a string as a YAML scalar. Unquoted scalars are preferred because they parse
-    faster.
-    """
+    """Format a string as a YAML scalar, unquoted if possible because that parses faster."""
     return value if _PLAIN.fullmatch(value) else json.dumps(value)

@@ -37,7 +37,8 @@ class LocalExecutor:
         client = cluster.submit(built, attached=attached)
         cluster.closing.append(partial(_notify_if_suspended, cluster, listener))
         followed = listener.follow(client, attached=attached, embedded=True)
-        # If the listener does not show progress, restarts are still reported.
+        # The listener returned the client unwrapped, so it shows no progress. Add a zero-width
+        # progress line so that the user still sees job restarts.
         if followed is client:
             line = ProgressLine(client, sys.stderr, width=0)
             cluster.closing[:0] = [partial(line.final_poll, always=True), line.close]

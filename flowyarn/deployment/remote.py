@@ -37,15 +37,18 @@ class RemoteExecutor:
         client = RestJobClient(rest, path.rsplit("/", 1)[-1])
         if built.graph.cancel_on_client_exit:
             client.start_heartbeats(heartbeat_interval_s(pipeline))
-        # Start monitoring the job before printing its ID, because the user may press Ctrl-C as soon
-        # as the ID appears.
+        # Register the job with the listener before printing its ID. The user may press Ctrl-C as
+        # soon as the ID appears, and the interrupt handler must already know the job.
         followed = listener.follow(client, attached=attached, embedded=False)
         web_ui_line = f"JobManager Web Interface: {rest.page}" if rest.is_direct else ""
         listener.submitted(str(client.get_job_id()), *filter(None, (web_ui_line, client.output)))
         return followed
 
     def file_store(self, configuration: Mapping[str, str]) -> FileStore | None:
-        """Return the cluster-readable store for large files, or None to ship them with the job."""
+        """Return a store to which large job files are uploaded for the cluster to read.
+
+        None means that there is no such store, so the files are sent with the job submission.
+        """
         return None
 
     def plan(self, pipeline: Pipeline) -> str:

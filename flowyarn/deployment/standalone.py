@@ -33,7 +33,8 @@ from flowyarn.errors import ClusterError
 from flowyarn.system.run_directory import installation_directory
 from flowyarn.system.user import user_name
 
-#: Timeouts in seconds for a daemon to start, and to stop before it is killed.
+#: `START_S` is the time in seconds that a daemon has to start. `STOP_S` is the time that a daemon
+#: has to exit after SIGTERM before it is killed.
 START_S: Final = 30.0
 STOP_S: Final = 15.0
 #: Polling interval in seconds while waiting for a daemon to start or stop.
@@ -45,7 +46,7 @@ MessageCallback = Callable[[str], None]
 
 
 class Daemons:
-    """The daemons of one type on this machine.
+    """A manager that starts and stops the local daemons of one type, such as TaskManagers.
 
     Args:
         name: The daemon type as written on the command line: "jobmanager", "taskmanager",
@@ -87,7 +88,10 @@ class Daemons:
         return [pid for pid in recorded_pids if self._is_running(pid)]
 
     def _is_running(self, pid: int) -> bool:
-        """Return whether `pid` is a running daemon of this user and type. PIDs can be reused."""
+        """Return whether `pid` is a running daemon of this type that the current user owns.
+
+        The owner and command line are checked because an unrelated process may have reused the PID.
+        """
         process = Path("/proc", str(pid))
         try:
             is_ours = process.stat().st_uid == os.getuid()
@@ -125,7 +129,7 @@ class Daemons:
         directory = installation_directory()
         directory.mkdir(
             parents=True, exist_ok=True
-        )  # creates the directory that $FLOW_PID_DIR may name
+        )  # $FLOW_PID_DIR may name a directory that does not exist yet
         logs = _log_directory()
         logs.mkdir(mode=0o700, parents=True, exist_ok=True)
         pids, host = self.pids(), socket.gethostname()
@@ -180,9 +184,7 @@ class Daemons:
         os.execve(command[0], command, _environ())
 
     def stop(self, *, stop_all: bool = False) -> None:
-        """Stop the newest daemon, or all daemons if `stop_all` is set, and wait for them to
-        exit.
-        """
+        """Stop the newest daemon (all daemons if `stop_all` is set) and wait for the exit."""
         pids, host = self.pids(), socket.gethostname()
         if not pids:
             self._report(
@@ -269,7 +271,7 @@ def _on_host(
     home = os.environ.get("FLOW_HOME")
     flow = [sys.executable, "-P", "-m", "flowyarn.cli.main"]
     variables = []
-    if home:  # in a checkout, the script creates the Python environment when it is first used
+    if home:  # in a source checkout, `scripts/flow` creates the Python environment on first use
         flow = [f"{home}/scripts/flow"]
         variables.append(f"FLOW_HOME={home}")
     if (directory := find_config_dir(None)) is not None:
@@ -300,7 +302,10 @@ def _log_directory() -> Path:
 
 
 def _environ() -> dict[str, str]:
-    """Return the daemon environment, including the configuration and job directories."""
+    """Return the environment variables for a daemon process.
+
+    They are this process's variables plus FLOW_CONF_DIR and a default for FLOW_JOBS_DIR.
+    """
     environ = dict(os.environ)
     if (directory := find_config_dir(None)) is not None:
         environ["FLOW_CONF_DIR"] = str(directory)

@@ -8,7 +8,10 @@
     results/<job id>.json            job result, written before the application ends (mode 0700)
     results/<job id>.failed-calls    the job's failed calls and program, for `flow debug`
     jobs/                            job records; see job_records.py
-    envs/<sha256>.tar.gz             environments, named by content hash
+    envs/<sha256>.tar.gz             Python environments, named by content hash
+
+The job store contains the jobs that a new JobManager recovers after a failover. A failed call is
+the recorded arguments of a user function that raised.
 
 The directory is `/user/<user>/.flowyarn` on the default file system, or `.flowyarn` in
 `yarn.staging-directory` if that option is set.
@@ -39,11 +42,11 @@ JOB_FILE = "job.zip"
 #: The directory with the client's Hadoop configuration.
 HADOOP_DIRECTORY = "hadoop-conf"
 KEYTAB_FILE, KRB5_FILE = "krb5.keytab", "krb5.conf"
-#: The file with the Hadoop delegation tokens, listed under every name of their services. Each
-#: container writes its own copy.
+#: The file with a container's copy of the Hadoop delegation tokens. Each container writes this file
+#: itself. A token is listed under every name of its NameNode, so that hdfs-native finds it.
 TOKENS_FILE = "hadoop-tokens"
-#: The file with the Hive Metastore token. It is shipped to all containers in the same way as the
-#: secret.
+#: The file with the Hive Metastore delegation token. Like `SECRET_FILE`, it is shipped to all
+#: containers.
 METASTORE_TOKEN_FILE = "metastore-token"
 #: The environment variable with the value of `security.kerberos.access.hadoopFileSystems`.
 FILE_SYSTEMS_VARIABLE = "FLOW_HADOOP_FILE_SYSTEMS"
@@ -77,10 +80,10 @@ class JobManagerAddress:
 
     Attributes:
         attempt: The application attempt number, starting at 1. Each attempt has its own address.
-        epoch: The leader epoch.
+        epoch: The leader epoch, an ID that changes with each new JobManager.
         mode: "session", "per-job" or "application".
         rest: The direct URL of the REST server, as "http://host:port". The server requires the
-            token.
+            token that is stored in `credentials/token`.
         rpc: The RPC address, as "host:port".
         proxy: The URL of the web UI through the ResourceManager's proxy, or "".
         job_id: The job ID if the cluster runs a single job, or "".
@@ -181,7 +184,9 @@ class ApplicationDirectory:
         self.url = f"{self._base}/{application_id}"
 
     def create(self) -> None:
-        """Create the directory and `credentials/` if missing, and restrict both to their owner.
+        """Create the application's directory and its `credentials/` subdirectory if missing.
+
+        Only the owner may access them (mode 0700).
 
         Raises:
             ClusterError: If an HDFS operation fails.
@@ -191,7 +196,7 @@ class ApplicationDirectory:
             set_permission(self._filesystem, directory, 0o700)
 
     def remove(self) -> None:
-        """Delete the directory and the job store recursively, if they exist.
+        """Delete the application's directory and its high-availability job store, if they exist.
 
         Raises:
             ClusterError: If they cannot be deleted.
@@ -204,7 +209,10 @@ class ApplicationDirectory:
             self._filesystem.rm(self._plain(self.url), recursive=True)
 
     def job_store(self, storage_dir: str | None) -> str:
-        """Return the URL of the job store, which `remove` deletes with this directory.
+        """Return the URL of the job store, from which a new JobManager recovers the jobs.
+
+        If `storage_dir` is set, the URL is also recorded in the application's directory, so that
+        `remove` can delete the job store.
 
         Args:
             storage_dir: The value of `high-availability.storageDir`.
@@ -228,7 +236,7 @@ class ApplicationDirectory:
             set_permission(self._filesystem, path, 0o600)
 
     def read_credentials(self) -> tuple[str, bytes] | None:
-        """Return the token and the CA certificates, or `None` if they do not exist.
+        """Return the REST server's token and CA certificates, or `None` if they do not exist.
 
         Raises:
             ClusterError: If they belong to another user, or HDFS is unreachable.
@@ -259,7 +267,10 @@ class ApplicationDirectory:
         write_atomically(self._filesystem, path, result.to_json().encode())
 
     def write_failed_calls(self, job_id: str, archive: bytes) -> None:
-        """Store the archive of a job's failed calls next to its result."""
+        """Store the archive of a job's failed calls in `results/`, for `flow debug`.
+
+        A failed call is the recorded arguments of a user function that raised.
+        """
         directory = f"{self._base}/results"
         self._filesystem.makedirs(self._plain(directory), exist_ok=True)
         set_permission(self._filesystem, self._plain(directory), 0o700)
@@ -277,13 +288,16 @@ class ApplicationDirectory:
         return None if text is None else _checked(JobResult, text, url)
 
     def write(self, data: bytes, *names: str) -> None:
-        """Write a file in the directory atomically. `names` are its relative path segments."""
+        """Write a file in the application's directory atomically.
+
+        `names` are the segments of the file's relative path.
+        """
         path = self._path(*names)
         self._filesystem.makedirs(path.rpartition("/")[0], exist_ok=True)
         write_atomically(self._filesystem, path, data)
 
     def read(self, *names: str) -> bytes | None:
-        """Return the content of a file in the directory, or `None` if it does not exist."""
+        """Return the content of a file in the application's directory, or `None` if missing."""
         return self._read(self._path(*names))
 
     def _read(self, path: str) -> bytes | None:
@@ -299,7 +313,10 @@ class ApplicationDirectory:
             raise translated(error, path) from error
 
     def _is_missing(self, path: str) -> bool:
-        """Return whether a file is missing. A file can be deleted while it is being read."""
+        """Return whether a file does not exist.
+
+        Called after a read error, to detect that the file was deleted during the read.
+        """
         try:
             self._filesystem.info(path)
         except FileNotFoundError:
@@ -329,7 +346,10 @@ def application_directories(filesystem: AbstractFileSystem, base: str) -> list[s
 
 
 def read_failed_calls(filesystem: AbstractFileSystem, base: str, job_id: str) -> bytes | None:
-    """Return the archive of failed calls stored by an ended application, or `None` if missing.
+    """Return a job's archive of failed calls, or `None` if there is no archive.
+
+    A failed call is the recorded arguments of a user function that raised. The archive remains
+    available after the YARN application has ended.
 
     Args:
         filesystem: The file system of `base`.

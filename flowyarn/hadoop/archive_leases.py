@@ -1,8 +1,11 @@
-"""Retention of the environments and archives in `.flowyarn/envs`.
+"""Expiry of unused Python environments and other archives in `.flowyarn/envs`.
 
-Each archive has a lease: an empty file in `envs/.used` whose modification time is the archive's
-last use. Clients and running JobManagers renew it. The archive itself must not be touched, because
-YARN rejects a file that has changed since the submission, and HDFS may record no access times.
+Each archive has a lease: an empty file in `envs/.used` whose modification time records the
+archive's last use. Clients and running JobManagers renew the lease.
+
+The archive's own timestamps cannot serve this purpose. Its modification time must not change,
+because YARN rejects a file that was modified after the submission. Its access time is unreliable,
+because HDFS may not record access times.
 """
 
 from __future__ import annotations
@@ -14,7 +17,8 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from fsspec import AbstractFileSystem
 
-#: The age in milliseconds at which a lease is renewed.
+#: The minimum interval between updates of an archive's lease (the marker file that records its last
+#: use), in milliseconds.
 RENEWAL_MS: Final = 86_400_000
 
 _LEASES: Final = ".used"
@@ -22,7 +26,7 @@ _ARCHIVE: Final = re.compile(r"[0-9a-f]{64}(\.\w+)*|\.[0-9a-f]{64}[.\w]*\.partia
 
 
 def renew_lease(files: AbstractFileSystem, url: str, now_ms: int) -> None:
-    """Record that an archive is in use. Blocks."""
+    """Record that an archive is in use, so that it does not expire. Performs blocking I/O."""
     directory, _, name = url.rpartition("/")
     lease = f"{directory}/{_LEASES}/{name}"
     if now_ms - _renewed_ms(files, lease) >= RENEWAL_MS:
@@ -31,7 +35,7 @@ def renew_lease(files: AbstractFileSystem, url: str, now_ms: int) -> None:
 
 
 def remove_unused(files: AbstractFileSystem, directory: str, before_ms: int) -> None:
-    """Delete the archives that were neither uploaded nor used since `before_ms`. Blocks."""
+    """Delete the archives last uploaded or used before `before_ms`. Performs blocking I/O."""
     try:
         entries = files.ls(directory, detail=True)
     except FileNotFoundError:

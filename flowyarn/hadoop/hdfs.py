@@ -1,7 +1,8 @@
-"""HDFS access without a JVM: hdfs-native through fsspec, with errors translated to flowyarn's.
+"""HDFS access without a JVM, using the hdfs-native library through fsspec.
 
-The NameNodes of a nameservice and its requirements for clients are read from `HADOOP_CONF_DIR`. A
-file system instance has threads, so it is never shared across a fork.
+Errors of hdfs-native are translated to flowyarn errors. The NameNode addresses and the client
+settings of a nameservice are read from `HADOOP_CONF_DIR`. Each process creates its own file system
+instance, because the instance's threads do not survive a fork.
 """
 
 from __future__ import annotations
@@ -35,9 +36,11 @@ SCHEMES = ("hdfs", "viewfs")
 
 #: The environment variable with the time to wait for an active NameNode, in seconds.
 RETRY_TIMEOUT_VARIABLE = "FLOW_HDFS_RETRY_TIMEOUT_S"
-#: The default timeout in seconds. It is short because a user may be waiting.
+#: The default time to wait for an active NameNode, in seconds. It is short because a user may be
+#: waiting for a command to finish.
 _RETRY_TIMEOUT_S = 4
-#: The delay between attempts in milliseconds. The default backoff of hdfs-native grows to minutes.
+#: The delay between attempts of an HDFS request, in milliseconds. It replaces the default backoff
+#: of hdfs-native, which grows to minutes.
 _PAUSE_MS = 1000
 
 #: The minimum time to wait for HDFS to leave safe mode, in seconds. Safe mode lasts about 30
@@ -107,10 +110,11 @@ def filesystem(url: str) -> AbstractFileSystem:
 
 @functools.cache
 def _instance(scheme: str, host: str | None, port: int | None, pid: int) -> AbstractFileSystem:
-    """Return this process's file system instance, which is cached here instead of by fsspec.
+    """Return the HDFS file system instance for this process, cached by process ID.
 
-    fsspec clears its cache in every forked process. Releasing an instance there makes hdfs-native
-    wait indefinitely for threads that did not survive the fork.
+    fsspec's own cache is not used, because fsspec clears it in every forked child. Destroying an
+    inherited instance would hang the child: hdfs-native would wait for threads that did not survive
+    the fork.
     """
     tries = retry_timeout_s() * 1000 // _PAUSE_MS
     settings = {
@@ -123,7 +127,12 @@ def _instance(scheme: str, host: str | None, port: int | None, pid: int) -> Abst
 
 
 def _included_settings() -> dict[str, str]:
-    """Return Hadoop's configuration if it uses `xi:include`, which hdfs-native does not resolve."""
+    """Return the Hadoop settings to pass to hdfs-native explicitly.
+
+    hdfs-native reads `core-site.xml` and `hdfs-site.xml` itself, but does not resolve `xi:include`.
+    If either file uses `xi:include`, return all settings of both files. Otherwise, return an empty
+    dict.
+    """
     from flowyarn.hadoop import site_files
 
     directory = os.environ.get("HADOOP_CONF_DIR") or f"{os.environ.get('HADOOP_HOME')}/etc/hadoop"
@@ -210,8 +219,8 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
     text = str(error)
     first = _first_line(text) or repr(error)
     if isinstance(error, FileNotFoundError) or "FileNotFoundException" in text:
-        # Include the message only if it is a sentence, which identifies the missing item, such as
-        # the directory or the source of a rename.
+        # Include the original message only if it is a sentence (contains a space). Such a message
+        # specifies which path is missing, for example the directory or the source of a rename.
         detail = first if " " in first else None
         return HdfsNotFoundError(f"{path} does not exist on HDFS", detail=detail)
     if isinstance(error, FileExistsError):
@@ -259,7 +268,11 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
 
 
 def _authentication_error(path: str, first: str) -> ClusterError:
-    """Return the error for a missing Kerberos ticket or, in a container, an invalid token."""
+    """Return the error for a failed HDFS authentication.
+
+    On a client, the error reports a missing Kerberos ticket. In a YARN container, it reports an
+    expired or missing delegation token.
+    """
     if FILE_VARIABLE not in os.environ:
         return to_authentication_error(GssError(first))
     message = f"this application's token for HDFS has expired, or it has no token for {path}"
@@ -281,8 +294,8 @@ def _first_line(text: str) -> str:
 
 
 def _hint_of_denial(denial: str) -> str:
-    # Home directories are in /user. A user may lack the permission to create a missing home
-    # directory.
+    # A denied write to /user means that the user's home directory does not exist, and that the user
+    # may not create it.
     if 'access=WRITE, inode="/user"' in denial:
         return (
             "this user has no home directory on HDFS; ask an administrator to create it: hdfs "
@@ -321,7 +334,7 @@ def _class(scheme: str) -> type[AbstractFileSystem]:
 
 
 class _OpenFile:
-    """A proxy for the reader or writer inside an hdfs-native file that translates its errors."""
+    """A proxy for an hdfs-native file reader or writer that raises flowyarn errors."""
 
     def __init__(self, inner: Any, path: str) -> None:
         self._inner = inner
@@ -388,7 +401,8 @@ def _translating(method: Callable[..., Any]) -> Callable[..., Any]:
             try:
                 return send(lambda: method(self, path, *args, **kwargs))
             except (RuntimeError, OSError) as error:
-                # hdfs-native raises both classes, without a clear rule.
+                # hdfs-native reports failures as either RuntimeError or OSError, without a clear
+                # rule.
                 raise translated(error, self.unstrip_protocol(path)) from error
 
         return after_safe_mode(request)

@@ -1,13 +1,18 @@
-"""Records of checkpointed jobs on YARN, which outlive their applications.
+"""Persistent records of checkpointed jobs, used to resume them in a new YARN application.
+
+Each record is a file that remains after the job's application has ended:
 
     .flowyarn/jobs/<hash of the job's name>-<hash of its entry>-<job ID>.json
 
-A job is *lost* if its application has ended, its record has no final status, and it has left state.
-Starting such a job from scratch would repeat its output, so the user has to choose.
+An *entry* is a job's definition in a jobs.yaml manifest, identified as `<manifest>/<key>`. `flow
+apply` looks up records by entry. `flow run` looks them up by job name, which need not be unique.
 
-`flow run` looks for records by job name, and `flow apply` by entry (`<manifest>/<key>`). Several
-jobs can have the same name. After a job has ended, its record is retained only if it belongs to an
-entry, or if the job has failed and can be resumed.
+A job is *lost* if its application has ended, its record has no final status, and it has a
+checkpoint or savepoint. Starting such a job from scratch would repeat its output, so the user must
+choose between resuming and starting over.
+
+After a job has ended, its record is retained only if the job has an entry, or if it has failed and
+can be resumed.
 """
 
 from __future__ import annotations
@@ -25,22 +30,25 @@ from flowyarn.config import options
 from flowyarn.errors import StateError
 from flowyarn.hadoop.hdfs import filesystem, set_permission, write_atomically
 
-#: The final statuses that do not result from a user's request.
+#: The final job statuses in which a job ended without the user requesting it. Such a job can be
+#: resumed from its last checkpoint.
 RESUMABLE: Final = ("FAILED", "SUSPENDED")
 
 _FILE_NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})-([0-9a-f]{32})\.json")
 
 
 class JobRecord(Struct, frozen=True, kw_only=True, rename="kebab"):
-    """The persistent record of a job.
+    """The persistent record of a job, used to resume it after its YARN application ends.
 
     Attributes:
-        applied: The JSON with which `flow apply` has marked the job, or "".
+        applied: The JSON tag that links the job to its entry in a jobs.yaml manifest, or "" if
+            `flow apply` did not start the job.
         checkpoints: The job's own checkpoint directory, or "".
         restored_from: The savepoint or checkpoint that the job started from, or "".
-        replaces: The IDs of the lost jobs that this job continues.
+        replaces: The IDs of earlier jobs that this job resumes, because their application ended
+            while they were running.
         status: The final status, or "" if the job has not ended.
-        final_state: The savepoint or checkpoint that an ended job has left, or "".
+        final_state: The last savepoint or checkpoint of a job that has ended, or "".
     """
 
     name: str
@@ -56,12 +64,18 @@ class JobRecord(Struct, frozen=True, kw_only=True, rename="kebab"):
 
     @property
     def entry(self) -> str:
-        """The manifest entry that the job runs for, or ""."""
+        """The job's entry in a jobs.yaml manifest, as `<manifest>/<key>`.
+
+        The value is "" if `flow apply` did not start the job.
+        """
         return entry_of(self.applied)
 
 
 class LostJob(Struct, frozen=True):
-    """A lost job, with the path that `flow run -s` resumes it from."""
+    """A job that was interrupted, typically because its YARN application ended.
+
+    `state` is the checkpoint or savepoint path from which `flow run -s` resumes the job.
+    """
 
     record: JobRecord
     state: str
@@ -71,7 +85,9 @@ class LostJob(Struct, frozen=True):
 
 
 class JobRecords:
-    """The job records of one user. All methods block, and raise `FlowyarnError` on I/O errors.
+    """The store for one user's job records, which are used to resume interrupted jobs.
+
+    All methods perform blocking I/O and raise `FlowyarnError` if it fails.
 
     Args:
         base: The URL of the user's `.flowyarn` directory.
@@ -96,7 +112,13 @@ class JobRecords:
                     self._files.rm(f"{self._directory}/{match[0]}")
 
     def read(self, *, name: str | None = None, entry: str = "") -> list[JobRecord]:
-        """Return the records with a job name or an entry, or else all records, the oldest first.
+        """Return the job records that match `name` or `entry`, oldest first.
+
+        If neither is given, return all records.
+
+        Args:
+            name: A job name.
+            entry: A job's entry in a jobs.yaml manifest, as `<manifest>/<key>`.
 
         Raises:
             StateError: If a record is damaged.
@@ -105,7 +127,7 @@ class JobRecords:
         for match in self._list():
             has_name = name is not None and match[1] == _digest(name)
             if has_name or (match[2] == _digest(entry) if entry else name is None):
-                with suppress(FileNotFoundError):  # the job has just ended
+                with suppress(FileNotFoundError):  # the job has just ended and deleted its record
                     records.append(self._read(f"{self._directory}/{match[0]}"))
         return sorted(records, key=lambda record: record.started_ms)
 
@@ -130,19 +152,27 @@ class JobRecords:
 
 
 def entry_of(applied: str) -> str:
-    """Return `<manifest>/<key>` from the JSON with which `flow apply` marks a job, or ""."""
+    """Return a job's entry in a jobs.yaml manifest, as `<manifest>/<key>`.
+
+    `applied` is the JSON tag that `flow apply` attaches to the jobs it starts. If it is empty,
+    return "".
+    """
     return "{directory}/{name}".format_map(msgspec.json.decode(applied)) if applied else ""
 
 
 def lost_jobs(
     records: Sequence[JobRecord], has_ended: Callable[[str], bool], policy: str = "refuse"
 ) -> list[LostJob]:
-    """Return the lost jobs among these records. Blocks.
+    """Return the jobs that were still running when their YARN application ended.
+
+    Only jobs with a checkpoint or savepoint to resume from are returned. Performs blocking I/O.
 
     Args:
-        records: The records.
+        records: The job records to examine.
         has_ended: Returns whether the application with this ID has ended.
-        policy: With "resume", failed jobs count too. They never block a fresh start.
+        policy: The value of `execution.state-recovery.lost-job`. With "resume", failed and
+            suspended jobs are returned too. Other policies omit these jobs, so that they never
+            prevent a start without state.
     """
     jobs = [
         LostJob(record, latest_state(record))
@@ -154,7 +184,7 @@ def lost_jobs(
 
 
 def current(records: Sequence[JobRecord]) -> list[JobRecord]:
-    """Return the records of the jobs that no other job continues."""
+    """Return the job records, except for jobs that a later job has already resumed."""
     replaced = {job_id for record in records for job_id in record.replaces}
     return [record for record in records if record.job_id not in replaced]
 
@@ -169,20 +199,23 @@ def latest_state(record: JobRecord) -> str:
     except FileNotFoundError:
         return ""
     checkpoints = [path for path in paths if path.rpartition("/")[2].startswith("chk-")]
-    # Return the job's directory, because its newest checkpoint is only selected after fencing.
+    # Return the job's checkpoint directory instead of a specific checkpoint. The newest checkpoint
+    # is selected later, after the old JobManager has been fenced off and can no longer add
+    # checkpoints.
     is_complete = any(files.exists(f"{path}/_metadata") for path in checkpoints)
     return record.checkpoints if is_complete else record.restored_from
 
 
 def choose_state(lost: Sequence[LostJob], policy: str) -> str:
-    """Return the path from which a new job starts, or "" for a fresh start.
+    """Return the checkpoint or savepoint path to restore a new job from, or "" for none.
 
     Args:
-        lost: The lost jobs with the new job's name.
+        lost: Earlier jobs with the same name that were interrupted and can be resumed.
         policy: The value of `execution.state-recovery.lost-job`.
 
     Raises:
-        StateError: If the user has to choose.
+        StateError: If `policy` does not determine whether to resume, or which job to resume. The
+            user must then choose.
     """
     if not lost or policy == "ignore":
         return ""

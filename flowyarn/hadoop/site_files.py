@@ -39,7 +39,11 @@ def _parse(path: Path) -> ElementTree.Element:
 
 
 def _properties(element: ElementTree.Element, files: tuple[Path, ...]) -> Iterator[tuple[str, str]]:
-    """Yield the properties in an element. `files` is the include chain, ending with its file."""
+    """Yield the (name, value) pairs of all properties in an XML element, following includes.
+
+    `files` is the chain of files that led here through `xi:include`. Its last item is the file that
+    contains `element`.
+    """
     if element.tag == "property":
         key, value = element.findtext("name"), element.findtext("value")
         if key and value is not None:

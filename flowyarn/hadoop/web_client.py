@@ -17,10 +17,10 @@ _REDIRECT_STATUSES: Final = frozenset({301, 302, 303, 307, 308})
 class HadoopWebClient:
     """A thread-safe HTTP client that authenticates with Kerberos when a server requests it.
 
-    The client stores each server's cookies, which avoid further authentication.
+    The client stores each server's cookies, so that later requests need not authenticate again.
 
     Args:
-        keytab: The keytab to log in with, or None to use the existing ticket.
+        keytab: The keytab to log in with, or None to use the existing Kerberos ticket.
         headers: The headers to send with every request.
     """
 
@@ -41,12 +41,12 @@ class HadoopWebClient:
         *,
         follow_redirects: bool = True,
     ) -> Response:
-        """Send a request and return the response, whatever its status.
+        """Send a request and return the response, even if it has an HTTP error status.
 
         Args:
             body: A JSON document.
-            follow_redirects: Whether a GET request follows redirects, such as that of a standby
-                ResourceManager to the active one. Other methods never do.
+            follow_redirects: Whether a GET request follows redirects, for example from a standby
+                ResourceManager to the active one. Other HTTP methods never follow redirects.
 
         Raises:
             GssError: If the server requires Kerberos and there is no valid ticket.
@@ -76,7 +76,7 @@ class HadoopWebClient:
             response = client.request(method, path, body, headers)
             if _requests_kerberos(response):
                 response.close()
-                headers.pop("Cookie", None)  # it has expired
+                headers.pop("Cookie", None)  # the authentication cookie has expired
                 headers["Authorization"] = gssapi.authorization(
                     address.hostname or "", self._keytab
                 )

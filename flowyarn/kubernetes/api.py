@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 
 #: The timeout for one response, in seconds.
 RESPONSE_TIMEOUT_S: Final = 30.0
-#: The time after which a watch is restarted, in seconds, because its connection may fail silently.
+#: The duration of one Kubernetes watch, in seconds. Watches are restarted periodically because
+#: their connections may fail silently.
 WATCH_S: Final = 300
 
 _TIMEOUT: Final = (RESPONSE_TIMEOUT_S, RESPONSE_TIMEOUT_S)  # connect and read timeouts
@@ -165,8 +166,8 @@ class KubernetesApi:
         from kubernetes.client.exceptions import ApiException
         from kubernetes.stream import portforward
 
-        # Use a separate client, because no thread can send other requests through a client while it
-        # sets up port forwarding.
+        # Use a separate `ApiClient`. While a client sets up port forwarding, other threads cannot
+        # send requests through it.
         core = CoreV1Api(ApiClient(self._configuration))
         try:
             forward = portforward(

@@ -5,17 +5,19 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-#: The mount point of the cluster's Secret, which contains flow-conf.yaml and other files from the
-#: client.
+#: The mount point of the cluster's Kubernetes Secret. The Secret contains flow-conf.yaml and other
+#: files from the client that deployed the cluster.
 CONFIGURATION_DIRECTORY: Final = "/opt/flowyarn/conf"
 #: The working directory for logs, the program, and temporary files (unless `io.tmp.dirs` is set).
 WORK_DIRECTORY: Final = "/tmp/flowyarn"
-#: The file with the TaskManager pod template for the JobManager. The template has no pod name.
+#: The file with the pod template from which the JobManager creates TaskManager pods. The template
+#: has no pod name.
 TASK_MANAGER_FILE: Final = "taskmanager-pod.json"
 #: The cluster modes. A session cluster runs all submitted jobs, and an application cluster runs one
 #: program.
 SESSION, APPLICATION = "session", "application"
-#: The program archive, and the file with its URL if the archive is too large for a Secret.
+#: `PROGRAM_FILE` is the archive of the user's program in the cluster's Secret. If the archive is
+#: too large for a Secret, it is uploaded instead and `PROGRAM_URL_FILE` contains its URL.
 PROGRAM_FILE, PROGRAM_URL_FILE = "program.zip", "program.url"
 #: The directory in the work directory where the program is unpacked.
 PROGRAM_DIRECTORY: Final = "program"
@@ -23,8 +25,9 @@ PROGRAM_DIRECTORY: Final = "program"
 #: The default ports, as in Flink.
 REST_PORT: Final = 8081
 RPC_PORT: Final = 6123
-#: The port of the REST server on the loopback address of the JobManager's pod. Only users who may
-#: forward ports of the pod can reach it, so it needs no token.
+#: The port of the REST server that listens on the loopback address of the JobManager's pod. Only
+#: users with Kubernetes permission to port-forward to the pod can reach it, so the server requires
+#: no access token.
 OWNER_PORT: Final = 18081
 
 
@@ -35,7 +38,10 @@ def options_of(cluster_id: str, namespace: str) -> str:
 
 
 def owner_of(deployment: Mapping[str, Any]) -> dict[str, str]:
-    """Return the ownerReference for objects that are deleted with a cluster's Deployment."""
+    """Return an ownerReference to a cluster's Deployment.
+
+    Kubernetes deletes objects with this reference when the Deployment is deleted.
+    """
     metadata = deployment["metadata"]
     return {
         "apiVersion": "apps/v1",

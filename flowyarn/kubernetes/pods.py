@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-#: The reasons for a waiting container that are not resolved without user action.
+#: The values of a container's `state.waiting.reason` that indicate a problem that the user must
+#: fix.
 _STUCK = frozenset(
     {
         "ErrImagePull",
@@ -45,7 +46,8 @@ def waiting_reason(pod: Mapping[str, Any]) -> str:
     status = pod.get("status") or {}
     for condition in status.get("conditions") or ():
         if condition["type"] == "PodScheduled" and condition["status"] == "False":
-            # The first sentence has the reason; the rest is about pods that could be evicted.
+            # Show only the first sentence of the scheduler's message, which states the reason. The
+            # rest is about pods that could be evicted.
             message = str(condition.get("message") or condition.get("reason") or "")
             return f"cannot schedule the pod: {_one_line(message.partition('. ')[0])}"
     if status.get("phase") == "Running" and is_ready(pod):
@@ -75,7 +77,10 @@ def is_ready(pod: Mapping[str, Any]) -> bool:
 
 
 def _containers(pod: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-    """Yield the statuses of init containers that have not succeeded, then of main containers."""
+    """Yield a pod's container statuses, with init containers first.
+
+    Init containers that have succeeded are skipped.
+    """
     status = pod.get("status") or {}
     for key in ("initContainerStatuses", "containerStatuses"):
         for container in status.get(key) or ():

@@ -1,7 +1,8 @@
 """Loads flowyarn's compiled extension if it is available.
 
-A slower pure Python implementation is used if no compiler was available at installation, and on
-nodes whose Python version differs from that of the client, which ships the package.
+A slower pure Python implementation is used in two cases. Either no compiler was available at
+installation, or the client shipped the package to a cluster node that runs a different Python
+version.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ if not os.environ.get(PYTHON_ONLY):
 
 @functools.cache
 def warn_if_missing(logger: logging.Logger) -> None:
-    """Warn, once per process that runs jobs, if the pure Python fallback is in use."""
+    """Log a warning if the compiled extension is missing, once per process that runs jobs."""
     if kernel is None:
         logger.warning(
             "The compiled extension of flowyarn is not available (%s); processing Rows and "

@@ -26,12 +26,13 @@ from flowyarn.system.moved_modules import home_of
 #: requires Python 3.8 or later.
 PROTOCOL = 5
 
-#: Unpickling imports user modules, so only one thread unpickles at a time. Otherwise Python could
-#: report a deadlock when one thread imports a package while another imports a submodule that the
-#: package also imports.
+#: Serializes unpickling, which imports user modules. Concurrent imports can make Python report a
+#: deadlock. This happens when one thread imports a package while another thread imports a submodule
+#: that the package also imports.
 _loading = threading.RLock()
 
-#: The search for the unpicklable object stops at this depth and reports the last object it reached.
+#: The maximum nesting depth to search for the object that made pickling fail. At this depth, the
+#: error reports the last object that the search reached.
 _SEARCH_DEPTH_MAX = 8
 
 _HINT = (
@@ -76,10 +77,10 @@ def dumps(
 
 
 def pickled_plain(obj: Any) -> bytes | None:
-    """Pickle without the memo, which is four times as fast if no object occurs twice.
+    """Pickle an object with pickle's memo disabled, or return None if pickling fails.
 
-    Data with shared references is still pickled correctly. Return None if pickling fails, for
-    example because of a circular reference.
+    Disabling the memo is four times as fast if no object occurs twice. Data with shared references
+    is still pickled correctly, but a circular reference causes a failure.
     """
     file = io.BytesIO()
     pickler = pickle.Pickler(file, PROTOCOL)
@@ -134,7 +135,8 @@ def pickler_class() -> Any:
         functools.cached_property: lambda obj: (
             functools.cached_property,
             (obj.func,),
-            # Only this attribute: in Python 3.11 there is also a lock, which cannot be pickled.
+            # Pickle only `attrname`. In Python 3.11, a `cached_property` also has a lock, which
+            # cannot be pickled.
             {"attrname": obj.attrname},
         ),
         functools._lru_cache_wrapper: _by_value(
@@ -167,7 +169,10 @@ def _by_value(reduce: Callable[[Any], tuple[Any, ...]]) -> Callable[[Any], Any]:
 
 
 def _cached(parameters: Mapping[str, Any]) -> Any:
-    """Create an LRU cache whose function is set later, since it may refer to the cache."""
+    """Create an `lru_cache` wrapper during unpickling, without its wrapped function.
+
+    Pickle sets `__wrapped__` afterward, because the function may refer to its own wrapper.
+    """
 
     def call(*arguments: Any, **named: Any) -> Any:
         return cached.__wrapped__(*arguments, **named)
@@ -199,7 +204,10 @@ def class_index(pickles: Mapping[str, bytes]) -> dict[str, str]:
 
 
 def _tracked_classes() -> list[tuple[type, str]]:
-    """Return the classes that cloudpickle tracks, each with its tracking ID in pickles."""
+    """Return the classes that cloudpickle has handled by value, each with its tracking ID.
+
+    Cloudpickle writes the tracking ID into every pickle that contains the class.
+    """
     from cloudpickle import cloudpickle
 
     with cloudpickle._DYNAMIC_CLASS_TRACKER_LOCK:

@@ -17,7 +17,8 @@ from flowyarn.errors import FlowyarnError, JobFailedError
 
 #: Paths of flowyarn and of Python's import system, whose frames are irrelevant to the user.
 _INTERNAL_PATHS = (
-    # Not resolved, because frames use the paths under which the files were imported.
+    # Do not resolve symlinks. The path must match the file names in tracebacks, which are the paths
+    # under which the files were imported.
     str(Path(__file__).parents[1]),
     str(Path(importlib.__file__).parent),
     runpy.__file__,
@@ -100,9 +101,13 @@ def is_rejected_argument(error: BaseException) -> bool:
 
 
 def format_user_frames(error: BaseException) -> str:
-    """Format the traceback without flowyarn's frames and its standard library calls."""
+    """Format an error's traceback without flowyarn's frames.
+
+    Frames of standard library functions that flowyarn called are also omitted.
+    """
     formatted = traceback.TracebackException.from_exception(error, compact=True)
-    # If Ctrl-C was pressed twice, the context is the first interrupt.
+    # Hide the chained exception. If Ctrl-C was pressed twice, it is only the first
+    # KeyboardInterrupt.
     formatted.__context__ = None
     frames, is_internal = [], False
     for frame in formatted.stack:

@@ -151,7 +151,10 @@ def encode_files(files: Mapping[str, bytes]) -> tuple[bytes, str]:
 
 
 class _Connection(urllib3.connection.HTTPConnection):
-    """A connection that implements the socket options of `HttpClient`."""
+    """A urllib3 connection with a separate connect timeout and an optional socket factory.
+
+    It also registers its socket, so that `HttpClient.abort` can shut it down.
+    """
 
     def __init__(
         self,
@@ -167,7 +170,8 @@ class _Connection(urllib3.connection.HTTPConnection):
         self._connect_timeout_s = connect_timeout_s
 
     def connect(self) -> None:
-        # urllib3's own connect timeout would also limit the time to send a large body.
+        # Apply the connect timeout only while connecting. urllib3's own connect timeout would also
+        # limit the time to send a large request body.
         timeout_s, self.timeout = self.timeout, self._connect_timeout_s
         try:
             if self._open_socket is None:
@@ -178,7 +182,8 @@ class _Connection(urllib3.connection.HTTPConnection):
             self.timeout = timeout_s
         self.sock.settimeout(timeout_s)
         self._sockets.add(self.sock)
-        # The caller's SSL context decides what to verify, so urllib3 must not warn about it.
+        # Suppress urllib3's warning about unverified HTTPS requests. The caller's SSL context
+        # decides what to verify.
         self.is_verified = True
 
 
@@ -196,7 +201,7 @@ class _TlsPool(urllib3.HTTPSConnectionPool):
 
 @contextmanager
 def _standard_errors() -> Iterator[None]:
-    """Raise the `OSError` that caused an error of urllib3."""
+    """Convert urllib3 exceptions to `OSError`, re-raising the original cause if possible."""
     try:
         yield
     except exceptions.HTTPError as error:

@@ -1,4 +1,4 @@
-"""Lookup of moved modules, whose old names occur in older savepoints and jobs."""
+"""Mapping of old module names, as stored in older savepoints and jobs, to current names."""
 
 from __future__ import annotations
 

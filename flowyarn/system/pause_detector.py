@@ -1,9 +1,10 @@
-"""Detection of long process pauses, to prevent writes by a process that has been replaced.
+"""Fencing of a process that was paused for so long that it may have been replaced.
 
 If a machine is suspended or its processes are stopped, the job continues elsewhere. When the old
 tasks wake up, they resume in the middle of their work. An upsert could then permanently overwrite a
-newer row with an older one. External systems cannot distinguish old tasks from new ones, so the
-process itself must confirm that it is still needed.
+newer row with an older one. External systems cannot distinguish old tasks from new ones. After a
+long pause, the process therefore asks the JobManager whether it is still needed before it writes
+again.
 
 Code that writes to an external system must call `before_writing`. The engine calls it around all
 user code, once per batch. Connectors also call it if they write on their own threads, or delete
@@ -21,12 +22,12 @@ from types import FrameType
 
 
 class PauseDetector:
-    """Detects that this process was paused.
+    """Detects a long pause of this process, after which it may have been replaced.
 
     Args:
         limit_s: The pause duration in seconds after which the process may have been declared dead.
-        request: Requests confirmation that the process is still needed. The response must call
-            `resume` if it is, and `end` otherwise.
+        request: Asks the JobManager whether the process is still needed. The code that receives the
+            reply must call `resume` if the process is needed, and `end` otherwise.
         now_s: A clock in seconds that keeps running while the machine is suspended.
     """
 
@@ -46,7 +47,10 @@ class PauseDetector:
         self._is_over = False
 
     def check(self) -> None:
-        """After a long pause, block until this process is confirmed to be still needed."""
+        """After a long pause, block until the JobManager confirms that this process is needed.
+
+        Exit the process instead if `end` is called.
+        """
         now_s = self._now_s()
         if now_s - self._seen_s > self._limit_s:
             with self._lock:
@@ -60,20 +64,25 @@ class PauseDetector:
             self._request()
             if not self._is_over:
                 self._answered.wait()
-            if self._is_over:  # skip closing functions, which might write
+            if self._is_over:  # exit without cleanup, because `close()` methods might write
                 os._exit(1)
-            # If the process was paused again while waiting, the response is stale.
+            # Accept the JobManager's confirmation only if the process was not paused again while
+            # waiting for it. Otherwise the confirmation is stale, and the loop asks again.
             if self._now_s() - requested_s <= self._limit_s:
                 self._seen_s = requested_s
 
     def resume(self) -> None:
-        """Confirm that the process is still needed. Thread-safe."""
+        """Unblock `check` after the JobManager confirms that this process is still needed.
+
+        Thread-safe.
+        """
         self._answered.set()
 
     def end(self) -> None:
-        """Mark the process as terminating, so that after a pause it exits before writing.
+        """Mark this process as terminating. Thread-safe.
 
-        Thread-safe.
+        If `check` detects a long pause or is already waiting, it exits the process to prevent stale
+        writes.
         """
         self._is_over = True
         self._answered.set()
@@ -83,13 +92,15 @@ _detector: PauseDetector | None = None
 
 
 def watch(limit_s: float, request: Callable[[], None], *, is_writer: bool = True) -> PauseDetector:
-    """Enable the checks in `before_writing`, and return the detector to notify of responses.
+    """Install the process-wide `PauseDetector` that `before_writing` uses, and return it.
+
+    The caller must report the JobManager's replies to the detector with `resume` or `end`.
 
     Args:
         limit_s: See `PauseDetector`.
         request: See `PauseDetector`.
-        is_writer: Whether the calling thread, which is the main thread, writes. If true, the check
-            also runs on SIGCONT, even in the middle of a batch.
+        is_writer: Whether the calling (main) thread writes to external systems. If true, the pause
+            check also runs on SIGCONT, even in the middle of a batch.
     """
     global _detector
     _detector = PauseDetector(limit_s, request)
@@ -103,6 +114,10 @@ def watch(limit_s: float, request: Callable[[], None], *, is_writer: bool = True
 
 
 def before_writing() -> None:
-    """Check for a pause. Call this immediately before writing to an external system."""
+    """Prevent stale writes by a process that was paused and may have been replaced.
+
+    Call this immediately before writing to an external system. After a long pause, the call blocks
+    until the JobManager confirms that the process is still needed, or exits the process.
+    """
     if _detector is not None:
         _detector.check()

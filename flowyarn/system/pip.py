@@ -9,8 +9,9 @@ from typing import Final
 from urllib.parse import unquote_to_bytes
 
 _SOURCES: Final = (".tar.gz", ".tgz", ".zip")
-#: The URL prefix (RFC 2397) of constraints that are passed inline instead of in a file. pip itself
-#: does not support these URLs.
+#: The data URL prefix (RFC 2397) for pip constraints that are embedded in a requirements file, as
+#: `--constraint data:,...`. pip does not support such URLs, so `pip_install` writes the constraints
+#: to files first.
 CONSTRAINTS_URL: Final = "data:,"
 
 

@@ -1,7 +1,8 @@
-"""Propagation of a program's process-wide settings to the processes that run its functions.
+"""Copies a program's process-wide Python settings to the processes that run its functions.
 
-At parallelism 1, functions run in the program's own process. Their results and log output must be
-the same when they run in another process.
+Examples are the recursion limit, the decimal context and log levels. At parallelism 1, user
+functions run in the program's own process. With the same settings, they produce the same results
+and log output in another process.
 """
 
 from __future__ import annotations
@@ -24,9 +25,10 @@ _SETTINGS: Final = (
 
 @dataclass(frozen=True)
 class LoggerSettings:
-    """The settings of a logger.
+    """The settings of a logger in the user's program, for use in another process.
 
-    `handled` is true if the logger has handlers. The handlers remain in the program's process.
+    `handled` is true if the logger has handlers. The handlers themselves are not copied and remain
+    in the program's process.
     """
 
     level: int

@@ -24,8 +24,9 @@ from flowyarn.system.user import is_secure_directory
 #: including a file name such as `rest-65535.sock`.
 _PATH_BYTES_MAX: Final = 90
 
-#: The environment variable that overrides `failed_calls_directory`. On YARN, it points to a
-#: directory that is removed with the application.
+#: The environment variable that overrides the directory for failed calls (the recorded arguments of
+#: user functions that raised). On YARN, it points to a directory that is removed with the
+#: application.
 FAILED_CALLS_VARIABLE: Final = "FLOW_FAILED_CALLS_DIR"
 
 #: The glob pattern for the JobManager address files in `installation_directory`.
@@ -33,14 +34,15 @@ ADDRESS_FILES: Final = "flowyarn-*-standalone.json"
 
 
 def run_directory(*, make: bool = True) -> Path:
-    """Return the run directory.
+    """Return the per-user, per-host directory for sockets, PID files and address files.
 
-    Fall back to a directory in /tmp if the home directory is missing, is not writable, is writable
-    by other users, or has a path that is too long for sockets.
+    The default is under `~/.flowyarn`. Fall back to a directory in /tmp if the home directory is
+    missing, is not writable, is writable by other users, or has a path that is too long for
+    sockets.
 
     Args:
-        make: Whether to create the directory if it is missing. `~/.flowyarn` is created regardless,
-            because the location depends on whether that succeeds.
+        make: Whether to create the directory if it is missing. `~/.flowyarn` is always created,
+            because a failure to create it selects the /tmp fallback.
 
     Raises:
         ClusterError: If the path exists but is not a directory owned by the current user.
@@ -61,9 +63,10 @@ def run_directory(*, make: bool = True) -> Path:
 
 
 def installation_directory(*, make: bool = True) -> Path:
-    """Return the directory for this installation's clusters, or $FLOW_PID_DIR if set.
+    """Return the directory for the PID and address files of this installation's clusters.
 
-    Each installation has a separate directory, so that two checkouts do not interfere.
+    $FLOW_PID_DIR overrides the default. Each flowyarn installation has a separate default
+    directory, so that two checkouts do not interfere.
 
     Args:
         make: Whether to create the default directory if it is missing.
@@ -82,6 +85,8 @@ def installation_directory(*, make: bool = True) -> Path:
 def failed_calls_directory(*, make: bool = True) -> Path:
     """Return the directory that stores failed calls, in one subdirectory per job.
 
+    A failed call is the recorded arguments of a user function that raised. `flow debug` replays it.
+
     Args:
         make: Whether to create the directory if it is missing.
 
@@ -94,15 +99,16 @@ def failed_calls_directory(*, make: bool = True) -> Path:
 
 
 def socket_path(kind: str, port: int, *, make: bool = True) -> Path:
-    """Return the Unix socket path of the current user's server on a local port.
+    """Return the Unix socket path of a local REST or RPC server of the current user.
 
     Args:
         kind: "rest" or "rpc".
-        port: The server's port. The server also binds this port, which makes the path unique.
-        make: Whether to create the run directory if it is missing.
+        port: The server's TCP port, which is part of the file name. Only one server can bind the
+            port, so the path is unique.
+        make: Whether to create the socket's parent directory (`run_directory`) if it is missing.
 
     Raises:
-        ClusterError: If the run directory is not a directory owned by the current user.
+        ClusterError: If the parent directory is not a directory owned by the current user.
     """
     return run_directory(make=make) / f"{kind}-{port}.sock"
 
@@ -110,7 +116,8 @@ def socket_path(kind: str, port: int, *, make: bool = True) -> Path:
 def web_ui_access_file(port: int) -> Path:
     """Return the path of the file that gives CLI commands access to a local REST server.
 
-    The file is JSON with a full-access `token` and the `page` to open in the user's browser.
+    The file is a JSON object. `token` is a full-access token, and `page` is the web UI URL to open
+    in the user's browser.
 
     Raises:
         ClusterError: If the run directory is not a directory owned by the current user.

@@ -15,7 +15,8 @@ def print_to_stderr(text: str) -> None:
     Control characters are escaped, because the message may quote untrusted input such as a
     cluster's response or a job name.
     """
-    # Both streams may be the same terminal, so earlier output is written first.
+    # Flush stdout first to keep the output in order, because stdout and stderr may be the same
+    # terminal.
     if sys.stdout is not None:
         with contextlib.suppress(OSError):  # a closed standard output is reported elsewhere
             sys.stdout.flush()
@@ -25,8 +26,9 @@ def print_to_stderr(text: str) -> None:
 def open_missing_streams() -> None:
     """Open /dev/null for standard streams that were closed at startup (`flow run job.py >&-`).
 
-    Python sets such streams to None. Otherwise the next file to be opened would reuse the
-    descriptor and receive the output that other processes write to the stream.
+    Python sets such streams to None and leaves their file descriptors free. Without this function,
+    the next file to be opened would reuse the descriptor. That file would then receive the output
+    that other processes write to the stream.
     """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:

@@ -49,9 +49,11 @@ def detach_from_terminal(signum: int) -> None:
 
 @contextlib.contextmanager
 def graceful_termination() -> Iterator[None]:
-    """Raise `Terminated` on SIGTERM or SIGHUP, then re-raise the signal after the block cleans up.
+    """Let the `with` block clean up before SIGTERM or SIGHUP terminates the process.
 
-    Signals that the program already handles or ignores are not affected.
+    The signal raises `Terminated` inside the block. When that exception leaves the block, the
+    signal is raised again with its default handler. Signals that the program already handles or
+    ignores are not affected.
     """
     handled_signals = []
     if threading.current_thread() is threading.main_thread():

@@ -29,14 +29,18 @@ def install_excepthook() -> None:
 
 
 def _lines(error: FlowyarnError) -> list[str]:
-    """Format an error for a notebook, omitting the cell's numeric file name."""
+    """Return the lines that IPython displays for an error.
+
+    The error location omits the numeric file name that IPython generates for a notebook cell.
+    """
     from flowyarn.system.error_text import describe, program_line
 
     location = None if isinstance(error, JobError) else program_line(error)
     return [*describe(error).splitlines(), *([f"in {_CELL.sub('', location)}"] if location else [])]
 
 
-#: The file name of a notebook cell, which precedes the line number in a location.
+#: Matches the generated file name of a notebook cell in an error location such as `1234.py, line
+#: 5`.
 _CELL = re.compile(r"^\d+\.py, ")
 
 
@@ -67,8 +71,8 @@ def _show(kind: type[BaseException], error: BaseException, trace: TracebackType 
 def is_broken_stdout_pipe(error: BaseException) -> bool:
     """Return whether the error is a broken pipe on standard output (`python job.py | head`).
 
-    Such an error need not be reported. In that case, standard output is also redirected to
-    /dev/null.
+    The caller need not report such an error. When this function returns True, it has also
+    redirected standard output to /dev/null.
     """
     if not isinstance(error, BrokenPipeError) and "BrokenPipeError" not in str(error):
         return False

@@ -19,10 +19,11 @@ def user_name() -> str:
 def is_secure_directory(directory: Path) -> bool:
     """Return whether only the current user and root can replace the user's files in a directory.
 
-    Any user who owns or can write to an ancestor directory could replace a file between the
-    ownership check and its use. Sticky directories such as /tmp are safe, because users cannot move
-    each other's files there. The user's own group is trusted, because group members with write
-    access to home directories already have full control.
+    All ancestor directories are checked too. Any user who owns or can write to an ancestor could
+    replace a file after its owner was checked and before it is used (a TOCTOU race). Sticky
+    directories such as /tmp are safe, because users cannot move each other's files there. The
+    user's own group is trusted, because group members with write access to home directories already
+    have full control.
 
     Raises:
         OSError: If the directory does not exist.

@@ -1,4 +1,4 @@
-"""Access to a job's deployed program, from the files that a JobManager stored."""
+"""Loads the JobGraph and code of a submitted job from files that a JobManager stored."""
 
 from __future__ import annotations
 
@@ -40,9 +40,11 @@ class DeployedProgram:
             ) from error
 
     def enter(self, work_dir: Path) -> dict[str, str]:
-        """Make the job's modules importable in this process and return its cached files' paths.
+        """Make the job's modules importable in this process, and return its cached files.
 
-        Debuggers show the deployed source code, even if the file has changed since.
+        The result contains the local paths of the job's distributed cache files. The program's
+        source is also registered in `linecache`, so debuggers show the deployed code even if the
+        file has changed since.
 
         Args:
             work_dir: An empty directory that only this process uses.

@@ -16,13 +16,14 @@ Profile = Mapping[str, Any]
 
 #: The height of a flame graph row, in pixels.
 _ROW: Final = 18
-#: Calls with a smaller share of the total time are not drawn.
+#: The flame graph omits function calls that take less than this fraction of the total time.
 _SHARE_MIN: Final = 0.0005
 #: The maximum number of functions in the table.
 _FUNCTIONS_MAX: Final = 20
 
-#: Widths are percentages of the enclosing `svg` element. To zoom in on a call and its callees, a
-#: click only has to change that element.
+#: The SVG document of a flame graph. The width of each call is a percentage of the inner `svg`
+#: element that contains all calls. The click handler can therefore zoom in on a call by moving and
+#: resizing only that element.
 _SVG_TEMPLATE: Final = """\
 <svg xmlns="http://www.w3.org/2000/svg" width="100%" height="{height}">
 <style>
@@ -102,9 +103,10 @@ def folded(profile: Profile) -> str:
 
 
 def table(profile: Profile) -> str:
-    """Return a table of the most expensive user functions, including the non-user code they call.
+    """Return a text table of the user functions that take the most time.
 
-    Time spent outside of user functions is attributed to flowyarn.
+    A function's time includes the library and flowyarn code that it calls. Time spent outside of
+    any user function is attributed to flowyarn.
     """
     spent: dict[str, list[float]] = {}
     lines: dict[str, dict[str, float]] = {}

@@ -27,7 +27,7 @@ from flowyarn.tools.targets import (
 if TYPE_CHECKING:
     from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
-#: The prefix of a program path that already exists on the cluster, as in Flink.
+#: The URL scheme that marks a program file as already present on the cluster, as in Flink.
 IN_IMAGE = "local://"
 
 
@@ -50,11 +50,11 @@ def launch(
         yarn: The YARN options.
         extra: Configuration derived from the command's other options.
         plan_only: If set, print the plan in this format ("text" or "json") instead of running the
-            job.
+            job. Implies read-only mode.
         job_file: If set, write the job to this file instead of running it.
         application: Whether to use application mode, in which main() runs on the cluster.
-        allowed: If set, run the program in read-only mode, with these exempt targets. `plan_only`
-            implies read-only mode.
+        allowed: If set, run the program in read-only mode, which blocks changes to external
+            systems. The listed hosts, programs, paths and plug-ins are exempt.
 
     Raises:
         FlowyarnError: If the options or the program are invalid.
@@ -73,8 +73,8 @@ def launch(
         raise _embedded_and_detached()
     if program.python_path:
         configuration["python.pythonpath"] = program.python_path
-    # Treat configured requirements and files like command-line options, so that main() can use them
-    # too.
+    # Treat `python.requirements` and `python.files` from the configuration like -pyreq and -pyfs.
+    # The program's main() can then import those packages and files too.
     requirements = program.requirements or configuration.pop("python.requirements", "")
     file, _, packages = requirements.partition("#")
     files = _split([*program.python_files, configuration.pop("python.files", "")])
@@ -95,7 +95,8 @@ def launch(
         attached=attached,
         python_files=[*files, *resolved_program.ship],
         archives=archives,
-        # An embedded job uses the requirements that are installed for the program itself.
+        # An embedded job runs in the program's own process, where the requirements are already
+        # available.
         requirements=(file, packages or None) if file and target.name != LOCAL else None,
         executable=program.executable,
     )
@@ -188,7 +189,11 @@ def _embedded_and_detached() -> UsageError:
 
 
 def _program_and_arguments(options: ProgramOptions) -> tuple[str | None, Sequence[str]]:
-    """Return the program and its arguments. With -py or -pym, PROGRAM is the first argument."""
+    """Return the program file and its arguments.
+
+    If -py or -pym specifies the program, the positional PROGRAM value is treated as the program's
+    first argument.
+    """
     if options.python is not None and options.module is not None:
         raise UsageError("-py and -pym are mutually exclusive", hint="pass only one of them")
     if options.python is None and options.module is None:
@@ -210,8 +215,8 @@ def _context(
 ) -> str:
     import json
 
-    # These are the fields of flowyarn.datastream.context.ContextEnvironment, which is slow to
-    # import.
+    # The keys below are the fields of `flowyarn.datastream.context.ContextEnvironment`. A plain
+    # dict is used because importing that class is slow.
     return json.dumps(
         {
             "target": target,
@@ -264,7 +269,8 @@ def build_submission(
 
     Args:
         path: The intermediate file that the job is written to.
-        allowed: The targets that are exempt from read-only mode. None turns the mode off.
+        allowed: The hosts, programs, paths and plug-ins that are exempt from read-only mode, which
+            blocks changes to external systems. None turns the mode off.
 
     Raises:
         ProgramError: If the program fails or does not produce a job.

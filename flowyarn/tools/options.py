@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     pass
 
 
-#: The configuration equivalent of `-d`.
+#: The configuration equivalent of the `-d` (detached) command-line option.
 DETACHED: Final = {"execution.attached": "false"}
 
 
@@ -90,7 +90,11 @@ class YarnOptions:
     new_cluster_flags: tuple[str, ...] = ()
 
     def minimum_slots(self, configuration: Mapping[str, str]) -> dict[str, str]:
-        """Return the minimum-slots setting that -n implies for the configured TaskManager size."""
+        """Return the option that sets the cluster's minimum number of slots.
+
+        The minimum is the container count from -n times the slots per TaskManager. Without -n, the
+        result is empty.
+        """
         if self.containers is None:
             return {}
         from flowyarn.common.configuration import Configuration

@@ -1,8 +1,14 @@
-"""Resolution of the cluster that a command targets.
+"""Selection of the cluster that a `flow` command connects to.
 
-The order of precedence is: -m, -t and -yid; the configuration (`execution.target`, `rest.address`);
-the user's most recent YARN session; the leading JobManager in ZooKeeper, if configured; the user's
-standalone cluster on this machine. If none applies, `flow run` runs the job embedded.
+The first of these that applies is used:
+
+1. The command-line options -m, -t and -yid.
+2. The configuration (`execution.target`, `rest.address`).
+3. The user's most recent YARN session.
+4. The leading JobManager in ZooKeeper, if configured.
+5. The user's standalone cluster on this machine.
+
+If none applies, `flow run` runs the job embedded, in the program's own process.
 """
 
 from __future__ import annotations
@@ -132,7 +138,7 @@ def _target_from_configuration(
 
 
 def _session(values: dict[str, str], overrides: Mapping[str, str]) -> Target:
-    """Return the specified YARN application, or else the most recently started session."""
+    """Return the target for `yarn.application.id`, or else for the most recent YARN session."""
     if values.get(_APPLICATION_ID):
         return Target(YARN_SESSION, values)
     if target := _last_session(values, overrides):
@@ -178,7 +184,8 @@ def _last_session(values: dict[str, str], overrides: Mapping[str, str]) -> Targe
             "cluster with -m or -t",
         ) from error
     except FlowyarnError as error:
-        # The session may still exist, so only suggest how to select another cluster.
+        # The YARN session may still be running despite this error. Suggest selecting another
+        # cluster, but not deleting the session's properties file.
         error.detail = "\n".join(filter(None, [error.detail, f"{path} points to that cluster"]))
         error.hint = f"{error.hint or 'try again'}; or select another cluster with -m or -t"
         raise

@@ -54,13 +54,16 @@ class Unblock(Struct, frozen=True):
 
 
 class TakeSnapshot(Struct, frozen=True):
-    """Snapshot the state and forward the barrier. All records of the checkpoint are processed."""
+    """A command to snapshot the task's state and forward the checkpoint barrier.
+
+    All records that precede the barrier have been processed at this point.
+    """
 
     checkpoint_id: int
 
 
 class Decline(Struct, frozen=True):
-    """The task cannot take part in a checkpoint."""
+    """A command to decline a checkpoint, because the task cannot take its snapshot."""
 
     checkpoint_id: int
     reason: str
@@ -82,7 +85,8 @@ class Aligner:
     def __init__(self, channels: int, exactly_once: bool = True) -> None:
         self._channels = channels
         self._exactly_once = exactly_once
-        #: The latest known checkpoint, and whether the task is still waiting for its barriers.
+        #: `_newest` is the ID of the latest known checkpoint. `_aligning` is true while the task
+        #: waits for that checkpoint's barriers.
         self._newest = 0
         self._aligning = False
         self._arrived: set[int] = set()

@@ -1,20 +1,21 @@
 """The checkpoint coordinator, which triggers, tracks and completes a job's checkpoints.
 
-The coordinator is a state machine that turns events into commands and uses no clock or I/O. It
-guarantees the following:
+The coordinator is a state machine that turns events into commands and uses no clock or I/O. A
+checkpoint is complete once the checkpoint store has published it by writing its metadata file. The
+coordinator guarantees the following:
 
 - Only one checkpoint is pending at a time. Savepoints and due checkpoints wait for it.
 - Checkpoint IDs are never reused. Events for an aborted checkpoint are ignored.
 - Operator coordinators, such as split enumerators, take their snapshots before any task does. See
   `_start_snapshots`.
 - `Notify(completed=True)` is emitted only after the store reports the checkpoint as published.
-- While the job runs, only the store decides the outcome of publishing, which never times out. If
-  the job stops in the meantime, the store decides which checkpoint to restore. See
-  `CheckpointStore.take_over`.
+- Publishing never times out. While the job runs, the coordinator waits for the store to report
+  success or failure. If the job stops during publishing, the store determines which checkpoint to
+  restore. See `CheckpointStore.take_over`.
 - Every savepoint request receives exactly one response.
 
-A single timer tracks the timeout of the pending checkpoint or, if none is pending, the start of the
-next checkpoint.
+A single timer tracks the timeout of the pending checkpoint. If none is pending, the timer tracks
+the start of the next checkpoint.
 """
 
 from __future__ import annotations
@@ -53,10 +54,10 @@ from flowyarn_engine.checkpoint.messages import (
 )
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey
 
-#: The first element of the timer key. The second element is the job ID.
+#: The name of the checkpoint coordinator's timer. The timer's key is `(CHECKPOINT_TIMER, job_id)`.
 CHECKPOINT_TIMER: Final = "checkpoint"
-#: Delay in milliseconds before retrying a job's failed final checkpoint, unless a minimum pause is
-#: configured.
+#: The delay in milliseconds before a job's final checkpoint is retried after a failure. A
+#: configured minimum pause between checkpoints replaces this delay.
 RETRY_MS: Final = 1_000
 
 
@@ -162,7 +163,9 @@ class CheckpointCoordinator:
 
     @property
     def drains(self) -> bool:
-        """Whether a savepoint is waiting for the end of all input."""
+        """Whether a stop-with-savepoint request with drain is waiting for the job's input to
+        end.
+        """
         return any(savepoint.drain for savepoint in self._savepoints)
 
     # ---------------------------------------------------------------------------------- triggering
@@ -201,7 +204,7 @@ class CheckpointCoordinator:
             self._schedule_next(at_ms)
         elif not pending.publishing:
             left_ms = pending.started_ms + self._settings.timeout_ms - at_ms
-            if left_ms > 0:  # the timer was restarted after this event had been sent
+            if left_ms > 0:  # a stale timer event from before the timer was restarted
                 self._commands.append(StartTimer(self._timer, left_ms))
             else:
                 late = tuple(task for task in pending.job.tasks if task not in pending.snapshots)
@@ -237,11 +240,15 @@ class CheckpointCoordinator:
                 self._acknowledged(pending, event)
 
     def _start_snapshots(self, pending: PendingCheckpoint) -> None:
-        """Trigger the tasks once the directory exists and all coordinators have taken snapshots.
+        """Trigger the tasks' snapshots if the checkpoint is ready for them.
 
-        Events that a coordinator sends after its snapshot carry the checkpoint ID, so a task can
-        defer them until after its own snapshot. In the opposite order, a split sent to a task that
-        had already taken its snapshot would be missing from both snapshots.
+        The checkpoint directory must exist, and all operator coordinators must have taken their
+        snapshots.
+
+        Operator coordinators go first so that no event is lost. An event that a coordinator sends
+        after its snapshot carries the checkpoint ID, so the receiving task can defer it until after
+        its own snapshot. If tasks went first, a coordinator could assign a split between the task's
+        snapshot and its own. That split would be missing from both snapshots.
         """
         ready = pending.directory_created and len(pending.coordinators) == len(
             pending.job.coordinators
@@ -298,7 +305,8 @@ class CheckpointCoordinator:
     ) -> None:
         """Abort a failed checkpoint. Savepoints do not count toward the tolerable failures."""
         drains = pending.savepoint is not None and pending.savepoint.drain
-        # Without earlier checkpoints, a restart would reprocess all input.
+        # A failed stop-with-savepoint with drain normally restarts the job. Without periodic
+        # checkpoints, that restart would reprocess all input, so let the job finish instead.
         if drains and self._settings.on_demand:
             reason += "; the job's input has ended, so the job finishes without a savepoint"
             drains = False

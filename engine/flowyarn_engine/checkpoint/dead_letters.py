@@ -4,8 +4,9 @@
         <operator id>-<subtask>-<checkpoint id>-<attempt id>-<first number>-<count>.records
         job.zip
 
-A `.records` file has one failed call per line (`flowyarn.records.failed_call`). The checkpoint ID
-is that of the last checkpoint before the records. `job.zip` is the program, for `flow debug`.
+Each line of a `.records` file holds the recorded arguments of a user function that raised
+(`flowyarn.records.failed_call`). The checkpoint ID in the file name identifies the last checkpoint
+before those records. `job.zip` contains the job's program, for `flow debug`.
 """
 
 from __future__ import annotations
@@ -70,7 +71,7 @@ class DeadLetterStore:
         ]
 
     def record_files(self) -> list[RecordFile]:
-        """Return the complete files."""
+        """Return the parsed names of the job's fully written `.records` files."""
         matches = filter(None, map(_FILE_NAME.fullmatch, self._files.names(self.path)))
         return [
             RecordFile(
@@ -80,15 +81,18 @@ class DeadLetterStore:
         ]
 
     def write(self, file: RecordFile, calls: Sequence[str]) -> None:
-        """Store failed calls. They are durable when this method returns."""
+        """Write dead-letter records to a new file, which is durable when this method returns."""
         self._publish(file.name, "".join([f"{call}\n" for call in calls]).encode())
 
     def remove(self, file: RecordFile) -> None:
-        """Delete records that the job will process again after a restore."""
+        """Delete a file of dead-letter records that the job will process again after a restore."""
         self._files.remove(join(self.path, file.name))
 
     def records(self) -> Iterator[tuple[str, bytes]]:
-        """Yield each failed call, with the name `<operator id>-<subtask>-<checkpoint id>-<n>`."""
+        """Yield a unique name and the serialized form of each dead-letter record.
+
+        The name has the format `<operator id>-<subtask>-<checkpoint id>-<n>`.
+        """
         files = sorted(self.record_files())
         lines = (
             (file, line)
@@ -116,6 +120,7 @@ class DeadLetterStore:
 
 
 def _escaped(job_name: str) -> str:
-    # A percent sign would be unescaped in a `file:` URL.
+    # Replace percent signs, because they would be decoded as escapes if the directory name is used
+    # in a `file:` URL.
     escaped = quote_plus(job_name, errors="replace").replace("%", "_")
     return escaped[:_JOB_NAME_LENGTH_MAX]

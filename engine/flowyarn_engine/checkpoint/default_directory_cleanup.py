@@ -17,8 +17,9 @@ def limit_retained_checkpoints(directory: Path, bytes_max: int, newest: str) -> 
     """Delete retained checkpoints, oldest job first, until the rest fit in `bytes_max`.
 
     Args:
-        directory: The parent of the job directories. A job directory with a leader (see
-            checkpoint/store.py) or a savepoint is neither counted nor deleted.
+        directory: The parent of the job directories. A job directory is neither counted nor deleted
+            if it contains a savepoint or a `leader-*` directory, which marks a job that has not
+            terminated (see checkpoint/store.py).
         newest: The directory name of the job that has just terminated. It is never deleted.
     """
     leftovers = []

@@ -1,6 +1,7 @@
-"""The file system interface through which this package performs its I/O.
+"""The file system interface for checkpoint storage.
 
-Missing directories are created only on explicit request. See store.py for the reason.
+Missing parent directories are never created implicitly. The fencing of a former leading JobManager
+relies on its writes failing once its directory has been renamed (see store.py).
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from flowyarn_engine.checkpoint.object_files import ObjectFiles
 #: The number of files copied concurrently. HDFS takes half a second per file, however small the
 #: file is.
 COPIES_MAX: Final = 8
-#: The chunk size for copying files.
+#: The buffer size in bytes for copying files.
 _COPIED_BYTES: Final = 4 << 20
 #: The permissions of a directory that only its owner can open.
 PRIVATE: Final = 0o700
@@ -42,7 +43,9 @@ class Files(Protocol):
         """Create a directory. The path must not exist."""
 
     def make_directories(self, path: str, mode: int | None = None) -> None:
-        """Create a directory and its missing parents. `mode` applies only if it is new."""
+        """Create a directory and its missing parents. An existing directory keeps its
+        permissions.
+        """
 
     def create(self, path: str, data: bytes) -> None:
         """Write a new file, which is durable when this method returns. The path must not exist."""
@@ -51,7 +54,10 @@ class Files(Protocol):
         """Atomically rename a file or directory. The target must not exist."""
 
     def move_away(self, path: str, target: str) -> None:
-        """Rename a path before its deletion, or delete it now if renaming would copy it."""
+        """Move a path that is about to be deleted to the trash path `target`.
+
+        Object stores, where a rename would copy the data, delete `path` directly instead.
+        """
 
     def remove(self, path: str) -> None:
         """Delete a file, or a directory recursively. Ignore a missing path."""
@@ -81,7 +87,9 @@ class LocalFiles:
             _make_directory(local_path(path), _parent_mode(local_path(path)))
 
     def make_directories(self, path: str, mode: int | None = None) -> None:
-        """Create a directory and its missing parents. `mode` applies only if it is new."""
+        """Create a directory and its missing parents. An existing directory keeps its
+        permissions.
+        """
         with writing(path):
             local = local_path(path).rstrip("/") or "/"
             if mode is not None:
@@ -113,7 +121,7 @@ class LocalFiles:
                 os.close(directory)
 
     def move_away(self, path: str, target: str) -> None:
-        """Rename a path before its deletion."""
+        """Move a path that is about to be deleted to the trash path `target`."""
         self.rename(path, target)
 
     def remove(self, path: str) -> None:
@@ -164,7 +172,8 @@ def _parent_mode(path: str) -> int:
 
 def _make_directory(path: str, mode: int) -> None:
     os.mkdir(path, mode)
-    # The umask must not override configured permissions. The set-group-ID bit is inherited.
+    # Set the mode again, because `mkdir` applies the umask to it. Preserve the set-group-ID bit
+    # that the directory inherited from its parent.
     with suppress(PermissionError):  # some mounted file systems have no permissions
         os.chmod(path, mode | os.stat(path).st_mode & stat.S_ISGID)
 
@@ -223,7 +232,8 @@ def _copy(source: Files, path: str, target: Files, copy: str) -> None:
         except OSError:
             pass  # hard links cannot cross devices, and some file systems do not support them
         else:
-            with suppress(PermissionError):  # RocksDB creates its files with the umask
+            # reset the permissions, which RocksDB derived from the umask
+            with suppress(PermissionError):
                 os.chmod(local_path(copy), _parent_mode(local_path(copy)) & 0o644)
             return
     with source.open(path) as data, target.open_new(copy) as file:
@@ -231,13 +241,18 @@ def _copy(source: Files, path: str, target: Files, copy: str) -> None:
 
 
 def _can_link(source: Files, path: str, target: Files, copy: str) -> bool:
-    """Return whether a hard link can replace a copy. Links share their permissions."""
+    """Return whether a file can be hard-linked instead of copied.
+
+    Both paths must be local. A hard link shares its permissions with the original, so the
+    permissions of the two directories must be compatible.
+    """
     if not (isinstance(source, LocalFiles) and isinstance(target, LocalFiles)):
         return False
     with writing(copy):
         is_private = _parent_mode(local_path(copy)) == PRIVATE
     with reading(path):
-        # A private copy of a checkpoint must not lock other users out of the original.
+        # Do not link a file that other users can access into a private directory. Making the link
+        # private would also lock those users out of the original.
         return not is_private or not _parent_mode(local_path(path)) & 0o077
 
 

@@ -1,4 +1,8 @@
-"""Checkpoint files on HDFS. The NameNode enforces the preconditions of `Files`."""
+"""Access to checkpoint files on HDFS.
+
+The NameNode enforces the preconditions of the `Files` interface, such as that a new file must not
+exist yet.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,10 @@ class HdfsFiles:
         self._call("mkdirs", path, self._parent_mode(path), False)
 
     def make_directories(self, path: str, mode: int | None = None) -> None:
-        """Create a directory and its missing parents. `mode` applies only if it is new."""
+        """Create a directory and its missing parents.
+
+        The permissions in `mode` apply only if the directory does not exist yet.
+        """
         if mode is None:
             self._call("mkdirs", path, 0o755, True)
         else:
@@ -56,7 +63,7 @@ class HdfsFiles:
         self._run_request(target, lambda: client.rename(*paths, False))
 
     def move_away(self, path: str, target: str) -> None:
-        """Rename a path before its deletion."""
+        """Rename a path to `target`, where the caller will then delete it."""
         self.rename(path, target)
 
     def remove(self, path: str) -> None:
@@ -107,8 +114,8 @@ class HdfsFiles:
         def request() -> Any:
             return call(_strip_scheme(path), *arguments)
 
-        # Calls are retried if the response is lost, except for `create`. Its retry would mistake
-        # the file of the first attempt for another client's file.
+        # Retry a call if its response is lost. Do not retry `create`, which is not idempotent: the
+        # retry would mistake the file of the first attempt for another client's file.
         work = request if method == "create" else lambda: hdfs.retry_once(request)
         return self._run_request(path, work)
 

@@ -1,7 +1,8 @@
 """A job's checkpoint history for monitoring: recent checkpoints, counts and progress.
 
 The history only observes the checkpoint coordinator (`coordinator.py`). It reads no clock and
-performs no I/O. All times are event timestamps in milliseconds.
+performs no I/O. All times are in milliseconds and are taken from the events that the coordinator
+handles.
 """
 
 from __future__ import annotations
@@ -90,7 +91,10 @@ class CheckpointRecord(Struct, eq=False):
         return missing or "its metadata to be written"
 
     def record_response(self, event: DirectoryCreated | CoordinatorSnapshot | Acknowledged) -> None:
-        """Record a response. Duplicate acknowledgements and those of unknown tasks are ignored."""
+        """Record a response to this checkpoint from the store, a coordinator or a task.
+
+        Duplicate acknowledgements and acknowledgements from unknown tasks are ignored.
+        """
         match event:
             case DirectoryCreated():
                 self.directory_created = True
@@ -150,7 +154,7 @@ class CheckpointHistory:
         self._now_ms = 0
 
     def has_complete(self, directory: str) -> bool:
-        """Return whether the job has a completed checkpoint in its own directory."""
+        """Return whether the job's own checkpoint `directory` has a completed checkpoint."""
         in_directory = (restore.path.rpartition("/")[0] == directory for restore in self.restores)
         return self.last_completed is not None or any(in_directory)
 
@@ -183,9 +187,10 @@ class CheckpointHistory:
         self._mark_completed_late(checkpoint_id)
 
     def _mark_completed_late(self, checkpoint_id: int) -> None:
-        """Mark a checkpoint as completed that was recorded as failed.
+        """Change a checkpoint's recorded status from failed to completed.
 
-        If the job stops while a checkpoint is being published, only the store knows the outcome.
+        If the job stops while a checkpoint's metadata is being written, the checkpoint is recorded
+        as failed. The checkpoint store may show later that it did complete.
         """
         for record in self.checkpoints:
             if record.checkpoint_id == checkpoint_id and record.status is CheckpointStatus.FAILED:
@@ -224,8 +229,9 @@ class CheckpointHistory:
             self.last_savepoint = record
 
     def _swept(self) -> None:
-        """Mark completed checkpoints that are no longer retained as discarded, except
-        savepoints.
+        """Mark the completed checkpoints that are no longer retained as discarded.
+
+        Savepoints are never marked as discarded.
         """
         complete = [
             checkpoint

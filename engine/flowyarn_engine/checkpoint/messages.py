@@ -35,7 +35,10 @@ class Savepoint(Struct, frozen=True):
 
 
 class TaskAcknowledgement(Struct, frozen=True):
-    """The payload of a task's acknowledgement, used as `Acknowledged.snapshot` by real tasks."""
+    """The state snapshot and statistics with which a task acknowledges a checkpoint.
+
+    Outside of tests, this is the value of `Acknowledged.snapshot`.
+    """
 
     snapshot: TaskSnapshot
     statistics: CheckpointStatistics
@@ -71,7 +74,7 @@ class Stopped(Struct, frozen=True):
 
 
 class TimerFired(Struct, frozen=True):
-    """The timer has fired."""
+    """The timer for the pending checkpoint's timeout or the next checkpoint has fired."""
 
     at_ms: int
 
@@ -84,7 +87,7 @@ class SavepointRequested(Struct, frozen=True):
 
 
 class CheckpointRequested(Struct, frozen=True):
-    """The job is blocked until the next checkpoint completes."""
+    """A request for an early checkpoint, because the job is blocked until one completes."""
 
     at_ms: int
 
@@ -102,7 +105,11 @@ class DirectoryCreated(Struct, frozen=True):
 
 
 class CoordinatorSnapshot(Struct, frozen=True):
-    """An operator coordinator has snapshotted its state and stamps all its later events."""
+    """An operator coordinator has snapshotted its state for a checkpoint.
+
+    The coordinator tags its later events with the checkpoint ID, so that tasks handle them only
+    after their own snapshot.
+    """
 
     checkpoint_id: int
     operator_id: str
@@ -119,7 +126,10 @@ class Acknowledged(Struct, frozen=True):
 
 
 class Declined(Struct, frozen=True):
-    """A task, a coordinator or the store declined. `reason` names it and the cause."""
+    """A task, an operator coordinator or the checkpoint store has declined a checkpoint.
+
+    `reason` names the component that declined and the cause.
+    """
 
     checkpoint_id: int
     reason: str
@@ -198,7 +208,10 @@ class Trigger(Struct, frozen=True):
 
 
 class Publish(Struct, frozen=True):
-    """Write and publish the metadata. `Published` or `NotPublished` eventually follows."""
+    """Complete a checkpoint by writing its `_metadata` file.
+
+    The checkpoint coordinator eventually receives `Published` or `NotPublished` in response.
+    """
 
     checkpoint_id: int
     timestamp_ms: int

@@ -21,7 +21,8 @@ from flowyarn_engine.checkpoint import metadata_pb2 as pb
 
 #: The version of `_metadata` that this release writes.
 VERSION: Final = 3
-#: Earlier versions were never released, and their state refers to classes that no longer exist.
+#: The oldest `_metadata` format version that can be read. Earlier versions were never released, and
+#: their state refers to classes that no longer exist.
 _OLDEST_VERSION: Final = 3
 
 _MAGIC: Final = b"FLOWCHKP"
@@ -97,6 +98,9 @@ def _files(section: pb.StateSection) -> tuple[str, ...]:
 
 
 def _is_inside(file: str) -> bool:
-    """Return whether a path stays inside the checkpoint, so that the checkpoint can be moved."""
+    """Return whether a file path is relative and stays inside the checkpoint's directory.
+
+    A checkpoint can be moved only if all of its paths meet this condition.
+    """
     path = PurePosixPath(file)
     return not path.is_absolute() and ".." not in path.parts and ":" not in file

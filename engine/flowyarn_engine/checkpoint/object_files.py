@@ -19,15 +19,16 @@ T = TypeVar("T")
 
 
 class ObjectFiles:
-    """An fsspec file system without real directories.
+    """Checkpoint file access for an object store, which has no real directories.
 
-    Files are written atomically, so checkpoints are also published atomically. Renaming the
-    metadata takes one request that writes the target and one that deletes the source.
+    The store is accessed through fsspec. Files are written atomically, so a checkpoint also
+    completes atomically. Renaming the metadata file takes two requests: one writes the target, and
+    one deletes the source.
 
-    Fencing is *not guaranteed*. The checks for a missing directory or an existing name are separate
-    from the request that depends on them. Therefore, only one JobManager may lead a job. Also, a
-    rename that timed out but is still in flight can take effect after `CheckpointStore.settle` has
-    checked for it.
+    Fencing of a former leader JobManager is *not guaranteed*. Checking that the directory exists
+    and that the name is unused is not atomic with the write that follows. Therefore, only one
+    JobManager may lead a job. Also, a rename that timed out may still be in flight. It can take
+    effect after `CheckpointStore.settle` has checked whether the checkpoint completed.
 
     Args:
         timeout: The timeout per call, in seconds.
@@ -45,7 +46,10 @@ class ObjectFiles:
         self._call(join(path, _DIRECTORY_MARKER), lambda files, mark: files.pipe_file(mark, b""))
 
     def create(self, path: str, data: bytes, new: str = "") -> None:
-        """Write a file in one request. The path `new`, by default `path`, must not exist."""
+        """Write a new file in one request, after checking that it does not exist.
+
+        If `new` is set, the check applies to that path instead of `path`.
+        """
         self._check_new(new or path)
         self._call(path, lambda files, plain: files.pipe_file(plain, data))
 
@@ -65,7 +69,7 @@ class ObjectFiles:
         self._call(source, move)
 
     def move_away(self, path: str, target: str) -> None:
-        """Delete a file or directory directly, because renaming would copy its contents."""
+        """Delete `path` instead of moving it to `target`, because a move would copy the data."""
         self.remove(path)
 
     def remove(self, path: str) -> None:

@@ -69,12 +69,18 @@ def reader(path: str, file: Any, timeout: float = TIMEOUT) -> BinaryIO:
 
 
 def writer(path: str, file: Any, timeout: float = TIMEOUT) -> BinaryIO:
-    """Wrap a file opened for writing with a buffer and a timeout per call. Close to finish it."""
+    """Wrap a file opened for writing with a buffer and a timeout per call.
+
+    The caller must close the returned stream to complete the file.
+    """
     return io.BufferedWriter(_RemoteFile(path, file, timeout, writes=True), _BUFFER_BYTES)
 
 
 class _RemoteFile(io.RawIOBase):
-    """The raw stream under a buffer. After a failed call, later calls raise the same error."""
+    """An unbuffered remote file whose calls have a timeout.
+
+    After one call has failed, later calls raise the same error.
+    """
 
     def __init__(self, path: str, file: Any, timeout: float, writes: bool) -> None:
         self._path = path
@@ -129,8 +135,9 @@ class _RemoteFile(io.RawIOBase):
             )
         except FlowyarnError as error:
             self._failure = error
-            # Libraries close a file when its last reference is dropped, which can also hang. Drop
-            # all references here, so that the file is closed in the thread that is already hanging.
+            # Client libraries close a file when its last reference is dropped, and closing can hang
+            # too. Drop this thread's references, so that the file is closed by the background
+            # thread that is already stuck in the timed-out call.
             self._file = file = None
             raise
 

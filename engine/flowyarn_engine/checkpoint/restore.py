@@ -40,8 +40,8 @@ class Restore:
                 if operator is not None:
                     _fit_key_groups(operator, descriptor, vertex)
                     self._placements[descriptor.id] = place(operator, vertex.parallelism)
-        #: Whether any parallelism has changed. If so, a task may receive input from producers that
-        #: it was not connected to before.
+        #: Whether any operator's parallelism differs from its parallelism in the checkpoint. After
+        #: rescaling, a task may receive input from producers that it was not connected to before.
         self._rescaled = any(
             chained.id in matched and matched[chained.id].parallelism != vertex.parallelism
             for vertex in graph.vertices
@@ -50,7 +50,10 @@ class Restore:
         self._all_ended = self._vertices_all_ended(graph)
 
     def _vertices_all_ended(self, graph: JobGraph) -> set[str]:
-        """Return the vertices whose tasks, and all tasks upstream of them, had finished."""
+        """Return the IDs of the vertices that had completely finished at the checkpoint.
+
+        A vertex qualifies if all of its tasks and all tasks upstream of them had finished.
+        """
         ended: set[str] = set()
         for vertex in graph.vertices:  # the graph lists producers before their consumers
             producers = {edge.source for edge in graph.edges if edge.target == vertex.id}
@@ -96,9 +99,12 @@ class Restore:
 def _match_operators(metadata: CheckpointMetadata, graph: JobGraph) -> dict[str, OperatorMetadata]:
     """Return the operators of the checkpoint that match the job's operators by ID and kind.
 
-    Without a uid, the ID derives from the position in the graph, where another program may have a
-    different kind of operator. State that was written as a table matches any kind. Unmatched state
-    would be lost, so it is an error unless the user allows non-restored state.
+    The kind (the type of operator) is compared because IDs can collide. Without a uid, an ID
+    derives from the position in the graph, where another program may have a different operator.
+    State that was written from a table into a savepoint has no kind and matches any operator with
+    its ID.
+
+    Unmatched state would be lost, so it is an error unless the user allows non-restored state.
     """
     operators = {
         candidate.id: candidate for vertex in graph.vertices for candidate in vertex.operators
@@ -146,7 +152,7 @@ def _fit_key_groups(
         )
     if not vertex.max_parallelism_set:
         vertex.max_parallelism = operator.max_parallelism
-        # The other operators of the vertex must use the same number of key groups.
+        # Pin the value, because all operators of the vertex must use the same number of key groups.
         vertex.max_parallelism_set = True
     else:
         raise StateError(

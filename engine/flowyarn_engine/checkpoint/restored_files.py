@@ -11,10 +11,10 @@ from flowyarn_engine.checkpoint.shared import name_of, shared_directory_of
 
 
 def check_files(checkpoint: str, paths: Iterable[str]) -> None:
-    """Check that files exist, after reading one of them has failed.
+    """Check whether a failed read was caused by a missing checkpoint file.
 
-    A missing file is a permanent failure, so the job must not retry. An unreachable file system may
-    recover.
+    A missing file is a permanent failure, so the job must not retry. In contrast, an unreachable
+    file system may recover.
 
     Args:
         checkpoint: The directory of the checkpoint that refers to the files.
@@ -34,7 +34,9 @@ def check_files(checkpoint: str, paths: Iterable[str]) -> None:
 
 
 class RestoredFiles:
-    """The shared files of a piece of state. Implements `state.snapshot.PieceFiles`.
+    """The files that a restored state needs from the checkpoints' `shared` directory.
+
+    Implements `state.snapshot.PieceFiles`.
 
     Args:
         directory: The checkpoint's directory.
@@ -48,7 +50,7 @@ class RestoredFiles:
 
     @property
     def names(self) -> Collection[str]:
-        """The original names of the files."""
+        """The file names without the prefix that they have in the `shared` directory."""
         return self._files.keys()
 
     def fetch(self, paths: Mapping[str, str]) -> None:

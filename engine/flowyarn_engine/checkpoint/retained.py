@@ -1,6 +1,7 @@
 """Checkpoint retention: rules for the checkpoints to retain, delete and restore.
 
-These are pure functions of the store's listing, so no second list can become inconsistent with it.
+The rules are pure functions of the checkpoint store's directory listing. There is no separate list
+of checkpoints that could become inconsistent with the store.
 
 A job's terminal status determines what happens to its last checkpoint:
 
@@ -13,7 +14,7 @@ A job's terminal status determines what happens to its last checkpoint:
 (1) Unless configured otherwise. (2) A cluster that persists its jobs resumes them after it
 restarts.
 
-Sinks first commit the results in that checkpoint, whether or not it is retained.
+Sinks first commit the results in the last checkpoint, whether or not it is retained.
 """
 
 from __future__ import annotations
@@ -31,8 +32,9 @@ class StoredCheckpoint(Struct, frozen=True, order=True):
     """The status of a checkpoint directory.
 
     Attributes:
-        complete: Whether the checkpoint was published. If not, it is in progress or was aborted.
-        committed: Whether all results of the checkpoint are committed.
+        complete: Whether the checkpoint's `_metadata` file exists. A checkpoint without that file
+            is in progress or was aborted.
+        committed: Whether the sinks have committed all results of the checkpoint.
     """
 
     checkpoint_id: int
@@ -43,8 +45,8 @@ class StoredCheckpoint(Struct, frozen=True, order=True):
 def next_id(stored: Iterable[StoredCheckpoint]) -> int:
     """Return the next unused checkpoint ID.
 
-    A directory is created before any task learns its ID, and the newest directory is never deleted
-    while the job runs. The listing therefore always contains the highest ID ever used.
+    `stored` always contains the highest ID ever used, for two reasons. A checkpoint's directory is
+    created before any task learns the ID. The newest directory is never deleted while the job runs.
     """
     return max((checkpoint.checkpoint_id for checkpoint in stored), default=0) + 1
 
@@ -52,9 +54,10 @@ def next_id(stored: Iterable[StoredCheckpoint]) -> int:
 def superseded(
     stored: Collection[StoredCheckpoint], newest: int, retained: int = 1
 ) -> tuple[int, ...]:
-    """Return the IDs of the checkpoints to delete after `newest` is published, oldest first.
+    """Return the IDs of the checkpoints to delete once `newest` completes, oldest first.
 
-    These are the older aborted checkpoints and all but the last `retained` completed checkpoints.
+    The result contains the aborted checkpoints older than `newest`, and all completed checkpoints
+    except the last `retained`.
     """
     complete = sorted(checkpoint.checkpoint_id for checkpoint in stored if checkpoint.complete)
     if newest not in complete:
@@ -65,7 +68,7 @@ def superseded(
 
 
 def holds_results(stored: Iterable[StoredCheckpoint]) -> bool:
-    """Return whether the latest completed checkpoint may contain uncommitted results."""
+    """Return whether the latest completed checkpoint may hold uncommitted sink output."""
     newest = max((checkpoint for checkpoint in stored if checkpoint.complete), default=None)
     return newest is not None and not newest.committed
 

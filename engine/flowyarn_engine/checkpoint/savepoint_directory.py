@@ -65,7 +65,7 @@ class SavepointDirectory:
         self._files.rename(partial, join(self.path, METADATA))
 
     def mark_committed(self) -> None:
-        """Record that all results of the savepoint are committed."""
+        """Write the marker that shows that the sinks have committed the savepoint's results."""
         mark_committed(self._files, self.path)
 
     def discard(self) -> None:

@@ -1,4 +1,7 @@
-"""Conversion between state file sections and their checkpoint metadata messages."""
+"""Conversion between `Section` objects and their protobuf form in checkpoint metadata.
+
+A section describes the part of a state file that holds one state.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,10 @@ _BY_NUMBER: Final = {number: name for name, number in _BY_NAME.items()}
 
 
 def to_message(section: Section) -> pb.StateSection:
-    """Convert a section to a message. The caller fills in the location of its data."""
+    """Convert the description of a state file section to a protobuf message.
+
+    The caller must add the location of the section's data to the message.
+    """
     state = section.state
     first, last = state.key_groups
     return pb.StateSection(
@@ -37,7 +43,10 @@ def to_message(section: Section) -> pb.StateSection:
 
 
 def from_message(message: pb.StateSection, operator_id: str) -> Section:
-    """Convert a message to a section, whose offset refers to its file or its `inline` data."""
+    """Convert a protobuf message to the description of a state file section.
+
+    The section's offset is a position in the message's `file` or in its `inline` data.
+    """
     state = StateInfo(
         message.name,
         _BY_NUMBER[message.distribution],

@@ -35,7 +35,10 @@ def needed_by(content: CheckpointMetadata) -> set[str]:
 
 
 def name_of(file: str) -> str:
-    """Return the original name of a shared file. Original names are never reused."""
+    """Return a shared file's name without its `<checkpoint>.<subtask>-` prefix.
+
+    This original name is never reused for a different file.
+    """
     return file.partition("-")[2]
 
 
@@ -54,15 +57,15 @@ class SharedFileNames(NamedTuple):
 class StoredFiles:
     """The shared files that one task has stored, by checkpoint.
 
-    A checkpoint reuses files only from the base checkpoint named in its barrier. The base is
-    complete and is retained until the new checkpoint ends. Notifications about other checkpoints
-    may reach the task too late.
+    An incremental checkpoint reuses files only from its base checkpoint, whose ID is in the
+    barrier. The base is complete and is retained until the new checkpoint ends. The task cannot
+    rely on other checkpoints, because notifications about them may arrive too late.
 
     Args:
         subtask: The subtask index. It is part of the file names because several subtasks may
             restore the same file and store it concurrently.
         restored_id: The checkpoint of this job that the task was restored from, or 0 for none.
-        files: The task's shared files in that checkpoint.
+        files: The task's shared files in the restored checkpoint.
     """
 
     def __init__(self, subtask: int, restored_id: int = 0, files: Iterable[str] = ()) -> None:

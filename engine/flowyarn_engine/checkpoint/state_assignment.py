@@ -24,10 +24,11 @@ from flowyarn_engine.keys.groups import subtask_for_key_group
 
 
 class SectionAssignment(Struct, frozen=True):
-    """The part of a section that a subtask reads.
+    """The part of a section (one state's data in a state file) that a subtask restores.
 
     Attributes:
-        key_groups: For keyed state, the subtask's key groups. The reader skips all others.
+        key_groups: For keyed state, the subtask's key groups. The reader skips all other key
+            groups.
         items: For list state, the zero-based indexes of the subtask's entries.
     """
 
@@ -70,7 +71,10 @@ def place(operator: OperatorMetadata, parallelism: int) -> list[TaskStateAssignm
 
 
 def _by_state(operator: OperatorMetadata) -> Iterator[list[tuple[int, StateSection]]]:
-    """Yield the (subtask index, section) pairs of each state, in subtask order."""
+    """Group an operator's checkpointed data by state.
+
+    Yield one list of (subtask index, `StateSection`) pairs per state, in subtask order.
+    """
     pairs = [
         (index, section)
         for index, subtask in enumerate(operator.subtasks)
@@ -82,7 +86,11 @@ def _by_state(operator: OperatorMetadata) -> Iterator[list[tuple[int, StateSecti
 
 
 def _identity(pair: tuple[int, StateSection]) -> tuple[int, bool, str, bool, int]:
-    """Return a state's sort key. Databases sort first because other sections change their rows."""
+    """Return the key for sorting and grouping checkpoint sections by state.
+
+    Sections with database files sort first, because the other sections modify rows of those
+    databases.
+    """
     section = pair[1]
     return (
         section.distribution,
@@ -130,7 +138,10 @@ def _by_key_group(
 def _split_evenly(
     sections: list[StateSection], parallelism: int
 ) -> Iterator[tuple[int, SectionAssignment]]:
-    """Split list entries into contiguous ranges per subtask that differ in size by at most 1."""
+    """Split list state evenly among the subtasks.
+
+    Each subtask receives a contiguous range of entries. The ranges differ in size by at most 1.
+    """
     total = sum(section.entries for section in sections)
     offset = 0
     for section in sections:
@@ -146,7 +157,10 @@ def _split_evenly(
 
 
 def _divided(numbers: range, total: int, parallelism: int) -> Iterator[tuple[int, range]]:
-    """Yield each subtask's part of `numbers`, dividing `range(total)` like key groups."""
+    """Yield (subtask index, subrange) for each subtask that owns a part of `numbers`.
+
+    `range(total)` is divided among the subtasks in the same way as key groups.
+    """
     while numbers:
         index = subtask_for_key_group(numbers.start, total, parallelism)
         end = min(-(-(index + 1) * total // parallelism), numbers.stop)
@@ -162,13 +176,15 @@ def _predecessors(operator: OperatorMetadata, index: int, parallelism: int) -> S
 
 
 def _watermark(operator: OperatorMetadata, subtasks: Sequence[int]) -> int | None:
-    """Return the minimum watermark of the subtasks, or None if it is unknown or final.
+    """Return the minimum watermark of the subtasks, or None if unknown or `MAX_WATERMARK`.
 
-    Records that were late for all subtasks remain late, and no other records become late.
+    Restoring the minimum is safe. Records that were late for all subtasks remain late, and no other
+    records become late.
     """
     snapshots = [operator.subtasks[subtask] for subtask in subtasks]
     if not all(subtask.HasField("watermark") for subtask in snapshots):
         return None
     watermark = min(subtask.watermark for subtask in snapshots)
-    # A source that had finished may have new input.
+    # Do not restore `MAX_WATERMARK`, because a source that had finished may have new input after
+    # the restore.
     return None if watermark == MAX_WATERMARK else watermark

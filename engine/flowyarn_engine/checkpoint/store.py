@@ -1,16 +1,18 @@
-"""The checkpoint store of a job, with fencing against former leaders.
+"""The checkpoint store of a job, with fencing against former leader JobManagers.
 
-    <job directory>/leader-<epoch>/     one per job; its owner may publish and delete
+    <job directory>/leader-<epoch>/     one per job; its owner may add and delete checkpoints
                     chk-<n>/_metadata   exists only if the checkpoint is complete
                     chk-<n>/_committed  all results of the checkpoint are committed
                     shared/             files of several checkpoints, see shared.py
-                    failed-calls/       written when the job terminates, see
+                    failed-calls/       arguments of user function calls that raised; written
+                                        when the job terminates, see
                                         jobmanager/storage/failed_call_store.py
 
-The leader directory is created once, at job submission, and a new leader takes it over by renaming
-it. Entries are added to the job directory by renaming them out of the leader directory, and removed
-by renaming them into it. The file system therefore rejects both operations from a former leader,
-however late they arrive. For this to work, the store must never recreate a missing directory.
+The leader directory acts as a fencing token. It is created once, at job submission, and a new
+leader takes it over by renaming it. Files and directories are added to the job directory by
+renaming them out of the leader directory, and removed by renaming them into it. A former leader's
+directory no longer exists, so the file system rejects both operations, however late they arrive.
+For this to work, the store must never recreate a missing directory.
 
 After an error or a timeout, the outcome is unknown because the request may still be executed (see
 `settle`). Calls to one store are made sequentially and block on the file system.
@@ -44,7 +46,7 @@ class NotLeaderError(ClusterError):
 
 
 class CheckpointStore:
-    """The leader's view of the checkpoints of one job.
+    """Access to the stored checkpoints of one job, for the leading JobManager.
 
     Args:
         files: The file system.
@@ -73,7 +75,7 @@ class CheckpointStore:
             self._files.make_directories(path, mode)
 
     def take_over(self) -> None:
-        """Acquire or confirm leadership, and abort any publication in progress.
+        """Acquire or confirm leadership of the job, and fence off unfinished metadata writes.
 
         Call this method before restoring a job. Afterward, completed checkpoints remain complete,
         and no pending checkpoint can complete. It is safe to retry after a failure.
@@ -126,10 +128,11 @@ class CheckpointStore:
         self._files.rename(source, join(self.path(checkpoint_id), METADATA))
 
     def settle(self, checkpoint_id: int) -> bool:
-        """Return whether a checkpoint completed despite a publication error. The result is final.
+        """Return whether a checkpoint completed although `publish` raised an error.
 
-        The source file is deleted before the target is checked. Otherwise, a rename that timed out
-        could still take effect after the check. Retry this method until it succeeds.
+        The result is final. `publish` renames a temporary file to `_metadata`, and a rename that
+        timed out could still take effect later. To prevent that, this method deletes the temporary
+        file before it checks for `_metadata`. Retry this method until it succeeds.
         """
         self._files.remove(self._source(checkpoint_id))
         return self._files.exists(join(self.path(checkpoint_id), METADATA))
@@ -157,9 +160,9 @@ class CheckpointStore:
         return self._files.read(join(self.path(checkpoint_id), METADATA))
 
     def sweep(self, newest: int, retained: int = 1) -> None:
-        """Delete the checkpoints and shared files that a published checkpoint has made obsolete.
+        """Delete the checkpoints and shared files that checkpoint `newest` has made obsolete.
 
-        Files that cannot be deleted now are deleted by the next sweep.
+        Files that cannot be deleted now are deleted by the next call.
         """
         stored = self.stored()
         old = superseded(stored, newest, retained)
@@ -170,7 +173,8 @@ class CheckpointStore:
     def _delete_unneeded(self, retained_ids: Iterable[int]) -> None:
         """Delete the shared files that no retained checkpoint refers to.
 
-        No checkpoint is in progress, because the next directory is created only after this call.
+        This cannot delete files of a pending checkpoint, because the next checkpoint's directory is
+        created only after this call.
         """
         files = self._files.names(self._shared)
         if not files:
@@ -182,10 +186,10 @@ class CheckpointStore:
         self._delete(join(SHARED, file) for file in files if file not in needed)
 
     def retain(self, retained: int = 1) -> None:
-        """Delete all but the last completed checkpoints of a terminated job, and end leadership.
+        """Clean up after a terminated job, keeping its last `retained` completed checkpoints.
 
-        If no checkpoint has completed, the job's directory is removed. Safe to retry after a
-        failure.
+        This JobManager then gives up leadership of the job. If no checkpoint has completed, the
+        job's directory is removed. Safe to retry after a failure.
         """
         if not self._numbered(_LEADER):
             return
@@ -213,12 +217,13 @@ class CheckpointStore:
         Raises:
             NotLeaderError: If another JobManager is the leader. That JobManager will clean up.
         """
-        # If the leader's directory is gone, an earlier call has already done this part.
+        # If the leader directory is gone, an earlier call has already deleted the checkpoints.
         if self._numbered(_LEADER):
             self.take_over()
             self._delete(f"{CHECKPOINT}{checkpoint.checkpoint_id}" for checkpoint in self.stored())
             self._files.remove(self._leader)
-        # The user may have put a savepoint or other files into the job's directory.
+        # Delete only the store's own files. The user may have put a savepoint or other files into
+        # the job's directory.
         names = self._files.names(self._directory)
         store_entries = [name for name in names if _OWN_ENTRY.fullmatch(name)]
         for path in (

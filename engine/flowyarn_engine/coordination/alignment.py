@@ -21,8 +21,9 @@ class AlignmentGroup:
         self._reached: dict[Member, int] = {}
 
     def report(self, member: Member, watermark_ms: int) -> None:
-        """Record a reader's watermark. `MAX_WATERMARK` means that the group does not wait for
-        it.
+        """Record a source reader's watermark.
+
+        A reader reports `MAX_WATERMARK` if the alignment group should not wait for it.
         """
         if watermark_ms != NO_TIMESTAMP:
             self._reached[member] = watermark_ms

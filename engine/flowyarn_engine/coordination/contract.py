@@ -33,10 +33,12 @@ class CoordinatorContext(Protocol):
 
     Attributes:
         batch: Whether the job runs in `RuntimeExecutionMode.BATCH`.
-        run: The prefix of the attempt IDs of this run (see `rpc/attempts.py`).
+        run: The prefix that all task attempt IDs in the current run of the job share (see
+            `rpc/attempts.py`).
         shared: Objects shared by the job's coordinators. Each kind of coordinator uses its own
             keys.
-        keeps_checkpoints: Whether the last checkpoint outlives the job. Known only at termination.
+        keeps_checkpoints: Whether the last checkpoint is retained after the job ends. The value is
+            known only when the job terminates.
     """
 
     job_id: str
@@ -99,7 +101,10 @@ class OperatorCoordinator(ABC):
         """Handle the start of a subtask, which can now receive events."""
 
     def subtask_failed(self, subtask_index: int, attempt_number: int) -> None:  # noqa: B027
-        """Handle the loss of a subtask when the job ends or restarts. See `outlives_subtasks`."""
+        """Handle a subtask that has stopped because the job is ending or restarting.
+
+        See `outlives_subtasks` for whether the coordinator keeps running while subtasks restart.
+        """
 
     def snapshot(self, checkpoint_id: int) -> bytes | None:
         """Return the coordinator's state. Called before the checkpoint's barrier is sent."""
@@ -118,7 +123,10 @@ class OperatorCoordinator(ABC):
         assert not committables, f"{type(self).__name__} does not support committables"
 
     def end(self, finished: bool) -> None:  # noqa: B027
-        """Handle the end of all tasks. They processed all input if `finished`, or were canceled."""
+        """Handle the end of all tasks of the job.
+
+        `finished` is true if the tasks processed all input, and false if they were canceled.
+        """
 
     def when_settled(self, then: Callable[[], None]) -> None:
         """Call `then` on the coordinator's thread once all work requested so far is done."""

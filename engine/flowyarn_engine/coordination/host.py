@@ -1,8 +1,9 @@
-"""Lifecycle of the coordinator hosts of all jobs, driven by the control plane.
+"""Starting and stopping of coordinator hosts, which run a job's operator coordinators.
 
-Coordinators are user code, which the JobManager does not run itself. A host therefore runs in a
-separate process, or on a thread in an embedded cluster. Hosts use the slot protocol: they receive
-`ToSlot` messages and send `FromSlot` messages.
+The JobManager's control plane manages the hosts of all jobs. Coordinators are user code, which the
+JobManager does not run itself. A host therefore runs in a separate process, or on a thread in an
+embedded cluster. Hosts use the same protocol as task slots: they receive `ToSlot` messages and send
+`FromSlot` messages.
 """
 
 from __future__ import annotations
@@ -16,62 +17,66 @@ from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey, failur
 from flowyarn_engine.rpc.link import BlobSource
 from flowyarn_engine.rpc.timers import Timers
 
-#: Timeout for a host's final commits, after which the job fails (ms). Committers may be slow, but a
-#: job that has processed all its records must not hang indefinitely.
+#: Timeout for the final commits of a job's coordinators, after which the job fails (ms). Committers
+#: may be slow, but a job that has processed all its records must not hang indefinitely.
 DRAIN_TIMEOUT_MS: Final = 600_000
 #: How long the coordinators of a canceled job may continue to commit (ms). The timeout is short
 #: because the user is waiting. Uncommitted results remain in the checkpoint.
 CANCEL_TIMEOUT_MS: Final = 10_000
-#: `Shutdown` reasons that let the host complete its work first. DRAIN means that the job has
-#: finished. Otherwise the job will not finish, and its last checkpoint is deleted (CANCEL) or
-#: retained (SUSPEND).
+#: `Shutdown` reasons that let a job's coordinators complete their pending work first. DRAIN: the
+#: job has finished. CANCEL: the job stops early, and its last checkpoint is deleted. SUSPEND: the
+#: job stops early, and its last checkpoint is retained.
 DRAIN: Final = "drain"
 CANCEL: Final = "cancel"
 SUSPEND: Final = "suspend"
 
 
 class CoordinatorHost(Protocol):
-    """The coordinators of one job.
+    """The JobManager's handle to the process or thread that runs one job's coordinators.
 
     All methods are called on the JobManager's event loop and must not block.
     """
 
     def send(self, message: pb.ToSlot) -> None:
-        """Deliver a message in order.
+        """Send a message to the job's coordinators. Messages arrive in the order sent.
 
-        Messages are queued until the host has started and are dropped after it has stopped.
+        Messages are queued until this host has started and are dropped after it has stopped.
         """
         ...
 
     def stop(self, drain: bool) -> None:
-        """Stop the host.
+        """Stop the job's coordinators.
 
         Args:
             drain: If true, first process all pending messages and close every coordinator. If
-                false, stop immediately, possibly without calling `on_end`. A call with false may
-                follow a call with true if draining times out or the job fails.
+                false, stop immediately, possibly without calling the `on_end` callback. If draining
+                times out or the job fails, the caller may call this method again with false.
         """
         ...
 
 
-#: Receives a host's messages. Called on the JobManager's event loop.
+#: A callback for messages from a job's coordinators. Called on the JobManager's event loop.
 OnMessage = Callable[[pb.FromSlot], None]
-#: Called when a host has stopped, with None after a drain or with the cause of its failure.
+#: A callback that runs when a job's coordinators have stopped. Its argument is the failure, or None
+#: after a graceful shutdown.
 OnEnd = Callable[[pb.Failure | None], None]
-#: Starts a host for a job without waiting for the startup to complete. The `StartSlot` is the same
-#: as for slots but has no directories, because a host creates its own.
+#: A function that starts the host (process or thread) for a job's coordinators, without waiting for
+#: the startup to complete. It receives the same `StartSlot` message as a task slot, but without
+#: directories, because a host creates its own.
 CoordinatorFactory = Callable[[pb.StartSlot, BlobSource, OnMessage, OnEnd], CoordinatorHost]
 
 
 class CoordinatorHosts:
-    """The coordinator hosts by job ID. Confined to one asyncio event loop.
+    """The hosts (processes or threads) that run each job's coordinators, by job ID.
+
+    Use an instance from only one asyncio event loop.
 
     Args:
         factory: Starts a host. If None, jobs that need a host fail.
         blobs: The source of the jobs' blobs.
         on_event: Receives the events that coordinators send to subtasks.
-        on_end: Called once for each host that stops by itself or is drained, with the job ID and
-            the failure, if any.
+        on_end: Called once for each host that stops by itself or shuts down gracefully. Receives
+            the job ID and the failure, if any.
         on_message: Receives the job ID and a host's checkpoint messages: `coordinators_ready`,
             `coordinator_snapshot`, `checkpoint_declined` and `committed`.
     """
@@ -90,14 +95,14 @@ class CoordinatorHosts:
         self._on_end = on_end
         self._on_message = on_message
         self._hosts: dict[str, CoordinatorHost] = {}
-        #: Job ID -> a token for its latest start. Used to ignore messages from before a job
-        #: restart.
+        #: Job ID -> a token that identifies the latest start of the job's coordinators. Used to
+        #: ignore messages from coordinators that were started before a job restart.
         self._starts: dict[str, object] = {}
         self._draining = Timers(self._timed_out)
         self._closed = False
 
     def start(self, start: pb.StartSlot, coordinators: pb.StartCoordinators) -> None:
-        """Start a job's host and the coordinators in it."""
+        """Start a job's coordinators in a host, which is a process or a thread."""
         job_id = start.job.job_id
         start_token = self._starts[job_id] = object()
 
@@ -122,13 +127,13 @@ class CoordinatorHosts:
         host.send(pb.ToSlot(start_coordinators=coordinators))
 
     def send(self, job_id: str, message: pb.ToSlot) -> None:
-        """Deliver a message to a job's host, or drop it if the host has stopped."""
+        """Send a message to a job's coordinators, or drop it if they have stopped."""
         host = self._hosts.get(job_id)
         if host is not None:
             host.send(message)
 
     def stop(self, job_id: str) -> None:
-        """Stop a job's host immediately."""
+        """Stop a job's coordinators immediately."""
         host = self._hosts.get(job_id)
         if host is not None:
             host.stop(drain=False)
@@ -137,11 +142,12 @@ class CoordinatorHosts:
     def draining(
         self, job_id: str, cancelled: bool, keeps_checkpoints: bool = False
     ) -> Callable[[], None]:
-        """Return a callback that drains the job's current host and then stops it.
+        """Return a callback that gracefully shuts down the job's current coordinator host.
 
-        The callback does nothing if the host has been replaced. If the job does not finish, the
-        host stops once all published results are committed, or after a short timeout. `on_end` is
-        called even if the job has no host.
+        The host completes its pending work before it stops. The callback does nothing if the host
+        has been replaced in the meantime. If `cancelled` is true, the host stops once the results
+        of all completed checkpoints are committed, or after a short timeout. `on_end` is called
+        even if the job has no host.
 
         Args:
             job_id: The ID of the job.
@@ -167,7 +173,7 @@ class CoordinatorHosts:
         return drain
 
     def close(self) -> None:
-        """Stop all hosts and ignore any further messages from them."""
+        """Stop the coordinators of all jobs and ignore any further messages from them."""
         self._closed = True
         self._draining.close()
         for host in self._hosts.values():
@@ -188,7 +194,7 @@ class CoordinatorHosts:
                 self._on_message(job_id, message)
 
     def _ended(self, job_id: str, reason: pb.Failure | None) -> None:
-        """Handle a host that has stopped, or that must stop because a coordinator failed."""
+        """Clean up after a job's coordinators have stopped or one of them has failed."""
         if self._closed:
             return
         host = self._remove_host(job_id)

@@ -1,9 +1,11 @@
-"""The JobManager's side of coordinator processes. No blobs are deserialized here.
+"""Management of the child processes in which the JobManager runs operator coordinators.
+
+This module never deserializes a job's blobs (its pickled user code).
 
 Jobs with the same Python environment share a process, because they ship the same modules and each
-additional process takes 30 MiB of the JobManager's container. A job that commits gets a dedicated
-process. Its old coordinators must stop committing when the job restarts, and only a process can be
-killed at any point.
+additional process takes 30 MiB of the JobManager's container. A job whose sinks commit output gets
+a dedicated process instead. When such a job restarts, its old coordinators must stop committing,
+and only a process can be killed at any point.
 """
 
 from __future__ import annotations
@@ -66,7 +68,10 @@ class CoordinatorProcesses:
 
 
 class JobCoordinatorHost:
-    """A `CoordinatorHost` for one job in a coordinator process."""
+    """The JobManager's handle to one job's coordinators in a coordinator process.
+
+    Implements `CoordinatorHost`.
+    """
 
     def __init__(
         self, process: _Process, number: int, directory: Path, on_message: OnMessage, on_end: OnEnd
@@ -78,18 +83,22 @@ class JobCoordinatorHost:
         self._process = process
 
     def send(self, message: pb.ToSlot) -> None:
-        """Forward a message to this host in the coordinator process."""
+        """Forward a message to this job's coordinators in the coordinator process."""
         self._process.send(pb.ToSlot(for_host=pb.ForHost(host=self.number, message=message)))
 
     def stop(self, drain: bool) -> None:
-        """Stop the host, after it has completed its pending work if `drain` is true."""
+        """Stop the job's coordinators. If `drain` is true, they complete pending work first."""
         self.send(pb.ToSlot(shutdown=pb.Shutdown(reason=DRAIN if drain else "")))
         if not drain:
             self._process.leave(self, immediately=True)
 
 
 class _Process:
-    """A coordinator process, forked from a zygote. It exits when its last job is removed."""
+    """A child process that runs the operator coordinators of one or more jobs.
+
+    The process is forked from the zygote (a pre-started template process). It exits when its last
+    job is removed.
+    """
 
     def __init__(self, launcher: ProcessLauncher, sinks: OutputSinks) -> None:
         self.is_ending = False
@@ -151,8 +160,9 @@ class _Process:
             self._slot.send(message)
 
     def leave(self, host: JobCoordinatorHost, *, immediately: bool) -> None:
-        """Remove a host. After the last host, stop the process, or kill it if `immediately` is
-        true.
+        """Remove a job's coordinators, and end the process if no other job uses it.
+
+        The process is killed if `immediately` is true, and shut down gracefully otherwise.
         """
         if self._hosts.pop(host.number, None) is None:
             return
@@ -176,7 +186,7 @@ class _Process:
             return
         host = self._hosts.get(message.from_host.host)
         if host is None:
-            return  # the host has already been stopped
+            return  # this job's coordinators have already been stopped
         if message.from_host.HasField("message"):
             host.on_message(message.from_host.message)
         else:
@@ -202,7 +212,10 @@ class _Process:
 
 
 def _write_files(directory: Path, start: pb.StartSlot, blobs: BlobSource) -> None:
-    """Write a job's blobs, create its working directory and record both paths in `start`."""
+    """Write a job's blobs to `directory` and create the job's working directory in it.
+
+    The two paths are recorded in `start.blob_dir` and `start.work_dir`.
+    """
     work_dir = directory / "work"
     work_dir.mkdir(parents=True)
     for digest in start.job.blobs:

@@ -1,8 +1,8 @@
 """Runs a job's operator coordinators on a single thread, which makes all calls to them.
 
-The runner uses the slot protocol: it receives `ToSlot` messages and sends `FromSlot` messages. Its
-thread belongs to a coordinator process (see `main`) or, in an embedded cluster, to the user's
-program.
+The runner uses the same protocol as a task slot: it receives `ToSlot` messages and sends `FromSlot`
+messages. Its thread belongs to a coordinator process (see `main`). In an embedded cluster, the
+thread belongs to the user's program instead.
 """
 
 from __future__ import annotations
@@ -38,8 +38,9 @@ from flowyarn_engine.taskmanager.process import slot_environment
 #: Timeout for closing the coordinators when their process exits (s).
 CLOSE_S: Final = 5.0
 
-#: Maximum number of events per subtask that are retained for replay. If more are sent between two
-#: completed checkpoints, a failure restarts the whole job instead of a region.
+#: Maximum number of coordinator events per subtask that are retained for replay after the subtask
+#: restarts. If more events are sent between two completed checkpoints, a failure restarts the whole
+#: job instead of one failover region.
 SENT_MAX: Final = 10_000
 
 #: Queue sentinel that stops a job's coordinator thread.
@@ -81,14 +82,16 @@ class _Context:
         self.shared = runner.shared
         self.keeps_checkpoints = False
         self._runner = runner
-        #: Running subtask -> its attempt number and the ID of the last snapshot before that
-        #: attempt.
+        #: Index of a running subtask -> (its attempt number, the checkpoint ID of the coordinator's
+        #: last snapshot before that attempt started).
         self._attempts: dict[int, tuple[int, int]] = {}
         #: The ID of the last checkpoint for which the coordinator took a snapshot.
         self._last_snapshot_id = restored_id
-        #: Subtask -> the events retained for replay, each with the ID of the preceding snapshot.
+        #: Subtask index -> the events to replay if the subtask restarts. Each event is stored with
+        #: the checkpoint ID of the coordinator's last snapshot before it was sent.
         self._sent: dict[int, deque[tuple[int, bytes]]] = {}
-        #: Subtask -> the ID of the snapshot that preceded the last event evicted from `_sent`.
+        #: Subtask index -> the checkpoint ID that was stored with the last event evicted from the
+        #: replay buffer `_sent`. Used to detect that a replay would be incomplete.
         self._evicted: dict[int, int] = {}
         self.retains_events = False
 
@@ -98,7 +101,10 @@ class _Context:
         return f"{self.operator_name} (coordinator)"
 
     def send_event(self, subtask_index: int, payload: bytes) -> None:
-        """Send an event to a subtask if it is running, and retain it if replay is enabled."""
+        """Send an event to a subtask if the subtask is running.
+
+        If `retains_events` is set, also store the event for replay after the subtask restarts.
+        """
         if self.retains_events:
             sent = self._sent.setdefault(subtask_index, deque(maxlen=SENT_MAX))
             if len(sent) == SENT_MAX:
@@ -132,7 +138,10 @@ class _Context:
         self._last_snapshot_id = checkpoint_id
 
     def complete(self, checkpoint_id: int) -> None:
-        """Discard the events before a completed checkpoint, which no subtask will need again."""
+        """Drop the events sent before a completed checkpoint from the replay buffers.
+
+        No restarted subtask will need these events again.
+        """
         for sent in self._sent.values():
             while sent and sent[0][0] < checkpoint_id:
                 sent.popleft()
@@ -309,7 +318,8 @@ class CoordinatorRunner:
         context = self._contexts[operator_id]
         try:
             state = self._coordinators[operator_id].snapshot(checkpoint_id)
-        except Exception as error:  # a split enumerator is user code, and so is its state
+        # the snapshot runs user code (a split enumerator), which may raise any error
+        except Exception as error:
             reason = failure_of(error, task=context.task_name)
             declined = pb.CheckpointDeclined(checkpoint_id=checkpoint_id, reason=reason)
             self.send(pb.FromSlot(checkpoint_declined=declined))
@@ -375,7 +385,7 @@ class CoordinatorRunner:
 
 
 def main(connection: socket.socket) -> int:
-    """Run a newly forked coordinator process until it is stopped or orphaned."""
+    """Run a newly forked coordinator process until the JobManager stops it or disconnects."""
     from flowyarn_engine.taskmanager.process.slot_process import ControlSocket, failed
 
     control = ControlSocket(connection)
@@ -395,10 +405,12 @@ def main(connection: socket.socket) -> int:
 
     def request() -> None:
         question = pb.FromSlot(process_paused=pb.ProcessPaused())
-        for number in hosts:  # the JobManager replies only for hosts whose job still runs here
+        # ask once per job; the JobManager replies only if the job still runs here
+        for number in hosts:
             _send_from(number, control.send, question)
 
-    # `request` must not wait for the reply, because this thread reads it.
+    # After this process was paused, `request` asks the JobManager whether it may resume. `request`
+    # must not wait for the reply, which would deadlock because this thread reads the replies.
     pause_detector = watch(start.max_pause_ms / 1000 or math.inf, request, is_writer=False)
     while (message := control.receive()) is not None and message.HasField("for_host"):
         number, inner = message.for_host.host, message.for_host.message
@@ -441,11 +453,14 @@ class _JobThread(threading.Thread):
     def run(self) -> None:
         current.job = self._tag
         if self._context.run(self.runner.run):
-            self._send(None)  # None reports that the host has ended without a failure
+            self._send(None)  # None reports that the coordinators have ended without a failure
 
 
 class ThreadCoordinatorHost:
-    """A `CoordinatorHost` that runs on a thread of the JobManager process (embedded cluster)."""
+    """Runs a job's coordinators on a thread of the JobManager process.
+
+    This is the `CoordinatorHost` of an embedded cluster.
+    """
 
     def __init__(
         self, start: pb.StartSlot, blobs: BlobSource, on_message: OnMessage, on_end: OnEnd

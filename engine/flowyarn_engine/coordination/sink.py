@@ -1,9 +1,10 @@
 """The coordinator of a two-phase commit sink, which performs all of the sink's commits.
 
-Committables are committed once they are part of a completed checkpoint or savepoint or, without
-checkpointing, once all subtasks have processed their input. Commits run in order on a dedicated
-thread, because a committer may block on a server. Pending committables are part of the
-coordinator's state and are committed when that state is restored.
+With checkpointing, committables are committed once they are part of a completed checkpoint or
+savepoint. Without checkpointing, they are committed once all subtasks have processed their input.
+
+Commits run in order on a dedicated thread, because a committer may block on a server. Pending
+committables are part of the coordinator's state and are committed when that state is restored.
 """
 
 from __future__ import annotations
@@ -29,8 +30,8 @@ from flowyarn_engine.state import pickling
 
 logger = logging.getLogger(__name__)
 
-#: Initial and maximum delay before committables are retried at the committer's request (s). The
-#: delay doubles with each retry.
+#: Exponential backoff for committables that the committer asks to retry, in seconds. RETRY_PAUSE_S
+#: is the initial delay, which doubles with each retry up to RETRY_PAUSE_S_MAX.
 RETRY_PAUSE_S: Final = 0.1
 RETRY_PAUSE_S_MAX: Final = 10.0
 
@@ -49,26 +50,29 @@ class SinkCoordinator(OperatorCoordinator):
         self._complete_id = 0
         #: The writers' committables in the last completed checkpoint.
         self._checkpoint_committables: Sequence[bytes] = ()
-        #: Committables that are in savepoints and may therefore be restored after the job ends.
-        #: This includes those of a restored checkpoint, which may be a savepoint.
+        #: Committables that are in savepoints and may therefore be restored after the job ends. The
+        #: committables of a restored checkpoint are included, because that checkpoint may be a
+        #: savepoint.
         self._savepoint_committables: list[bytes] = []
-        #: Whether earlier attempts of the job may have left something to clean up.
+        #: Whether the job was restored or restarted, so that earlier attempts may have left
+        #: uncommitted output to clean up.
         self._has_earlier_attempts = False
-        #: Without checkpointing: the committables received from each subtask, and the subtasks that
-        #: have sent all of their committables.
+        #: Used only without checkpointing. `_sent` holds the committables received from each
+        #: subtask. `_finished_subtasks` holds the subtasks that have sent all of their
+        #: committables.
         self._sent: dict[int, list[bytes]] = {}
         self._finished_subtasks: set[int] = set()
         self._thread = _CommitterThread(self._sink, self.context.operator_name, self._failed)
 
     def recover(self, committables: Sequence[bytes], committed: bool) -> None:
-        """Commit the pending committables and clean up unreferenced results."""
+        """Commit the restored committables, and remove leftover output of earlier attempts."""
         self._checkpoint_committables = [*self._open, *committables]
         self._savepoint_committables = list(self._checkpoint_committables)
         self._has_earlier_attempts = True
         self._open = []
-        # A checkpoint may be marked as committed although the sink has deferred some results. Sinks
-        # that can defer commits therefore commit again. They recognize results that are already
-        # committed.
+        # If the sink can defer commits, commit again even if the checkpoint is marked as committed,
+        # because some of its results may have been deferred. This is safe because the commit is
+        # idempotent: such sinks recognize results that are already committed.
         if not committed or type(self._sink).defer_commit is not Sink.defer_commit:
             self._commit(self._checkpoint_committables)
         self._clean_up()
@@ -78,8 +82,8 @@ class SinkCoordinator(OperatorCoordinator):
         if savepoint:
             self._savepoint_committables += committables
         if self._sink.holds_back:
-            # Until a task is notified that a checkpoint is complete, its next checkpoint repeats
-            # the same committables.
+            # Skip duplicates. A task includes a checkpoint's committables again in its next
+            # checkpoint if it has not yet been notified that the first one completed.
             repeated = frozenset(previous)
             committables = self._without_deferred(
                 [
@@ -91,7 +95,10 @@ class SinkCoordinator(OperatorCoordinator):
         self._commit(committables)
 
     def _without_deferred(self, committables: Sequence[bytes]) -> list[bytes]:
-        """Return the new and previously deferred committables that are due, and defer the rest."""
+        """Return the committables to commit now, and store those that the sink defers.
+
+        The sink decides on both the new and the previously deferred committables.
+        """
         results = [*self._deferred, *committables]
         deferred_flags = self._sink.defer_commit(_unpickled(results), self._complete_id)
         self._deferred = [
@@ -124,7 +131,8 @@ class SinkCoordinator(OperatorCoordinator):
         if payload[:1] == LAST:
             self._finished_subtasks.add(subtask_index)
             if not self.blob.job_bounded:
-                # Do not wait for the end of an unbounded job, whose other tasks may never finish.
+                # In an unbounded job, commit as soon as all subtasks of this sink have finished.
+                # The job's other tasks may never finish.
                 self._commit_sent()
 
     def _commit_sent(self) -> None:
@@ -137,13 +145,15 @@ class SinkCoordinator(OperatorCoordinator):
 
     def end(self, finished: bool) -> None:
         """Commit the results that were waiting for the end of the job, then clean up."""
-        if finished:  # a subtask that finished before the savepoint sends nothing
+        if finished:  # commit all that arrived; subtasks restored as finished send nothing
             self._commit_all_sent()
         if self._deferred and not finished:
             self._thread.do(self._thread.hurry)
         self._commit(self._deferred)
         self._deferred = []
-        # Stateful writers were interrupted. Their in-progress results must also become visible.
+        # This sink commits only at the end of the input, but the job is stopping early and retains
+        # no checkpoint. Pass to `clean_up` only the writer state that can still be restored, which
+        # is the state in savepoints.
         if self._sink.shows_at_end and not (finished or self.context.keeps_checkpoints):
             self._checkpoint_committables = [
                 *_results(self._checkpoint_committables),
@@ -194,14 +204,15 @@ _Action = _Commit | Callable[[], None]
 
 
 class _CommitIncomplete(Exception):
-    """The committer returned committables to retry."""
+    """Raised to trigger a retry when the committer could not commit all committables."""
 
 
 class _CommitterThread:
-    """Runs queued actions in order until one fails.
+    """A thread that runs a sink's commits and other queued actions in order.
 
-    A commit may take longer than the checkpoint interval (seconds for a lake table on HDFS). The
-    results of all waiting checkpoints are therefore committed together.
+    The thread stops at the first failure. A commit may take longer than the checkpoint interval,
+    for example several seconds for a data lake table on HDFS. The results of all queued checkpoints
+    are therefore committed together.
 
     Methods are called on the committer thread unless documented otherwise.
     """
@@ -234,7 +245,8 @@ class _CommitterThread:
                     action()
                     continue
                 commits = [action]
-                # No other thread takes work from the queue, so it cannot become empty in between.
+                # `get` cannot block after the `empty` check, because this thread is the queue's
+                # only consumer.
                 while following is None and not self._work.empty():
                     following = self._work.get()
                     if isinstance(following, _Commit):
@@ -243,11 +255,12 @@ class _CommitterThread:
                 self.commit(_joined(commits))
                 for commit in commits if not self._stopped.is_set() else ():
                     commit.then()
-        # A committer is user code, and a panic in a Rust library is not an `Exception`. The job
-        # would hang if this thread exited without reporting the error.
+        # Catch `BaseException`, because a committer is user code, and a panic in a Rust library is
+        # not an `Exception`. The job would hang if this thread exited without reporting the error.
         except BaseException as error:
             self._failed(error)
-        # Closing may fail after an error, or if the committer was stopped without being awaited.
+        # Ignore errors from closing. They are expected after an earlier error, or if the thread was
+        # stopped without waiting for the committer to finish.
         with suppress(Exception):
             self.close_committer()
 
@@ -286,8 +299,9 @@ class _CommitterThread:
         self._get_committer().hurry()
 
     def clean_up(self, name: str, referenced: Sequence[bytes], run: str) -> None:
-        """Let the sink remove the results of this run and earlier runs that are not in
-        `referenced`.
+        """Let the sink remove leftover output of the job's current and earlier runs.
+
+        Output that `referenced` refers to is preserved.
         """
         items = _unpickled([entry.removeprefix(OF_STATE) for entry in referenced])
         self._sink.clean_up(name, items, partial(is_later, run=run))
@@ -300,7 +314,7 @@ class _CommitterThread:
 
 
 def _joined(commits: Sequence[_Commit]) -> list[bytes]:
-    """Merge the committables of several checkpoints, dropping those that tasks have repeated."""
+    """Merge the committables of several checkpoints, without duplicates across checkpoints."""
     joined: list[bytes] = []
     seen: set[bytes] = set()
     for commit in commits:
@@ -310,7 +324,7 @@ def _joined(commits: Sequence[_Commit]) -> list[bytes]:
 
 
 def _results(data: Sequence[bytes]) -> list[bytes]:
-    """Return the entries that must be committed, excluding writer state."""
+    """Return the committables in `data`, without the entries that hold sink writer state."""
     return [entry for entry in data if not entry.startswith(OF_STATE)]
 
 

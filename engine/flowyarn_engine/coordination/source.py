@@ -1,12 +1,13 @@
 """The coordinator of a source, which runs the split enumerator.
 
 A split is in the enumerator's state until it is assigned, and in its reader's state afterward. A
-checkpoint snapshots the coordinator first. Splits assigned after that reach a reader only after the
-reader's own snapshot, so every checkpoint contains each split exactly once.
+checkpoint snapshots the coordinator first. A split that is assigned after the coordinator's
+snapshot reaches the reader only after the reader's own snapshot. Every checkpoint therefore
+contains each split exactly once.
 
-After a failure, either the whole job is restored from a checkpoint, or individual readers are
-restored and receive their later splits again. Splits therefore never have to be returned to the
-enumerator.
+After a failure, either the whole job or individual readers are restored from a checkpoint. An
+individually restored reader again receives the splits that were assigned to it since that
+checkpoint. Splits therefore never have to be returned to the enumerator.
 """
 
 from __future__ import annotations
@@ -53,7 +54,10 @@ class SourceCoordinator(OperatorCoordinator):
 
     @property
     def outlives_subtasks(self) -> bool:
-        """True if the source uses neither watermark alignment nor custom reader events."""
+        """Whether readers can restart from a checkpoint while this coordinator keeps running.
+
+        True if the source uses neither watermark alignment nor custom reader events.
+        """
         event_handler = type(self._running).handle_source_event
         return self._alignment is None and event_handler is SplitEnumerator.handle_source_event
 
@@ -86,7 +90,10 @@ class SourceCoordinator(OperatorCoordinator):
             self._running.handle_source_event(subtask_index, events.decode_custom(body))
 
     def subtask_ready(self, subtask_index: int, attempt_number: int) -> None:
-        """Register a new or restarted reader, and resend the signals that it needs."""
+        """Register a new or restarted reader.
+
+        Resend the no-more-splits signal and the watermark alignment limit, if they apply.
+        """
         self._add_reader(subtask_index)
         if subtask_index in self._no_more_splits:
             self.signal_no_more_splits(subtask_index)
@@ -133,7 +140,10 @@ class SourceCoordinator(OperatorCoordinator):
         return groups.setdefault(self._alignment.group, AlignmentGroup())
 
     def _align(self) -> None:
-        """Send the maximum allowed watermark to the readers if it has changed, and reschedule."""
+        """Send the watermark alignment limit to the readers if it has changed.
+
+        Then schedule the next call of this method.
+        """
         if self._closed:
             return
         alignment = self._alignment

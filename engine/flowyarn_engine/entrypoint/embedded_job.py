@@ -41,8 +41,9 @@ class EmbeddedJobClient(JobClient):
         return CompletableFuture.completed(self._view().status)
 
     def cancel(self) -> CompletableFuture[None]:
-        """Cancel the job. The future completes once the job has ended and its files are
-        complete.
+        """Cancel the job.
+
+        The returned future completes once the job has ended and its files are fully written.
         """
         if not self._cluster.ended.is_set():
             self._cluster.call(self._cluster.job_manager.cancel(self._job_id))
@@ -201,7 +202,7 @@ def execution_result(view: JobView | None, job_id: str) -> JobExecutionResult:
     if view.status is JobStatus.FINISHED:
         return JobExecutionResult(JobID(job_id), view.duration_ms)
     root = view.root_failure
-    if view.status is not JobStatus.FAILED:  # the job may have been suspended before it could end
+    if view.status is not JobStatus.FAILED:  # the job was suspended before it could finish or fail
         reason, hint = (root.failure.message, root.failure.hint) if root else ("", "")
         raise JobSuspendedError.because(job_id, reason, hint)
     assert root is not None, "a failed job must have a root failure"

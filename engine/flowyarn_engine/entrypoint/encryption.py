@@ -22,7 +22,9 @@ from flowyarn_engine.rpc.certificates import (
 def internal_certificates(
     configuration: Configuration, secret: bytes, host: str
 ) -> Certificates | None:
-    """Return the certificates for control and data connections to or on `host`.
+    """Return the TLS certificates for the cluster's internal control and data connections.
+
+    `host` is the address that this process connects to or listens on.
 
     Returns:
         The certificates, or None if the connections are not encrypted.
@@ -56,7 +58,8 @@ def internal_certificates(
     return Certificates(authorities, certificate, key, certificate_name(certificate))
 
 
-#: The host to request certificates for if a process may run on any machine.
+#: The placeholder `host` for `internal_certificates` when a process may run on any machine. It is
+#: not a loopback address, so TLS is enabled by default.
 ANYWHERE: Final = "0.0.0.0"
 
 
@@ -98,7 +101,8 @@ def rest_encryption(
             options.SSL_REST_KEYSTORE.key,
         )
         load_identity(context, *identity)
-        # Pin the first certificate, because its issuer may also have signed other certificates.
+        # Make clients trust only the server's own (leaf) certificate. Its issuer may also have
+        # signed certificates for other servers.
         authority = leaf_certificate(identity.certificate)
     if get(options.SSL_REST_AUTHENTICATION):
         truststore = get(options.SSL_REST_TRUSTSTORE)

@@ -31,13 +31,15 @@ from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_registry import JobRegistry
 from flowyarn_engine.jobmanager.storage.job_store import JobStore
 
-#: The name of the file that the leading JobManager locks, if the directory is on a local file
-#: system.
+#: The name of the lock file in the cluster's HA storage directory. The leading JobManager locks it
+#: if the directory is on a local file system.
 _LOCK: Final = "lock"
 
 
 def cluster_directory(configuration: Configuration) -> str | None:
-    """Return the cluster's job directory, or None if no HA storage is configured.
+    """Return the directory in which the cluster persists its jobs for high availability.
+
+    Return None if no HA storage is configured.
 
     Raises:
         ConfigurationError: If the cluster ID is not a valid directory name.
@@ -55,11 +57,11 @@ def cluster_directory(configuration: Configuration) -> str | None:
 
 
 def default_directory(configuration: Configuration) -> str | None:
-    """Return the job directory to use if none is configured, or None if there is no default.
+    """Return the directory in which to persist jobs if no HA storage is configured.
 
-    The start scripts specify the parent directory in `FLOW_JOBS_DIR`. A cluster is identified by
-    its configuration directory and its ports. The path includes the host name, because machines may
-    share home directories.
+    The start scripts specify the parent directory in `FLOW_JOBS_DIR`. If that variable is not set,
+    return None. The directory name identifies the cluster by its configuration directory and its
+    ports. The path includes the host name, because machines may share home directories.
     """
     parent, config_dir = os.environ.get("FLOW_JOBS_DIR"), find_config_dir(None)
     if not parent:
@@ -74,10 +76,10 @@ def default_directory(configuration: Configuration) -> str | None:
 
 @contextmanager
 def lock_cluster_directory(directory: str, elected: bool) -> Iterator[None]:
-    """Lock a cluster's job directory against other JobManagers, if it is a local directory.
+    """Lock a cluster's HA storage directory against other JobManagers, if it is local.
 
-    An elected JobManager takes no lock, because its predecessor may not have noticed yet that it
-    lost leadership.
+    No lock is taken if this JobManager won a leader election (`elected`). The previous leader may
+    not have noticed yet that it lost leadership.
 
     Raises:
         ClusterError: If another JobManager holds the lock, or another user owns the directory.
@@ -112,11 +114,11 @@ def lock_cluster_directory(directory: str, elected: bool) -> Iterator[None]:
 async def take_over(
     directory: str, awaited: bool = True, registry: JobRegistry | None = None
 ) -> JobPersistence:
-    """Become the leader of a cluster's jobs.
+    """Make this JobManager the leader for the jobs that are persisted in `directory`.
 
     Args:
-        directory: The cluster's job directory.
-        awaited: Whether a failed JobManager is replaced, so that clients wait for its successor.
+        directory: The directory in which the cluster persists its jobs.
+        awaited: Whether clients should wait for a replacement if this JobManager fails.
         registry: Records the jobs beyond the lifetime of the cluster.
 
     Raises:
@@ -124,12 +126,16 @@ async def take_over(
     """
     store = JobStore(files_of(directory), directory)
     epoch = await asyncio.to_thread(store.lead)
-    # Make the directory private, because programs may contain passwords.
+    # Restrict the directory to its owner, because the job programs stored in it may contain
+    # passwords.
     if directory.partition(":")[0].lower() in hdfs.SCHEMES:
         await asyncio.to_thread(hdfs.set_permission, hdfs.filesystem(directory), directory, 0o700)
     return JobPersistence(store, epoch, awaited, registry)
 
 
 def default_checkpoint_storage(directory: str, on_one_machine: bool) -> DefaultStorage:
-    """Return the default checkpoint storage, in `directory` so the next JobManager finds it."""
+    """Return the default checkpoint storage, a subdirectory of the HA storage `directory`.
+
+    The next JobManager finds the checkpoints there after a failover.
+    """
     return DefaultStorage(join(directory, "checkpoints"), on_one_machine or not is_local(directory))

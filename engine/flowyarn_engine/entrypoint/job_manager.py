@@ -83,13 +83,14 @@ from flowyarn_engine.taskmanager.process.slot_launcher import OutputSinks, Proce
 
 logger = logging.getLogger("flowyarn_engine.entrypoint.job_manager")
 
-#: Timeout for a JobManager to shut down or return to standby (s). Must be shorter than the wait in
-#: `flowyarn/deployment/standalone.py`. It includes 2 s for jobs to commit their last results.
+#: Timeout for a JobManager to shut down or return to standby, in seconds. It includes 2 s for jobs
+#: to commit their last results. It must be shorter than the time that
+#: `flowyarn/deployment/standalone.py` waits for the process to exit.
 END_S: Final = 12.0
 
 
 class LeaderContext(NamedTuple):
-    """The resources that a framework provides to the leading JobManager.
+    """The resources that a deployment framework provides to the leading JobManager.
 
     Attributes:
         driver: Starts TaskManagers.
@@ -103,7 +104,9 @@ class LeaderContext(NamedTuple):
 
 
 class Framework(Protocol):
-    """A deployment framework that manages a cluster's processes instead of the start scripts.
+    """A deployment framework, such as YARN or Kubernetes, that manages cluster processes.
+
+    A standalone cluster uses the start scripts instead.
 
     Attributes:
         election: Opens a leader election session. If None, this process is always the leader.
@@ -130,8 +133,8 @@ async def serve(
     """Run a JobManager until `stop` is set or its cluster shuts down.
 
     With leader election, the JobManager is on standby until it is elected, and returns to standby
-    when it loses leadership. Once it has been on standby or has been the leader, it retries when a
-    service is unreachable.
+    when it loses leadership. An unreachable service, such as ZooKeeper, is fatal only at startup.
+    Once the JobManager has been on standby or has been the leader, it retries instead.
 
     Args:
         configuration: The cluster configuration.
@@ -170,7 +173,8 @@ async def serve(
     stopping = asyncio.ensure_future(stop.wait())
     has_started = is_another_cluster = False
     while not stop.is_set():
-        # A stall no longer matters, because the previous leader's resources are closed.
+        # Cancel the forced exit that guards against a hanging shutdown. The resources of this
+        # process's previous term as leader are closed by now.
         cancel_exit_deadline()
         try:
             async with election() as leadership:
@@ -184,8 +188,9 @@ async def serve(
                 try:
                     await _lead(configuration, stop, leadership, framework)
                 except NotLeaderError:
-                    # The leader of a different election owns the jobs. Retrying would make the two
-                    # leaders depose each other indefinitely.
+                    # If this process still leads its own election, the leader of another cluster
+                    # has taken over the jobs. Do not retry in that case, because the two leaders
+                    # would keep taking the jobs from each other.
                     is_another_cluster = await leadership.is_still_leader()
                     raise
                 has_started = True
@@ -235,7 +240,8 @@ async def _lead(
         leader_context = await framework.lead() if framework else None
         launcher = ProcessLauncher(sys.executable, coordinator_sinks)
         launcher.warm_up()  # makes the first job start faster
-        # The zygote removes the directory, even if this process is killed.
+        # The launcher's zygote (the template process that it forks from) removes the blob
+        # directory, even if this process is killed.
         launcher.remove_at_end(Path(blobs))
         job_manager = JobManager(
             configuration,
@@ -310,8 +316,8 @@ async def _serve(
         await job_manager.recover(begins_empty=configuration.get(options.HA_SKIP_JOB_RECOVERY))
         port = configuration.get(options.HA_PORT if leadership else options.JOBMANAGER_PORT)
         if certificates is None and is_loopback(bind_host):
-            # Bind the port without listening on it. This reserves the name of the Unix socket that
-            # is used instead.
+            # Local connections use a Unix socket whose name contains the port number. Bind the TCP
+            # port without listening on it, so that no other server can choose the same name.
             port = sockets.enter_context(reserve_port(bind_host, port)).getsockname()[1]
         else:
             port = control.listen(bind_host, port, certificates)
@@ -348,8 +354,8 @@ async def _serve(
                 if leadership is not None:
                     waiting.append(asyncio.ensure_future(leadership.lost.wait()))
                     ends.append(waiting[-1])
-                    # Announce in the background, so that the process can stop even if ZooKeeper is
-                    # unavailable.
+                    # Publish the leader's address in the background, so that this process can stop
+                    # even if ZooKeeper is unavailable.
                     address = LeaderAddress(rest_url, rpc)
                     waiting.append(asyncio.ensure_future(leadership.announce(address)))
                 if persistence is not None:
@@ -367,7 +373,7 @@ async def _serve(
             logger.info("JobManager is shutting down")
             end_within(END_S)
             if persistence is not None and not (stop.is_set() or shutdown_requested.is_set()):
-                job_manager.abandon()  # another JobManager is or will be the leader
+                job_manager.abandon()  # leave the jobs to the next leading JobManager
             await job_manager.close(will_restart=not shutdown_requested.is_set())
             _record_suspended_jobs(job_manager)
             await control.stop()
@@ -379,7 +385,10 @@ async def _serve(
 
 @contextlib.contextmanager
 def _address_file(rest_url: str, rpc: str) -> Iterator[None]:
-    """Write the cluster's address to a file for this user's clients (client/discovery.py)."""
+    """Write the cluster's address to a file, so that this user's clients can discover it.
+
+    See client/discovery.py.
+    """
     directory = os.environ.get("FLOW_PID_DIR")
     if not directory:
         yield
@@ -390,7 +399,10 @@ def _address_file(rest_url: str, rpc: str) -> Iterator[None]:
 
 
 def _record_suspended_jobs(job_manager: JobManager) -> None:
-    """Write a file for `flow cluster stop` that lists the jobs the next JobManager resumes."""
+    """Write a file that lists the suspended jobs that the next JobManager will resume.
+
+    `flow cluster stop` reads this file.
+    """
     directory = os.environ.get("FLOW_PID_DIR")
     waiting = [job for job in job_manager.jobs() if job_manager.ends.outlives_us(job.id)]
     if not directory or not waiting:
@@ -414,7 +426,10 @@ def _record_suspended_jobs(job_manager: JobManager) -> None:
 
 
 def coordinator_sinks(start: pb.StartSlot) -> OutputSinks:
-    """Return sinks that tag a coordinator process's output and print it in this process."""
+    """Return the destinations for a coordinator process's stdout and stderr.
+
+    The output is tagged with the slot ID and printed to this process's stdout and stderr.
+    """
     tag = f"[{start.slot_id}]"
     return OutputSinks(tagged(tag, to_stdout), tagged(tag, to_stderr))
 

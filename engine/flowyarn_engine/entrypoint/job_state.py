@@ -1,4 +1,4 @@
-"""Access to a job's state for `flow debug` and `flow rehearse`."""
+"""Access to a job's state for `flow debug` and `flow rehearse` (a dry run of a job)."""
 
 from __future__ import annotations
 
@@ -38,10 +38,11 @@ from flowyarn_engine.jobmanager.storage.failed_call_store import (
     with_dead_letters,
 )
 
-#: Maximum number of attempts to copy a checkpoint. A running job deletes a checkpoint when the next
-#: one completes.
+#: Maximum number of attempts to copy a checkpoint. A copy can fail because a running job deletes a
+#: checkpoint when the next one completes.
 _TRIES_MAX: Final = 10
-#: How long a savepoint that `flow rehearse` has taken remains available for `--fromSavepoint` (ms).
+#: How long a savepoint that was taken for a dry run (`flow rehearse`) remains available for
+#: `--fromSavepoint` (ms).
 REHEARSAL_RETENTION_MS: Final = 7 * 86_400_000
 _REHEARSAL_MARKER: Final = "_rehearsal"
 #: Maximum number of open windows that are listed per operator.
@@ -59,18 +60,19 @@ def last_checkpoint(graph: JobGraph) -> str | None:
 
 
 def job_directory(path: str) -> str:
-    """Return the parent directory of a checkpoint path, or any other path unchanged."""
+    """Return the job directory that contains a `chk-<n>` path. Return other paths as is."""
     parent, _, name = path.rstrip("/").rpartition("/")
     return parent if name.startswith(CHECKPOINT) else path
 
 
 def stored_failed_calls(path: str) -> bytes:
-    """Return the failed calls and program stored with a job's checkpoints, as a zip archive.
+    """Return a zip archive of the failed calls and program stored with a job's checkpoints.
 
-    `path` may also be a job's dead-letter directory.
+    A failed call is the recorded arguments of a user function that raised. `path` may also be a
+    job's dead-letter directory.
 
     Raises:
-        StateError: If the job has stored no failed calls there.
+        StateError: If the job has stored no failed calls under `path`.
     """
     store = DeadLetterStore(absolute(path))
     if store.record_files():
@@ -87,13 +89,20 @@ def stored_failed_calls(path: str) -> bytes:
 
 
 def local_failed_calls(job_id: str) -> bytes | None:
-    """Return the failed calls that this machine has stored for a job, as a zip archive."""
+    """Return a zip archive of a job's failed calls that are stored on this machine, or None.
+
+    A failed call is the recorded arguments of a user function that raised.
+    """
     return archive_of(job_id)
 
 
 def namesakes_with_dead_letters(directory: Path) -> list[str]:
-    """Return the dead-letter directories of other jobs with the name of the job in `directory`."""
-    # The client may be unable to reach the storage, and the program may be missing.
+    """Return the dead-letter directories of other jobs that have the same name as a job.
+
+    `directory` contains that job's `job_graph` file.
+    """
+    # Ignore errors: the dead-letter storage may be unreachable from this client, and the
+    # `job_graph` file may be missing.
     with suppress(OSError, FlowyarnError):
         graph = JobGraph.FromString((directory / "job_graph").read_bytes())
         if root := graph.configuration.get(options.FAILED_RECORDS_DIR.key):
@@ -105,12 +114,15 @@ def namesakes_with_dead_letters(directory: Path) -> list[str]:
 def search_dead_letters(
     job: str, configuration: Configuration, other_roots: Sequence[str] = ()
 ) -> bytes | None:
-    """Return a job's dead-letter records and program as a zip archive, without its JobManager.
+    """Find a job's dead-letter records in storage, without contacting a JobManager.
 
     Args:
         job: The job's name, or a prefix of its ID.
-        configuration: The client's options, which may specify the directory.
+        configuration: The client's options, which may specify the dead-letter directory.
         other_roots: Further directories to search.
+
+    Returns:
+        A zip archive of the records and the job's program, or None if no job matches.
 
     Raises:
         UsageError: If several jobs match.
@@ -131,13 +143,17 @@ def search_dead_letters(
 
 
 def expire_rehearsal_savepoints(newest: str, now_ms: int) -> None:
-    """Mark a savepoint as taken for a rehearsal, and delete old marked ones in its directory."""
+    """Delete the expired savepoints that were taken for rehearsals (dry runs of a job).
+
+    The savepoint `newest` is first marked as a rehearsal savepoint. Marked savepoints in the same
+    parent directory are deleted if they are older than `REHEARSAL_RETENTION_MS`.
+    """
     files, directory = files_of(newest), newest.rpartition("/")[0]
     files.create(join(newest, _REHEARSAL_MARKER), str(now_ms).encode())
     for name in files.names(directory):
         mark = join(directory, name, _REHEARSAL_MARKER)
-        # Savepoints of other users may be unreadable, and a concurrent rehearsal may delete them
-        # first.
+        # Ignore errors. Savepoints of other users may be unreadable, and a concurrent `flow
+        # rehearse` may delete an expired savepoint first.
         with suppress(FlowyarnError, ValueError):
             is_marked = name.startswith(SAVEPOINT) and files.exists(mark)
             if is_marked and now_ms - int(files.read(mark)) > REHEARSAL_RETENTION_MS:
@@ -154,9 +170,10 @@ def stable_snapshot(
 
     Args:
         path: A path as accepted by `flow run -s`. A job's directory selects its latest checkpoint.
-        directory: The directory to create and copy a checkpoint to, using links if it is on the
-            same disk. If None, the checkpoint is read in place.
-        narrow: Removes the parts that need not be copied from the checkpoint's metadata.
+        directory: The directory to create for the copy. Files on the same disk are linked instead
+            of copied. If None, the checkpoint is read in place.
+        narrow: A callback that edits the checkpoint's metadata to remove state that need not be
+            copied.
 
     Raises:
         FlowyarnError: If the savepoint or checkpoint does not exist or cannot be read.
@@ -193,7 +210,9 @@ def stable_snapshot(
 
 
 class SharedDirectory:
-    """A context manager for a directory, private to this user, that a cluster's tasks write to.
+    """A context manager for a temporary directory that a cluster's tasks write to.
+
+    Only the current user can access the directory.
 
     Args:
         path: The directory to create on entry and remove on exit.
@@ -230,7 +249,8 @@ def open_windows(path: str) -> Iterator[str]:
 
 
 def _open_windows(operator: OperatorMetadata) -> str:
-    # Query windows that use timers are process functions and can be recognized only by name.
+    # Timer-based SQL windows are implemented as process functions, so `kind` does not identify
+    # them. Recognize them by the operator name.
     if "Window" not in operator.kind and not operator.name.startswith("WindowAggregate"):
         return ""
     sections = [

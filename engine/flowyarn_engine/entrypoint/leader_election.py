@@ -1,8 +1,11 @@
 """JobManager leader election with an ephemeral ZooKeeper node.
 
 The JobManager that creates the node is the leader. The node disappears with the leader's session,
-and a standby JobManager creates it again. ZooKeeper only elects the leader. The job directory
-(jobmanager/storage/job_store.py) fences off a leader that has lost its session without noticing.
+and a standby JobManager creates it again.
+
+A leader can lose its session without noticing, and ZooKeeper does not stop it from writing. The job
+store (jobmanager/storage/job_store.py) provides that fencing by rejecting writes from a deposed
+leader.
 """
 
 from __future__ import annotations
@@ -25,7 +28,8 @@ logger = logging.getLogger(__name__)
 
 #: Delay before an unanswered ZooKeeper request is retried, in seconds.
 RETRY_S: Final = 1.0
-#: Request timeout in seconds. The client loses requests when its connection breaks.
+#: Timeout for a ZooKeeper request, in seconds. Without it, a request that the client loses when its
+#: connection breaks would never return.
 ANSWER_S: Final = 20.0
 #: Timeout for closing a session, in seconds. A session that is not closed expires.
 CLOSE_TIMEOUT_S: Final = 2.0
@@ -123,7 +127,7 @@ class ZooKeeperLeadership:
             if not has_waited:
                 logger.info("Another JobManager is the leader; waiting as standby")
                 has_waited = True
-            try:  # use a timeout, because a watch can be lost with its session
+            try:  # time out and retry, because a watch can be lost with its session
                 await asyncio.wait_for(self._changed.wait(), self._timeout_s)
             except TimeoutError:
                 continue
@@ -142,7 +146,7 @@ class ZooKeeperLeadership:
                 await asyncio.sleep(RETRY_S)
 
     def _write_address(self, address: LeaderAddress) -> bool:
-        """Write the address to the node. Return False if this session no longer owns the node."""
+        """Write the address to the leader node, or return False if this session does not own it."""
         node = self._client.exists(self._node)
         if not self._is_ours(node):
             return False
@@ -163,7 +167,7 @@ class ZooKeeperLeadership:
         return node is not None and bool(node.ephemeralOwner == self._client.client_id[0])
 
     def _try(self) -> bool:
-        """Try to create the node and return whether this session owns it.
+        """Try to create the ephemeral leader node and return whether this session owns it.
 
         If the node already exists, set a watch on it.
         """

@@ -66,7 +66,8 @@ def reserve_port(host: str, port: int) -> socket.socket:
     """
     reservation = socket.socket(_family(host))
     try:
-        # Without SO_REUSEADDR, which would let other processes bind the port as well.
+        # SO_REUSEADDR is deliberately not set, because it would let other processes bind the
+        # reserved port as well.
         reservation.bind((host, port))
         return reservation
     except OSError as error:

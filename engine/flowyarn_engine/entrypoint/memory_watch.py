@@ -1,4 +1,7 @@
-"""Warns when a JobManager nears its container's memory limit, which would also end its jobs."""
+"""Warnings for a JobManager that nears its container's memory limit.
+
+Exceeding the limit terminates the JobManager and all of its jobs.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +20,14 @@ logger = logging.getLogger(__name__)
 
 #: Interval between measurements, in seconds.
 WATCH_S: Final = 5.0
-#: Fractions of the memory limit above which a warning is logged and below which it is reset.
+#: Fractions of the memory limit. A warning is logged when usage exceeds `WARNING_FRACTION`. It is
+#: not logged again until usage has dropped to `RESET_FRACTION`.
 WARNING_FRACTION: Final = 0.85
 RESET_FRACTION: Final = 0.75
 
 
 class MemoryWatch:
-    """Produces one warning each time memory usage crosses the threshold."""
+    """A monitor that warns once each time memory usage rises above `WARNING_FRACTION`."""
 
     def __init__(self, limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes

@@ -1,8 +1,11 @@
-"""The embedded cluster, which runs a JobManager and a TaskManager in the program's process.
+"""The embedded cluster: a JobManager and a TaskManager inside the user program's process.
 
 Both run on an asyncio loop in a dedicated thread and communicate through direct calls. A cluster
-runs one job. If the parallelism is 1 and the program waits for the result on its main thread, the
-slot's loop runs on that thread. Otherwise, slots are processes forked from a zygote.
+runs one job.
+
+If the parallelism is 1 and the program waits for the result on its main thread, the job's only slot
+runs on that thread. Otherwise, each slot is a process forked from a zygote (a pre-started template
+process).
 """
 
 from __future__ import annotations
@@ -48,9 +51,9 @@ if TYPE_CHECKING:
     from flowyarn_engine.graph import BuiltJob
     from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
-# The engine logs nothing unless the user configures logging. INFO messages appear only if the level
-# is set on the `flowyarn_engine` logger itself, so that a program can lower the root logger's level
-# for its own messages.
+# The engine logs nothing unless the user configures logging. To see its INFO messages, the user
+# must set the level on the `flowyarn_engine` logger itself. A program can therefore lower the root
+# logger's level for its own messages without also enabling the engine's.
 _engine_log = logging.getLogger("flowyarn_engine")
 _engine_log.addHandler(logging.NullHandler())
 if _engine_log.level == logging.NOTSET:
@@ -60,7 +63,7 @@ T = TypeVar("T")
 
 #: Time that a job has to commit its last results when its program exits, in seconds.
 END_GRACE_S: Final = 2.0
-#: Time that `close` waits for stopping slots, including their pending work, in seconds.
+#: Seconds that `close` waits for the slots to finish their pending work and stop.
 CLOSE_TIMEOUT_S: Final = COMPLETION_MS_MAX / 1000 + 5.0
 
 
@@ -82,7 +85,8 @@ class MiniCluster:
         self._closed = False
         #: IDs of the collect sinks whose results are buffered until the client fetches them.
         self._uncollected: set[str] = set()
-        #: The final view of the job, taken when the job or the cluster ended. Set before `ended`.
+        #: A snapshot of the job's status and details, taken when the job or the cluster ended. It
+        #: is assigned before the `ended` event is set.
         self.outcome: JobView | None = None
         self.ended = threading.Event()
         #: Callbacks that run once when the cluster closes. They can still query the job's progress.
@@ -259,7 +263,7 @@ class MiniCluster:
 
     @property
     def collects(self) -> bool:
-        """Whether results remain buffered for the client after the job has ended."""
+        """Whether any collect sink has results that the client has yet to fetch."""
         return bool(self._uncollected)
 
     def collected(self, operator_id: str) -> None:

@@ -26,7 +26,8 @@ from flowyarn_engine.taskmanager.diagnostics.output import OutputPump, to_stderr
 CLIENT_RETRY_TIMEOUT_S: Final = 10.0
 #: Time that a program has to exit after SIGTERM, in seconds.
 PROGRAM_GRACE_S: Final = 2.0
-#: Maximum length of diagnostics, which YARN stores in memory.
+#: Maximum length of an application's diagnostics message, in characters. YARN stores the message in
+#: memory.
 DIAGNOSTICS_CHARS_MAX: Final = 8_000
 
 _PROGRAM_MODULE: Final = "flowyarn.deployment.program.driver"
@@ -61,7 +62,10 @@ class Mode(Protocol):
         ...
 
     async def wait_until_ready(self) -> None:
-        """Wait until clients can connect. A per-job cluster must have submitted its job first."""
+        """Wait until the cluster is ready for clients.
+
+        A per-job cluster is ready once it has submitted its job.
+        """
         ...
 
 
@@ -110,7 +114,8 @@ class PerJob:
 
     def __init__(self, path: Path, attached: bool) -> None:
         self._graph, self._blobs = read_job(path)
-        # `execute_and_collect` submits its job in detached mode, but fetches the records.
+        # `execute_and_collect` submits its job in detached mode but still fetches the records, so a
+        # job with a collect sink also has a client.
         self._has_client = attached or has_collect_sink(self._graph)
         self.job_id = self._graph.job_id
         self._submitted = asyncio.Event()
@@ -141,14 +146,16 @@ class PerJob:
 
 
 class Application:
-    """Application mode, which runs the user's program next to the JobManager as its only client.
+    """Application mode, which runs the user's program in the JobManager's container.
+
+    The program is the JobManager's only client.
 
     Args:
         program: The `program` and `context` values that `flow run` passes to its child process.
         directory: The container's working directory, in which the program runs.
-        application_id: The ID from which job IDs are derived. In a later attempt, the program
-            submits its jobs in the same order, so it gets the same IDs and finds the status of
-            those jobs.
+        application_id: The ID from which job IDs are derived. In a later application attempt, the
+            program submits its jobs in the same order. It therefore gets the same job IDs and finds
+            the status of the earlier attempt's jobs.
     """
 
     job_id = ""
@@ -172,7 +179,8 @@ class Application:
             errors = (errors + text)[-DIAGNOSTICS_CHARS_MAX:]
             to_stderr(text)
 
-        # The output passes through this process, which rotates its files.
+        # Pipe the user program's stdout and stderr through this process, which rotates the output
+        # files.
         pump, (out, program_out), (err, program_err) = OutputPump(), os.pipe(), os.pipe()
         pump.add(out, to_stdout)
         pump.add(err, write_error)

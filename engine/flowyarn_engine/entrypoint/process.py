@@ -70,14 +70,14 @@ def run_process(
         configuration = load_configuration(config_dir, dynamic)
         configure_logging(configuration, kind, config_dir)
         if (path := log_file(configuration, kind)) is not None:
-            # Slots and coordinators run in separate processes. This variable makes them log to the
-            # same file.
+            # Slots and operator coordinators run in separate processes. They inherit these
+            # environment variables and so log to the same file as this process.
             os.environ[FILE_VARIABLE] = str(path)
             os.environ[LEVEL_VARIABLE] = logging.getLevelName(logging.getLogger().level)
             _share_rotation(path, configuration.get(options.LOG_MAX))
         asyncio.run(_run(configuration, main, end_s))
     except FlowyarnError as error:
-        if logging.root.handlers:  # avoids printing the error twice on standard error
+        if logging.root.handlers:  # without handlers, logging would duplicate the message on stderr
             logger.error("Fatal error in %s: %s", kind, error)
         print_to_stderr(f"error: {error}")
         return error.exit_code
@@ -87,7 +87,7 @@ def run_process(
 
 
 def _share_rotation(log: Path, backups: int) -> None:
-    """Apply the log file's rotation limits to slots and to this process's output files."""
+    """Make slot logs and this process's .out and .err files rotate like its log file."""
     bytes_max = log_handlers.LOG_BYTES_MAX
     for handler in logging.getLogger().handlers:
         if isinstance(handler, log_handlers.RotatingFileHandler):
@@ -113,7 +113,8 @@ def cancel_exit_deadline() -> None:
 
 def announce_ready() -> None:
     """Notify the launching process that this process is ready."""
-    # The variable is removed, so that child processes do not touch the file again.
+    # Remove FLOW_READY_FILE from the environment, so that child processes do not signal readiness
+    # by touching the file again.
     path = os.environ.pop("FLOW_READY_FILE", None)
     if path:
         Path(path).touch()

@@ -41,7 +41,9 @@ def rest_servers(
     owners: list[socket.socket] | None = None,
     token: str | None = None,
 ) -> RestServers:
-    """Create the REST servers without starting them. Local clients locate them by port.
+    """Create the public and the owner-only REST server without starting them.
+
+    Local clients find the owner-only server's Unix socket by the public server's port number.
 
     Args:
         make_app: Creates the ASGI application. It accepts the `token`, `page_host` and
@@ -50,7 +52,7 @@ def rest_servers(
         secret: The cluster secret.
         listeners: The sockets that any client can connect to.
         sockets: The exit stack that closes the resources opened by this function.
-        owners: Additional sockets that only the owner can reach.
+        owners: Additional sockets that only the cluster's owner can reach.
         token: The token that clients must send. Defaults to the cluster's token.
     """
     encryption = rest_encryption(
@@ -63,8 +65,8 @@ def rest_servers(
     page_host = f"{secrets.token_hex(8)}.localhost"
     app = partial(make_app, token=token, page_host=page_host)
     rest = RestServer(app(), listeners, encryption and encryption.context)
-    # These listeners may be reachable through a tunnel, so clients without the token only get read
-    # access.
+    # The owner-only sockets may be reachable through a tunnel, so clients without the token only
+    # get read access.
     owner_server = RestServer(app(token_for_all=False), [owner_listener, *(owners or ())])
     page_url = url
     if is_loopback(configuration.get(options.REST_BIND_ADDRESS)):
@@ -86,7 +88,7 @@ def advertised_url(
 
 
 def advertised_host(configuration: Configuration, option: ConfigOption[str | None]) -> str:
-    """The host name that others use for this process."""
+    """Return the host name at which other processes and clients reach this process."""
     configured_host = configuration.get(option) or configuration.get(options.JOBMANAGER_ADDRESS)
     return configured_host or "localhost"
 

@@ -1,7 +1,8 @@
 """Inspection of savepoints and checkpoints without executing any code that they contain.
 
-This lets a program detect missing state classes early. The JobManager cannot detect them because it
-does not load user code, and tasks would report them late.
+Before submitting a job, the client can check that the user's program still defines the classes of
+the objects in the saved state. The JobManager cannot check this because it does not load user code.
+Tasks would report a missing class only later, when they restore the state.
 """
 
 from __future__ import annotations
@@ -67,7 +68,7 @@ def describe(path: str) -> dict[str, Any]:
 
 
 def _states(directory: str, operator: OperatorMetadata) -> Iterator[dict[str, Any]]:
-    """Yield a summary of each state of an operator, aggregated over its sections."""
+    """Yield a summary of each named state of an operator, aggregated over all subtasks."""
     by_name: dict[tuple[str, bool], list[StateSection]] = {}
     for subtask in operator.subtasks:
         for section in subtask.sections:
@@ -106,15 +107,15 @@ def check_state(graph: JobGraph) -> None:
     """
     directory, content = find_savepoint(graph.savepoint_path)
     copy = JobGraph()
-    copy.CopyFrom(graph)  # `Restore` updates the graph with information from the state
+    copy.CopyFrom(graph)  # copy first, because `Restore` modifies the graph to match the state
     Restore(content, directory, copy)
 
 
 def check_classes(graph: JobGraph) -> None:
     """Check that the program has the classes needed to restore its job's state.
 
-    Savepoints that this machine cannot read, and modules that may exist only on the cluster, are
-    left for the job's tasks to check.
+    If this machine cannot read the savepoint, the check is left to the job's tasks. The same
+    applies to classes from modules that may exist only on the cluster.
 
     Raises:
         StateError: If a class is missing.
@@ -146,11 +147,15 @@ def check_classes(graph: JobGraph) -> None:
 
 
 def _has(environment: Environment, module: str, name: str) -> bool:
-    """Return whether tasks may find a class. They can have more modules than this process."""
+    """Return whether the job's tasks might be able to load the class `name` from `module`.
+
+    A module that is missing in this process may still exist in the tasks' Python environment.
+    """
     if f"{module}:{name}" in environment.classes:
         return True
     if module == "__main__":
-        # Tasks do not have the program's `__main__`, only the classes that its functions use.
+        # Tasks do not import the program's `__main__` module. They only receive those of its
+        # classes that the job's functions use, and this class is not among them.
         return False
     try:
         pickling.find_class(module, name)
@@ -163,7 +168,10 @@ def _has(environment: Environment, module: str, name: str) -> bool:
 
 
 def _classes(directory: str, section: StateSection) -> set[tuple[str, str]]:
-    """Return the (module, name) pairs referenced by the first entries of a state section."""
+    """Return the (module, name) of each class used by the first entries of a saved state.
+
+    Only the start of `section`, a serialized part of the state, is read.
+    """
     path = join(directory, section.file)
     with files_of(path).open(path) if section.file else io.BytesIO(section.inline) as file:
         first = next(read_pieces(file, sections.from_message(section, "")), None)

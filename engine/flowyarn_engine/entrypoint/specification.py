@@ -25,10 +25,10 @@ class Specification:
         archives: The URLs of the shared archives that the application's containers need.
         name: The application name.
         attached: Whether the client waits for the job to end and fetches its results.
-        minimum_task_managers: The minimum number of TaskManagers (`-n`).
+        minimum_task_managers: The minimum number of TaskManagers.
         worker_memory_mib: The memory of a TaskManager container, in MiB.
-        program: The program to run in application mode. Contains the values of FLOWYARN_PROGRAM and
-            FLOWYARN_CONTEXT as objects.
+        program: The user's program to run in application mode. Contains the values of the
+            environment variables FLOWYARN_PROGRAM and FLOWYARN_CONTEXT as objects.
     """
 
     mode: str
@@ -68,8 +68,10 @@ class Specification:
             ) from error
 
     def minimum_workers(self, configuration: Configuration) -> int:
-        """Return the number of TaskManagers that satisfies `-n` and
-        slotmanager.number-of-slots.min.
+        """Return the minimum number of TaskManagers to keep running.
+
+        The number is at least `minimum_task_managers`, and enough to provide
+        `slotmanager.number-of-slots.min` slots.
         """
         slots = configuration.get(options.TASK_SLOTS)
         by_slots = -(-configuration.get(options.SLOTS_MIN) // slots)

@@ -1,4 +1,4 @@
-"""The listeners and the token of the SQL gateway."""
+"""The SQL gateway's REST servers and authentication token."""
 
 from __future__ import annotations
 

@@ -42,8 +42,8 @@ from flowyarn_engine.taskmanager.task_executor import TaskExecutor
 
 logger = logging.getLogger(__name__)
 
-#: Seconds to wait for registration before reporting readiness anyway. The JobManager may be started
-#: later.
+#: Seconds that a TaskManager waits to register with the JobManager. After that, it reports itself
+#: as ready anyway, because the JobManager may be started later.
 READY_TIMEOUT_S = 5.0
 
 
@@ -115,7 +115,7 @@ async def serve(
 def requested_by_job_manager(
     configuration: Configuration, *, host: str, directory: Path, secret: Path
 ) -> Configuration:
-    """Return the configuration of a TaskManager that a JobManager requested from a framework.
+    """Return the configuration for a TaskManager that a JobManager started on YARN or Kubernetes.
 
     Args:
         configuration: The cluster's options. The environment variables FLOW_JOBMANAGER and
@@ -214,7 +214,10 @@ def _machine_memory_bytes() -> int:
 
 
 def _sinks(start: pb.StartSlot) -> OutputSinks:
-    """Return sinks that forward a slot's output to this process's, tagged with job and slot."""
+    """Return sinks that forward a slot's output to the TaskManager's stdout and stderr.
+
+    Each line is tagged with the job and the slot.
+    """
     slot = start.slot_id.removeprefix(start.task_manager).split("-")[1]
     tag = f"[{job_tag(start.job.name, start.job.job_id)} slot {slot}]"
     return OutputSinks(tagged(tag, to_stdout), tagged(tag, to_stderr))

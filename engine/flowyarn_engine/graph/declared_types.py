@@ -1,10 +1,12 @@
-"""Rules for where records are converted to their declared types.
+"""Rules that decide at which operator outputs records are converted to their declared types.
 
-A Python function passes its records to the next function unconverted, regardless of the declared
-type. This matches PyFlink, where consecutive functions share a process. Everywhere else, PyFlink
-serializes a record according to its type. The consumer determines what happens to a record that
-cannot be converted. Sinks, vectorized operators and built-in aggregates require the type, so the
-job fails. A user function receives the record unchanged.
+Records that pass directly from one Python function to the next are not converted, regardless of the
+declared type. This matches PyFlink, where consecutive functions share a process. On all other
+edges, PyFlink serializes records according to their type, so flowyarn converts them.
+
+The downstream operator determines what happens to a record that cannot be converted. Sinks,
+vectorized operators and built-in aggregates require the declared type, so the job fails. A user
+function receives the record unchanged.
 
 The rules depend only on the program. Chaining and parallelism are settings and must not affect
 results.
@@ -36,7 +38,8 @@ from flowyarn.datastream.transformations import PartitionerKind
 from flowyarn.errors import ProgramError
 from flowyarn_engine.graph.stream_graph import StreamEdge, StreamNode
 
-#: Specs of operators whose function receives the previous function's records unconverted.
+#: Operator specs whose function receives records from an upstream Python function as they are,
+#: without conversion to the declared type.
 _NEXT_FUNCTIONS = (
     MapSpec,
     FlatMapSpec,
@@ -51,13 +54,13 @@ _FORWARDING_SPECS = (FilterSpec, SplitSpec, TimestampsAndWatermarksSpec, ReduceS
 
 
 class DeclaredOutputs(Struct, frozen=True):
-    """The conversions for those outputs of an operator that have a declared type.
+    """The policies for converting an operator's output records to their declared types.
 
     Attributes:
-        conversions: The conversion per side output tag, with "" for the main output. Outputs
+        conversions: The conversion policy per side output tag, with "" for the main output. Outputs
             without an entry are not converted.
-        declared_by: The name of the upstream operator that declared the type, if it was not
-            declared by this operator.
+        declared_by: The name of the upstream operator that declared the type, or "" if this
+            operator declared it.
     """
 
     conversions: dict[str, Conversion]
@@ -65,7 +68,10 @@ class DeclaredOutputs(Struct, frozen=True):
 
 
 def declared_outputs(nodes: Sequence[StreamNode]) -> dict[int, DeclaredOutputs]:
-    """Return the output conversions by node ID. `nodes` must be in topological order."""
+    """Return, by node ID, how each operator converts its output to the declared types.
+
+    `nodes` must be in topological order.
+    """
     needing = _nodes_requiring_types(nodes)
     decided: dict[int, DeclaredOutputs] = {}
     for node in nodes:
@@ -77,7 +83,8 @@ def declared_outputs(nodes: Sequence[StreamNode]) -> dict[int, DeclaredOutputs]:
         tags = [tag for tag, type_info in types.items() if type_info is not None]
         declared_by = ""
         if isinstance(transformation.spec, _FORWARDING_SPECS):
-            # An operator that forwards unconverted records is responsible for converting them.
+            # This operator (a filter, for example) passes its input records through. If they have
+            # not been converted to their declared type upstream, it takes over that conversion.
             declared_by = _unconverted(node, decided)
             tags = list(types) if declared_by else []
         conversions = {tag: _conversion(node, tag, needing) for tag in tags}
@@ -86,7 +93,10 @@ def declared_outputs(nodes: Sequence[StreamNode]) -> dict[int, DeclaredOutputs]:
 
 
 def _nodes_requiring_types(nodes: Sequence[StreamNode]) -> set[int]:
-    """Return the IDs of operators that require typed records or forward to one that does."""
+    """Return the IDs of the operators whose input must be converted to its declared type.
+
+    These include pass-through operators, such as filters, that feed such an operator.
+    """
     needing: set[int] = set()
     for node in reversed(nodes):
         spec = node.transformation.spec
@@ -108,7 +118,10 @@ def _aggregates_fields(spec: OperatorSpec) -> bool:
 
 
 def _unconverted(node: StreamNode, decided: Mapping[int, DeclaredOutputs]) -> str:
-    """Return the name of the operator that declared the type of unconverted input, or ""."""
+    """Return the name of the upstream operator whose declared type is still to be applied.
+
+    Return "" if the input of `node` is already converted or has no declared type.
+    """
     edge = node.in_edges[0]
     before = decided[edge.source.id]
     if before.conversions.get(edge.tag) is not Conversion.NONE:
@@ -117,14 +130,16 @@ def _unconverted(node: StreamNode, decided: Mapping[int, DeclaredOutputs]) -> st
 
 
 def _conversion(node: StreamNode, tag: str, needing: set[int]) -> Conversion:
-    """Return the conversion that the most demanding consumer of an output requires."""
+    """Return the type conversion policy for an output, as required by its strictest consumer."""
     spec = node.transformation.spec
     if node.is_source or isinstance(spec, MapBatchesSpec):
-        # The records are not produced by a Python function, so nothing is known about them.
+        # Sources and vectorized operators do not emit the results of a per-record Python function.
+        # Nothing is known about their records, so always convert them to the declared type.
         return Conversion.ALWAYS
     edges = [edge for edge in node.out_edges if edge.tag == tag]
     is_alone = len(edges) == len(node.out_edges) == 1
-    # In PyFlink this operator runs in Java, so its records are converted.
+    # PyFlink runs the timestamp and watermark operator in Java, which converts records to their
+    # declared type. Convert its output here as well.
     leaves = isinstance(spec, TimestampsAndWatermarksSpec)
     if is_alone and not leaves and _feeds_next_function(edges[0]):
         return Conversion.NONE
@@ -134,7 +149,10 @@ def _conversion(node: StreamNode, tag: str, needing: set[int]) -> Conversion:
 
 
 def _feeds_next_function(edge: StreamEdge) -> bool:
-    """Return whether the edge leads to a function without explicit repartitioning or a union."""
+    """Return whether the edge passes records directly to a Python function such as a map.
+
+    An edge with explicit repartitioning, or one that is part of a union, is not direct.
+    """
     stays = edge.partition_id is None or edge.partitioner.kind is PartitionerKind.FORWARD
     target = edge.target
     return (

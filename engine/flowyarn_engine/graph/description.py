@@ -14,7 +14,10 @@ if TYPE_CHECKING:
 
 
 def describe_functions(graph: StreamGraph) -> list[str]:
-    """Return a line per candidate function stating whether it is vectorized, or why not."""
+    """Return a report line for each map, flat map, filter and reduce operator.
+
+    Each line states whether the operator's function is vectorized, or why it is not.
+    """
     vectorized_status = "vectorized if the input is columnar"
     if not Configuration(graph.configuration).get(options.VECTORIZATION):
         vectorized_status = (

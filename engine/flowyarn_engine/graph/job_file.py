@@ -13,11 +13,11 @@ from flowyarn.config import options
 from flowyarn.errors import ClusterError
 from flowyarn_engine.graph import job_graph_pb2 as pb
 
-#: The graph configuration key that identifies an applied job. Its JSON value specifies the job's
-#: jobs.yaml entry and the version of that entry.
+#: The graph configuration key that marks a job as deployed by `flow apply`. Its JSON value
+#: identifies the job's definition in the jobs.yaml file and the version of that definition.
 APPLIED: Final = "$internal.applied"
 
-#: The kind of operators that send records to the client.
+#: The `kind` of collect sinks, the operators that send records to the client.
 COLLECT_KIND: Final = "CollectSpec"
 
 _GRAPH: Final = "job_graph"
@@ -38,7 +38,11 @@ def is_query(graph: pb.JobGraph) -> bool:
 
 
 def is_recorded(graph: pb.JobGraph) -> bool:
-    """Return whether a job gets a record on YARN; see `flowyarn.hadoop.job_records`."""
+    """Return whether to store a metadata file for the job that outlives its YARN application.
+
+    The file is stored for jobs deployed by `flow apply`, and for checkpointed streaming jobs
+    without a collect sink. See `flowyarn.hadoop.job_records`.
+    """
     is_checkpointed = options.CHECKPOINT_INTERVAL.key in graph.configuration and not graph.batch
     return APPLIED in graph.configuration or (is_checkpointed and not has_collect_sink(graph))
 

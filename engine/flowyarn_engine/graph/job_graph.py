@@ -119,7 +119,8 @@ class _Builder(Struct, dict=True):
         for chain in chains:
             graph.vertices.append(self._vertex(chain, ids))
         self._add_edges(graph, chains, ids)
-        # Restored state may hold objects of these classes even if no function refers to them.
+        # Record which blob contains each class that was pickled by value. Restored state may hold
+        # instances of such a class even if the operator's own functions do not refer to it.
         graph.environment.classes.update(class_index(self._pickles))
         _number_pipelines(graph)
         plan = job_plan(self.job_id, graph.name, graph.batch, chains, ids)
@@ -194,7 +195,7 @@ class _Builder(Struct, dict=True):
         return all(isinstance(function, CheckpointedFunction) for function in functions)
 
     def _add_edges(self, graph: pb.JobGraph, chains: list[Chain], ids: Mapping[int, str]) -> None:
-        """Add the edges between chains, in input order for each target."""
+        """Add the edges between operator chains, preserving the order of each chain's inputs."""
         emitters = {edge: (chain, index) for chain in chains for index, edge in chain.out_edges}
         for target in chains:
             for edge in target.head.in_edges:
@@ -242,10 +243,10 @@ class _Builder(Struct, dict=True):
 
 
 def _number_pipelines(graph: pb.JobGraph) -> None:
-    """Assign a pipeline number to each vertex.
+    """Group the vertices into numbered pipelines, whose tasks share a thread in each slot.
 
-    A vertex continues its producer's pipeline if it has exactly one producer and is that producer's
-    only consumer.
+    A pipeline is a linear sequence of vertices without branches or merges. A vertex joins its
+    producer's pipeline if it has exactly one producer and is that producer's only consumer.
     """
     producers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
     consumers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
@@ -263,7 +264,11 @@ def _number_pipelines(graph: pb.JobGraph) -> None:
 
 
 def _type_of(transformation: Transformation) -> TypeInformation | None:
-    """Return a stream's type, looking upstream through untyped virtual transformations."""
+    """Return a stream's record type.
+
+    A virtual transformation, such as a partitioning or union, may have no type of its own. In that
+    case, return the type of its first input.
+    """
     while transformation.output_type is None and not isinstance(
         transformation, OperatorTransformation | SideOutputTransformation
     ):

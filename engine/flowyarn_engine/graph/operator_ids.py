@@ -33,15 +33,16 @@ def operator_ids(graph: StreamGraph) -> dict[int, str]:
     if not graph.settings.auto_generate_uids:
         _check_uids_set(graph)
     hashes: dict[int, bytes] = {}
-    # Traverse breadth first from the sources, as Flink does, because the position is part of the
-    # hash.
+    # Traverse the graph breadth first from the sources, as Flink does. The order matters because a
+    # node's position in the traversal is part of its hash.
     sources = sorted((node for node in graph.nodes if node.is_source), key=lambda node: node.id)
     waiting = deque(sources)
     seen = {node.id for node in sources}
     while waiting:
         node = waiting.popleft()
         if not _hash_node(node, hashes):
-            # An input has no hash yet. The node is revisited through that input.
+            # One of this node's inputs has no hash yet. The node is queued again once that input
+            # has been hashed.
             seen.discard(node.id)
             continue
         for edge in node.out_edges:

@@ -1,9 +1,9 @@
 """JSON plans of the StreamGraph (`get_execution_plan`, `flow info`) and the JobGraph (REST).
 
-The execution plan has the same nodes as PyFlink's. A `key_by` appears as a map that computes the
-key, and a keyed stream that is consumed without its key adds an operator that drops the key.
-Neither operator exists in flowyarn, where the partitioner computes the key, but consumers of these
-plans expect them.
+The execution plan has the same nodes as PyFlink's, including two operators that do not exist in
+flowyarn, where the partitioner computes the key. The first is a map that computes the key of a
+`key_by`. The second drops the key again when a non-keyed operator consumes a keyed stream. Both are
+listed because tools that read these plans expect them.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ KEYED_VALUES_NAME = "_keyed_stream_values_operator"
 
 def execution_plan(graph: StreamGraph) -> str:
     """Return the plan in Flink's `{"nodes": [...]}` format, in program order with sinks last."""
-    # Nodes by sort position. An operator uses its transformation's ID, and a `key_by` uses its
-    # partition's ID.
+    # The plan's nodes, indexed by a tuple that determines their order. The tuple starts with the
+    # transformation ID of an operator, or with the partition transformation's ID for a `key_by`.
     nodes: dict[tuple[int, int], dict[str, Any]] = {}
     sinks: set[tuple[int, int]] = set()
     for node in graph.nodes:
@@ -35,7 +35,8 @@ def execution_plan(graph: StreamGraph) -> str:
         predecessors: list[dict[str, Any]] = []
         for edge in node.in_edges:
             predecessor = _predecessor(edge, nodes)
-            # A `key_by` over a union has several edges, which are one edge in the plan.
+            # A `key_by` on a union has one graph edge per input of the union. The plan shows a
+            # single edge from the `key_by` node, so skip the duplicates.
             if predecessor["id"] == (edge.source.id, 0) or predecessor not in predecessors:
                 predecessors.append(predecessor)
         if predecessors:
@@ -88,7 +89,8 @@ def _predecessor(edge: StreamEdge, nodes: dict[tuple[int, int], dict[str, Any]])
 
 
 def _entry(place: tuple[int, int], strategy: str) -> dict[str, Any]:
-    # Flink writes "second" for every predecessor; tools have come to expect it.
+    # Flink's plan sets "side" to "second" for every predecessor, and tools that read plans expect
+    # that value.
     return {"id": place, "ship_strategy": strategy, "side": "second"}
 
 

@@ -1,4 +1,4 @@
-"""The configuration passed to the tasks of a rehearsal, and the reports that they write."""
+"""The task configuration and reports of a rehearsal (a dry run with sinks disabled)."""
 
 from __future__ import annotations
 
@@ -6,21 +6,22 @@ from typing import Final
 
 from msgspec import Struct
 
-#: The graph configuration key that marks a job as a rehearsal. Its value is a `RehearsalConfig` as
-#: JSON.
+#: The graph configuration key that marks a job as a rehearsal (a dry run with sinks disabled). Its
+#: value is a `RehearsalConfig` as JSON.
 REHEARSED: Final = "$internal.rehearsed"
-#: The environment variable by which a program and its functions can detect a rehearsal.
+#: The environment variable that lets user code detect a rehearsal (a dry run with sinks disabled).
 REHEARSAL_VARIABLE: Final = "FLOWYARN_REHEARSAL"
-#: The suffix of the report files. Each subtask writes one `RehearsalReport` as JSON.
+#: The file name suffix of the reports of a rehearsal (dry run). Each subtask writes one file with a
+#: `RehearsalReport` as JSON.
 NOTES_SUFFIX: Final = ".notes"
 
 
 class RehearsalConfig(Struct, frozen=True, kw_only=True):
-    """The configuration of the tasks in a rehearsal.
+    """The configuration of the tasks in a rehearsal (a dry run with sinks disabled).
 
     Attributes:
         directory: The path or URL of the directory to which subtasks write their reports.
-        allowed: The hosts that functions may connect to and the programs that they may run.
+        allowed: The hosts that user functions may connect to and the programs that they may run.
     """
 
     directory: str
@@ -28,7 +29,9 @@ class RehearsalConfig(Struct, frozen=True, kw_only=True):
 
 
 class RehearsalReport(Struct, frozen=True, kw_only=True):
-    """The report that a subtask writes when it ends, whether or not it succeeded.
+    """A subtask's resource usage and errors in a rehearsal (a dry run with sinks disabled).
+
+    The subtask writes the report when it ends, whether or not it succeeded.
 
     Attributes:
         process: Identifies the subtask's process, which other subtasks may share.
@@ -36,7 +39,8 @@ class RehearsalReport(Struct, frozen=True, kw_only=True):
         memory_bytes: The peak memory usage of the process so far.
         state_bytes: The size of the subtask's state at the end of its input.
         errors: The number of dead-lettered records, by error class and operator.
-        refused: Maps each blocked external side effect to its host or program.
+        refused: Maps each external side effect that the rehearsal blocked to the host or program
+            involved.
     """
 
     process: str

@@ -180,7 +180,7 @@ def _node(
 
 
 class _Origin(Struct, frozen=True):
-    """An upstream operator of an input, after virtual transformations are resolved."""
+    """An operator that feeds an input, with the side output tag and partitioning on the way."""
 
     node: StreamNode
     tag: str
@@ -193,7 +193,11 @@ def _origins(
     tag: str = "",
     partition: PartitionTransformation | None = None,
 ) -> Iterator[_Origin]:
-    """Yield the operators that produce `transformation`. The last partitioner applied wins."""
+    """Yield the upstream operators that produce the records of `transformation`.
+
+    The search passes through unions, side outputs and partitionings. If a stream is partitioned
+    several times, the last partitioner applies.
+    """
     if isinstance(transformation, OperatorTransformation):
         yield _Origin(nodes[transformation.id], tag, partition)
         return
@@ -261,7 +265,11 @@ def _display_name(transformation: OperatorTransformation) -> str:
 def _slot_sharing_group(
     transformation: OperatorTransformation, origins: list[list[_Origin]]
 ) -> str:
-    """Return the explicit group, or else the group that all inputs share, or else the default."""
+    """Return an operator's slot sharing group.
+
+    An explicitly set group takes precedence. Otherwise, the operator inherits the group of its
+    inputs if they all share one, or else uses the default group.
+    """
     if transformation.slot_sharing_group:
         return transformation.slot_sharing_group
     groups = {origin.node.slot_sharing_group for group in origins for origin in group}

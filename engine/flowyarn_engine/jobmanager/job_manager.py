@@ -1,9 +1,12 @@
-"""The JobManager's I/O shell, which posts events to the control plane and executes its commands.
+"""The JobManager's I/O layer: connections, timers and storage around the control plane.
 
-All calls are made on one asyncio event loop, never from another thread. The shell owns the
-connections, timers, blobs, coordinator hosts and results awaiting delivery to clients, but leaves
-decisions to the control plane. This module imports neither grpc nor user code. TaskManagers connect
-through `rpc.grpc_link` or an in-process link, and coordinators run in separate hosts.
+The control plane is a state machine without I/O that makes all decisions. This module posts events
+to it and executes the commands that it returns. The module owns the connections, the timers, the
+blobs, the hosts of operator coordinators, and the results that clients have not fetched yet.
+
+All calls are made on one asyncio event loop, never from another thread. This module imports neither
+grpc nor user code. TaskManagers connect through `rpc.grpc_link` or an in-process link, and operator
+coordinators run in separate hosts.
 """
 
 from __future__ import annotations
@@ -71,7 +74,8 @@ class JobManager:
         configuration: The cluster configuration.
         clock: The source of wall-clock and monotonic time.
         epoch: The leader epoch, unique among all past and present JobManagers of the cluster.
-        coordinators: Starts coordinator hosts. If None, jobs with coordinators fail.
+        coordinators: Starts the hosts that run operator coordinators. If None, jobs with
+            coordinators fail.
         blob_directory: An existing directory for blobs that is private to this user, or None to
             store blobs in memory.
         checkpoints: The checkpoint storage to use if no option specifies one, or None for a
@@ -86,11 +90,11 @@ class JobManager:
     Attributes:
         archives: The archives of jobs that terminated under previous JobManagers, by job ID.
         connections: Receives messages from TaskManagers and sends requests to them.
-        ends: Tracks whether a job has terminated, on this JobManager or permanently.
+        ends: Tracks which jobs have terminated, and whether a later JobManager would resume them.
         results: Delivers collected results to clients.
         savepoints: Takes savepoints of jobs.
         profiles: Profiles running jobs.
-        failed_calls: Stores the arguments of failed calls to user functions.
+        failed_calls: Stores the arguments with which user functions raised, for `flow debug`.
         operations: The asynchronous operations that clients have started and will poll.
     """
 
@@ -198,13 +202,15 @@ class JobManager:
         self._post(cp.Begin(self.now_ms()))
 
     async def recover(self, *, begins_empty: bool = False, is_failure: bool = False) -> None:
-        """Resume the jobs of previous JobManagers, and list their terminated jobs.
+        """Resume the jobs of previous JobManagers, and add their terminated jobs to the job list.
 
         Call this before serving any client or TaskManager.
 
         Args:
             begins_empty: Whether to suspend unfinished jobs instead of resuming them.
-            is_failure: Whether jobs without checkpoints follow their restart strategies.
+            is_failure: Whether the takeover counts as a failure for jobs without periodic
+                checkpoints. If true, the restart strategy decides whether such a job runs again. If
+                false, the job always runs again.
 
         Raises:
             FlowyarnError: If a stored job cannot be read. In that case, no job is started and all
@@ -276,7 +282,9 @@ class JobManager:
         return self._abandoned
 
     def now_ms(self) -> int:
-        """Return the milliseconds since the epoch, which never decrease within this JobManager."""
+        """Return the current Unix time in milliseconds, which never decreases in this
+        JobManager.
+        """
         return self.started_ms + int(self._clock.monotonic_ms() - self._started_monotonic_ms)
 
     def _store_failed_call(self, job_id: str, call: pb.FailedCall) -> None:
@@ -285,7 +293,10 @@ class JobManager:
             master.dead_letter = self.failed_calls.add(master.graph, call)
 
     def blob(self, digest: str) -> bytes | None:
-        """Return a blob of a running job, or None if it is unknown (`rpc.link.BlobSource`)."""
+        """Return a running job's blob by its digest, or None if the digest is unknown.
+
+        This method implements `rpc.link.BlobSource`.
+        """
         return self._blobs.get(digest)
 
     @property
@@ -330,7 +341,7 @@ class JobManager:
                 if self._persistence is not None:
                     self._persistence.discard(
                         graph.job_id
-                    )  # otherwise the next JobManager would run it
+                    )  # so that the next JobManager does not run the rejected job
             raise ClusterError(rejection.message)
         return graph.job_id
 
@@ -400,7 +411,7 @@ class JobManager:
         return list(map(self.ends.summary, self._plane.dispatcher.jobs()))
 
     def stored_archives(self) -> set[str]:
-        """Return the URLs of the shared archives that running jobs need."""
+        """Return the URLs of the dependency archives in shared storage that running jobs need."""
         masters = self._plane.dispatcher.jobs()
         graphs = [master.graph for master in masters if not master.status.is_terminal_state()]
         return {url for graph in graphs for url in graph.environment.stored.values()}
@@ -519,10 +530,10 @@ class JobManager:
                 self.results.add(command.job_id, command.event)
 
     def _drain_coordinators(self, command: jm.StopCoordinators) -> None:
-        """Let a job's coordinators finish their work and final cleanup, and then stop them.
+        """Let a job's operator coordinators finish their work and cleanup, and then stop them.
 
-        This requires leadership. If another JobManager has taken over the job, the cleanup would
-        remove data that the job's tasks are working on.
+        Nothing is done unless this JobManager is still the leader. If another JobManager has taken
+        over the job, the cleanup would remove data that the job's tasks are working on.
         """
         drain = self._coordinators.draining(
             command.job_id, command.cancelled, command.keeps_checkpoints

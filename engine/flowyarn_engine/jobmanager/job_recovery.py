@@ -60,9 +60,10 @@ class JobRecovery:
         self._now_ms = now_ms
 
     async def keep(self, graph: graph_pb.JobGraph) -> None:
-        """Persist a new job with its checkpoint location.
+        """Persist a new job so that the next JobManager can recover it.
 
-        The location is stored because a later JobManager may have a different default.
+        The job's checkpoint directory is written into its configuration, because a later JobManager
+        may have a different default directory.
 
         Raises:
             FlowyarnError: If the job cannot be persisted.
@@ -84,11 +85,12 @@ class JobRecovery:
             raise
 
     async def recover(self, *, begins_empty: bool, is_failure: bool) -> dict[str, Archive]:
-        """Resubmit the jobs of previous JobManagers, and list their terminated jobs.
+        """Resubmit the jobs of previous JobManagers, and add terminated jobs to the job list.
 
         Args:
             begins_empty: Whether to suspend unfinished jobs instead of resuming them.
-            is_failure: See `Recovered`.
+            is_failure: Whether the restart strategy decides if a job without periodic checkpoints
+                runs again. If false, such a job always runs again.
 
         Returns:
             The archives of the terminated jobs, by job ID.

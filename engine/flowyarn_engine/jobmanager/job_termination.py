@@ -55,15 +55,18 @@ class JobTermination:
     # ------------------------------------------------------------------------------------- queries
 
     def is_settled(self, job_id: str) -> bool:
-        """Return whether a job has terminated here and its termination is not still being
-        persisted.
+        """Return whether a job has terminated on this JobManager and that fact is recorded.
+
+        If jobs are persisted, the result is false while the termination is being written to the job
+        store.
         """
         ending = self._persistence is not None and self._persistence.is_ending(job_id)
         return self._status(job_id).is_terminal_state() and not ending
 
     def outlives_us(self, job_id: str) -> bool:
-        """Return whether a later JobManager would resume a job or have to record its
-        termination.
+        """Return whether the next JobManager would take over a job if this JobManager exited now.
+
+        The next JobManager would either resume the job or have to record its termination.
         """
         waits = self.successor_continues and self._status(job_id) is JobStatus.SUSPENDED
         return self._persistence is not None and (waits or not self.is_settled(job_id))
@@ -120,7 +123,7 @@ class JobTermination:
         self._changed(job_id)
 
     def _finalize(self, master: JobMaster) -> None:
-        """Store a terminated job's final views for display, and free its execution state."""
+        """Store a terminated job's final summary and details, and free its execution state."""
         now_ms = self._now_ms()
         view = views.job_view(self._plane, master, now_ms)
         self._completed_jobs.add(views.job_summary(master, now_ms), view)
@@ -129,7 +132,7 @@ class JobTermination:
         master.release_executions()
 
     def discard(self, job_id: str) -> None:
-        """Evict a terminated job that clients can no longer query."""
+        """Discard all data of a terminated job that has been evicted from the job list."""
         self._completed_jobs.discard(job_id)
         self._storages.discard(job_id)
         if self._persistence is not None:

@@ -11,7 +11,8 @@ from typing import Any, Final
 #: outcome by the time it is evicted is assumed to have stopped polling.
 ENDED_MAX: Final = 100
 
-#: Identifies an operation by its job ID (or "") and the ID that the client assigned.
+#: The key of an asynchronous operation: the job ID ("" if there is no job) and the operation ID
+#: that the client assigned.
 Key = tuple[str, str]
 
 
@@ -25,7 +26,7 @@ class Operations:
         self._seen = asyncio.Event()
 
     def begin(self, key: Key, work: Awaitable[dict[str, Any]]) -> None:
-        """Run `work` in the background and store its result as the outcome. It must not raise."""
+        """Run `work` in the background and store its result under `key`. `work` must not raise."""
 
         async def run() -> None:
             outcome = await work
@@ -52,7 +53,10 @@ class Operations:
         return outcome
 
     async def wait_seen(self, retry_timeout_s: float) -> None:
-        """Wait until all operations have completed and their outcomes are fetched, or time out."""
+        """Wait until all operations have completed and clients have fetched their outcomes.
+
+        After `retry_timeout_s` seconds, the method returns without raising.
+        """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(retry_timeout_s):
                 while self._running or self._unseen:

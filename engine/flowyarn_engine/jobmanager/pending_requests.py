@@ -1,4 +1,8 @@
-"""Requests to TaskManagers and slots whose responses arrive on the control stream."""
+"""Matching of TaskManager and slot responses to the JobManager's pending requests.
+
+The responses arrive on the control stream, the message stream between a TaskManager and the
+JobManager.
+"""
 
 from __future__ import annotations
 

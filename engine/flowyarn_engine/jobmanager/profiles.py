@@ -12,7 +12,7 @@ from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 from flowyarn_engine.jobmanager.pending_requests import OpenRequests
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: The time to wait for a response in addition to the profiling duration, in seconds.
+#: The extra time to wait for a slot's profile after the profiling duration has passed, in seconds.
 LATE_S: Final = 10.0
 
 

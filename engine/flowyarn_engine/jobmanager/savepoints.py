@@ -18,8 +18,8 @@ from flowyarn_engine.checkpoint.savepoint_directory import SAVEPOINT, SavepointD
 from flowyarn_engine.checkpoint.store import METADATA
 from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 
-#: As in Flink, the name of a savepoint directory contains a prefix of the job ID and a random
-#: hexadecimal suffix. These constants are their sizes.
+#: As in Flink, the name of a savepoint directory contains the first _JOB_DIGITS digits of the job
+#: ID, followed by _RANDOM_BYTES random bytes in hexadecimal.
 _JOB_DIGITS: Final = 6
 _RANDOM_BYTES: Final = 6
 
@@ -32,8 +32,9 @@ class Savepoints:
         trigger: Forwards a savepoint request to a job.
         is_over: Returns whether a job has terminated and no later JobManager would resume it.
         wait_changed: Waits until a job's status changes.
-        slots_for: Returns a context manager within which the slots that a job needs for a
-            parallelism are available.
+        slots_for: Takes a job ID and a new parallelism, and returns a context manager. The context
+            manager acquires the slots for rescaling the job and keeps them available until it
+            exits.
     """
 
     def __init__(
@@ -165,8 +166,9 @@ class Savepoints:
         return join(absolute(directory), name)
 
     def _checked(self, job_id: str) -> str:
-        """Check that a job can take savepoints, and return its savepoint directory ("" if
-        unset).
+        """Check that a job can take savepoints, and return its default savepoint directory.
+
+        The result is "" if no directory is configured.
         """
         master = self._master(job_id)
         if master.status.is_terminal_state():

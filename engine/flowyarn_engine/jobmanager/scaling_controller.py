@@ -55,7 +55,9 @@ class Scaling:
         self._watches: dict[str, asyncio.Task[None]] = {}
 
     def fit(self, graph: graph_pb.JobGraph) -> None:
-        """Validate a new job's scaling options, and in reactive mode scale it to all free slots.
+        """Validate a new job's scaling options, and set its parallelism in reactive mode.
+
+        In reactive mode, `graph` is modified so that the job uses all free slots.
 
         Raises:
             ConfigurationError: If the scaling options conflict or are not supported for the job or

@@ -25,16 +25,17 @@ ANSWER_S: Final = 10.0
 
 
 class TaskManagerConnections:
-    """Assigns numbers to TaskManager connections, and reads and writes their messages.
+    """Serves the TaskManagers' connections, each of which is identified by a number.
 
     Args:
         plane: Tracks which TaskManager is registered on each connection.
         post: Posts an event to the control plane.
         profiled: Receives a slot's response to a profiling request.
-        call_failed: Receives a job ID and a failed call of a function in that job.
+        call_failed: Receives a job ID and the recorded arguments of a user function that raised in
+            that job.
         now_ms: Returns the current time.
-        driver: Provides diagnostics for lost TaskManagers that it started, or None if there is no
-            driver.
+        driver: The driver that starts TaskManagers and can report why one was lost, or None if
+            TaskManagers are started externally.
     """
 
     def __init__(
@@ -58,7 +59,7 @@ class TaskManagerConnections:
         self._closing = False
 
     async def accept(self, link: TaskManagerLink) -> None:
-        """Serve a TaskManager's connection until it closes (`rpc.link.Acceptor`)."""
+        """Serve a TaskManager's connection until it closes. Implements `rpc.link.Acceptor`."""
         if self._closing:
             link.close("the JobManager is shutting down")
             return
@@ -67,7 +68,8 @@ class TaskManagerConnections:
         self._links[connection] = link
         try:
             async for message in link:
-                # During shutdown, handling messages could only cause slots to be replaced.
+                # Ignore messages during shutdown. Their only effect would be that the control plane
+                # replaces slots that are no longer needed.
                 if not self._closing:
                     await self._receive(connection, message, link)
         finally:
@@ -98,7 +100,7 @@ class TaskManagerConnections:
             logger.exception("cannot handle a message peer=%s", link.peer)
 
     async def _explained(self, connection: int, reason: str) -> str:
-        """Return the reason for a TaskManager's loss, with any diagnostics from the driver."""
+        """Return the reason for a TaskManager's loss, with diagnostics from YARN or Kubernetes."""
         resource_id = self._plane.registered_on(connection)
         if self._driver is None or resource_id is None or self._closing:
             return reason
@@ -106,7 +108,7 @@ class TaskManagerConnections:
         return f"{explanation} ({reason})" if explanation else reason
 
     def link(self, connection: int) -> TaskManagerLink | None:
-        """Return the link of a connection, or None if the connection is closed."""
+        """Return the message channel for a connection number, or None if it is closed."""
         return self._links.get(connection)
 
     def send(self, resource_id: str, message: pb.ToTaskManager) -> None:

@@ -1,4 +1,4 @@
-"""Buffering and merging of a channel's small batches until they are worth sending.
+"""Buffers and merges a channel's small batches until they are large enough to send.
 
 This module does not depend on channels, time or encodings.
 """
@@ -26,8 +26,8 @@ _SAMPLES: Final = 3
 def approximate_bytes(batch: RecordBatch) -> int:
     """Estimate the size of a batch in bytes.
 
-    For columns, this is the serialized size without dictionaries. For rows, it is extrapolated from
-    a sample.
+    For a columnar batch, this is the serialized size without Arrow dictionaries. For a row batch,
+    it is extrapolated from a sample of the rows.
     """
     if batch.has_columns and not batch.has_rows:
         import pyarrow as pa
@@ -52,7 +52,10 @@ def _size(row: Any) -> int:
 
 
 class BatchBuffer:
-    """Batches waiting to be sent together. A trailing watermark is stored separately."""
+    """The record batches that wait to be sent together on one channel.
+
+    A watermark that follows the last record is stored separately from the batches.
+    """
 
     __slots__ = ("_batches", "_sizes", "_trailing_watermark", "bytes", "rows")
 
@@ -69,10 +72,13 @@ class BatchBuffer:
         return bool(self._batches) or self._trailing_watermark is not None
 
     def add(self, batch: RecordBatch, rows_max: int) -> bool:
-        """Append a batch, and return True if another similar batch would not fit.
+        """Append a batch, and return whether the buffer is now full and should be sent.
+
+        The buffer also counts as full if another row batch of the same length would not fit.
 
         Args:
-            rows_max: The record count at which the buffer is full, for both rows and columns.
+            rows_max: The record count at which the buffer is full, for both row and columnar
+                batches.
         """
         if self._trailing_watermark is not None:
             watermarks = ((0, self._trailing_watermark), *batch.watermarks)

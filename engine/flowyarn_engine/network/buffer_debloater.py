@@ -1,9 +1,10 @@
 """Buffer debloating: limits a task's in-flight records according to its throughput.
 
-A checkpoint barrier queues behind the in-flight records, however slow the task is. These records
-are therefore bounded by time. All channels of a gate together hold as many records as the task
-consumed in the last `DEBLOAT_TARGET_S` seconds, and producers size their batches to match. Credit
-in bytes separately bounds memory use.
+A checkpoint barrier must wait behind all in-flight records, which takes long if the task is slow.
+Their number is therefore limited by the time needed to process them. All channels of an input gate
+together hold as many records as the task consumed in the last `DEBLOAT_TARGET_S` seconds, and
+producers size their batches to match. Credit-based flow control separately limits the bytes, and
+thus the memory use.
 
 This module only computes record limits from record counts and durations, and performs no I/O.
 """
@@ -15,12 +16,12 @@ from typing import Final
 #: The target time, in seconds, for a task to consume all its in-flight records.
 DEBLOAT_TARGET_S: Final = 0.2
 
-#: The minimum share of that time per channel, in seconds, regardless of the number of channels. It
-#: is long enough for a producer to learn of free space and send more before the task runs out of
-#: work.
+#: Each input channel may hold at least this many seconds' worth of records, however many channels
+#: share `DEBLOAT_TARGET_S`. This is long enough for a producer to learn of free space and send more
+#: before the task runs out of work.
 SHARE_S_MIN: Final = 0.005
 
-#: The maximum record count that a frame can report. It means "no limit".
+#: The largest record limit that a network frame can report to a producer. It means "no limit".
 ROWS_MAX: Final = 1 << 31
 
 
@@ -48,7 +49,10 @@ class BufferDebloater:
 
     @property
     def batch_rows(self) -> int:
-        """The maximum records per batch, so that one can arrive while another is consumed."""
+        """The maximum number of records per batch, which is half the channel's limit.
+
+        One batch can then arrive while the task consumes another.
+        """
         return self.rows // 2 or 1
 
     def record_processed(self, rows: int, seconds: float) -> None:
@@ -57,7 +61,7 @@ class BufferDebloater:
             return
         self._rows += rows
         self._seconds += seconds
-        if self._seconds > DEBLOAT_TARGET_S:  # measurements older than the window no longer count
+        if self._seconds > DEBLOAT_TARGET_S:  # scale older measurements down to the window
             self._rows *= DEBLOAT_TARGET_S / self._seconds
             self._seconds = DEBLOAT_TARGET_S
         if self._seconds > 0:

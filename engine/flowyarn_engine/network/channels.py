@@ -19,8 +19,9 @@ from flowyarn_engine.network.batch_buffer import approximate_bytes
 from flowyarn_engine.network.buffer_debloater import BufferDebloater
 from flowyarn_engine.network.elements import Element
 
-#: The maximum number of rows in a local channel: one full batch. The batch is then still in the CPU
-#: cache when it is consumed. More rows would compete with state for the cache.
+#: The maximum number of rows queued in a channel between two subtasks of the same slot. This is one
+#: full batch, so the rows are still in the CPU cache when they are consumed. More rows would
+#: compete with operator state for the cache.
 LOCAL_ROWS_MAX: Final = 1024
 
 
@@ -45,11 +46,13 @@ class Outgoing:
 class Sink(Protocol):
     """The destination of an output channel's elements. Called under the partition's lock."""
 
-    #: Called from any thread when a full sink can accept elements again.
+    #: A callback that is called from any thread when this sink was full and can accept elements
+    #: again.
     on_unblocked: Callable[[], None]
     #: Called from any thread when the consumer has released the channel.
     on_released: Callable[[], None]
-    #: Bytes passed to this sink so far: frame sizes, or estimated batch sizes.
+    #: The bytes passed to this sink so far. A remote channel counts frame sizes, and a local
+    #: channel counts estimated batch sizes.
     bytes_out: int
 
     @property
@@ -62,7 +65,7 @@ class Sink(Protocol):
         ...
 
     def flush(self) -> None:
-        """Send any deferred elements, because no more follow for now."""
+        """Send the elements that were held back because more were expected to follow."""
         ...
 
     def fail(self, error: FlowyarnError) -> None:
@@ -109,8 +112,8 @@ class OutputChannel:
         with self._lock:
             if self._released:
                 return
-            # Mark the channel as blocked before sending, so that credit that arrives during the
-            # send can unblock it.
+            # Mark the channel as blocked before sending, to avoid a lost-wakeup race. Credit that
+            # arrives during the send then clears the mark.
             self._blocked.add(self.index)
             if self._sink is None:
                 self._backlog.append(outgoing)
@@ -124,7 +127,10 @@ class OutputChannel:
                 self._sink.flush()
 
     def attach(self, sink: Sink) -> None:
-        """Attach the consumer's sink and send the backlog. Callable from any thread."""
+        """Connect the channel to its consumer through `sink` and send the buffered elements.
+
+        Callable from any thread.
+        """
         with self._lock:
             if self._released:
                 return
@@ -138,7 +144,8 @@ class OutputChannel:
                     takes_more = self._send(sink, outgoing)
                 sink.flush()
             except FlowyarnError as error:
-                # The producer may have finished long ago, so the consumer must fail the job.
+                # Pass the send error to the consumer, which then fails the job. The producer cannot
+                # do that, because it may have finished long ago.
                 sink.fail(error)
             if takes_more:
                 self._blocked.discard(self.index)
@@ -179,7 +186,8 @@ class OutputChannel:
 class InputChannel(Protocol):
     """The consumer's end of a channel, created and used by its input gate."""
 
-    #: Bytes consumed so far: frame sizes, or estimated batch sizes.
+    #: The bytes consumed so far. A remote channel counts frame sizes, and a local channel counts
+    #: estimated batch sizes.
     bytes_in: int
 
     def queued_records(self) -> int:
@@ -196,14 +204,15 @@ class InputChannel(Protocol):
 
 
 class LocalChannel:
-    """A queue between two subtasks in one slot, acting as both sink and input channel.
+    """An in-process channel: a queue between two subtasks in the same slot.
 
-    Batches are passed without encoding. Each end is used by its own subtask's thread.
+    It implements both `Sink` (for the producer) and `InputChannel` (for the consumer). Batches are
+    passed without encoding. Each end is used by its own subtask's thread.
 
     Args:
         bytes_max: The limit on queued bytes, which applies in addition to `LOCAL_ROWS_MAX`. One
             batch is always allowed.
-        pace: The consuming task's debloater, which also limits the queue.
+        pace: The consuming task's buffer debloater, which also limits the queue.
         on_element: Called for each queued element.
     """
 

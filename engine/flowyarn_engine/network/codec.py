@@ -1,15 +1,17 @@
 """Frames: the wire format of stream elements between slot processes.
 
-A frame consists of a 16-byte header and a payload. A batch keeps its representation. Columns are
-sent as an Arrow IPC message, and the schema is sent once per channel, before the first batch that
-uses it. Rows are sent as one protocol 5 pickle with large buffers out of band, uncopied. Keys are
-pickled together with their rows, so a key that is a field of its row costs only a reference.
+A frame consists of a 16-byte header and a payload. A batch is not converted between rows and
+columns for sending. Columns are sent as an Arrow IPC message, and the schema is sent once per
+channel, before the first batch that uses it. Rows are sent as one protocol 5 pickle with large
+buffers out of band, uncopied. Keys are pickled together with their rows, so a key that is a field
+of its row costs only a reference.
 
-Each channel has one `Encoder` and one `Decoder`, which track the current schema, record type and
-index that assigns key IDs. Decoding unpickles data and can therefore run code, so only frames from
-authenticated peers reach this module.
+Each channel has one `Encoder` and one `Decoder`. They track the current schema, record type and key
+index (the sender's mapping from keys to integer key IDs). Decoding unpickles data and can therefore
+run code, so only frames from authenticated peers reach this module.
 
-Payload of a batch (every part except the last is a multiple of 8 bytes):
+A batch's payload has the following parts. Those marked "(flag)" are present only if their header
+flag is set. Every part except the last is a multiple of 8 bytes:
     timestamps (flag): One int64 per record.
     watermarks (flag): A count, then (offset, timestamp) pairs, all int64.
     key IDs (flag): One int32 per record, padded to 8 bytes.
@@ -56,15 +58,18 @@ PAYLOAD_BYTES_MAX: Final = 1 << 30
 #: not reduce the cost per byte and keep the receiver waiting.
 FRAME_BYTES: Final = 1 << 20
 
-#: If a batch has more buffers than this, they are small and cheaper to pickle in band.
+#: The maximum number of out-of-band pickle buffers per batch. If a batch has more, the buffers are
+#: small, and it is cheaper to include them in the pickle itself.
 _BUFFERS_MAX: Final = 64
 
-#: Rows that contain only these types are pickled without a memo, unless a string exceeds the length
-#: limit. A long string might be the same object in many rows.
+#: Rows that contain only the `_PLAIN` types are pickled without pickle's memo, which is faster. The
+#: memo is still used if a string is longer than `_PLAIN_CHARS_MAX`, because many rows might share
+#: that string and it should be written only once.
 _PLAIN: Final = frozenset({int, float, bool, str, bytes, type(None)})
 _PLAIN_CHARS_MAX: Final = 64
 
-# Frame kinds. The kinds up to END are elements of a channel and consume credit.
+# Frame kinds. ROWS through END carry a channel's stream elements and their metadata. These frames
+# consume flow-control credit.
 ROWS: Final = 1
 COLUMNS: Final = 2
 SCHEMA: Final = 3
@@ -75,14 +80,16 @@ STATUS: Final = 7
 BARRIER: Final = 8
 END_OF_DATA: Final = 9
 END: Final = 10
-# Frames between the two ends of a channel: a consumer requests the channel, grants credit, releases
-# the channel; a producer reports an error.
+# Control frames between the two ends of a channel. The consumer sends REQUEST to open the channel,
+# GRANT to grant credit and RELEASE to release the channel. The producer sends FAIL to report an
+# error.
 REQUEST: Final = 16
 GRANT: Final = 17
 RELEASE: Final = 18
 FAIL: Final = 19
-# Frames for columns in shared memory. The sender announces its memory with MEMORY, and the receiver
-# confirms with MAPPED. After that, a BLOCK frame may replace a COLUMNS frame.
+# Frames for sending columns through shared memory. The sender announces its shared memory with
+# MEMORY, and the receiver confirms with MAPPED. The sender may then replace a COLUMNS frame with a
+# BLOCK frame, which only refers to a region of that memory.
 MEMORY: Final = 20
 MAPPED: Final = 21
 BLOCK: Final = 22
@@ -96,7 +103,7 @@ KEYS: Final = 8
 DICTIONARIES: Final = 16
 STREAM_BEGINS: Final = 32
 NUMBERS: Final = 64
-SET: Final = 1  # in STATUS: idle; in END: drain; in BARRIER: stop
+SET: Final = 1  # means "idle" in a STATUS frame, "drain" in END and "stop" in BARRIER
 DRAIN: Final = 2  # in BARRIER: the job is drained
 WHOLE: Final = 4  # in BARRIER: the snapshot must be complete, not incremental
 
@@ -106,7 +113,10 @@ _PADDING: Final = bytes(8)
 
 
 class Frame(NamedTuple):
-    """A frame not yet assigned to a channel. `length` is the size of its bytes-like `parts`."""
+    """A network frame that is not yet assigned to a channel.
+
+    `parts` holds the payload as bytes-like objects, and `length` is their total size in bytes.
+    """
 
     kind: int
     flags: int
@@ -193,7 +203,8 @@ class Encoder:
 def split_batch(batch: RecordBatch) -> list[RecordBatch]:
     """Split a batch into slices that are close to the target frame size."""
     if not batch.has_rows and 2 * batch.columns().get_total_buffer_size() <= 3 * FRAME_BYTES:
-        # The total buffer size is a cheap upper bound. If it is small, no split is needed.
+        # Skip the size estimate: the total size of the Arrow buffers is a cheap upper bound, and it
+        # already shows that the batch fits into one frame.
         return [batch]
     size = approximate_bytes(batch)
     count = len(batch)
@@ -274,7 +285,10 @@ def _pickle(data: Any, buffers: list[pickle.PickleBuffer]) -> bytes:
 
 
 def encode_columns(batch: RecordBatch) -> Frame:
-    """Encode a columnar batch without dictionaries as one frame, excluding its schema."""
+    """Encode a columnar batch as one frame, which does not include the schema.
+
+    The batch must not have dictionary-encoded columns.
+    """
     flags, parts = _encode_column_metadata(batch)
     message = memoryview(batch.columns().serialize())
     return _checked(frame(COLUMNS, *parts, message, flags=flags, count=len(batch)))
@@ -314,7 +328,10 @@ def _encode_metadata(batch: RecordBatch) -> tuple[int, list[Any]]:
 
 
 def _encode_column_metadata(batch: RecordBatch) -> tuple[int, list[Any]]:
-    """Return the result of `_encode_metadata` plus the key IDs of a columnar batch, if any."""
+    """Return the flags and payload parts for a columnar batch's metadata.
+
+    The metadata consists of the timestamps, the watermarks and the integer IDs of the keys, if any.
+    """
     flags, parts = _encode_metadata(batch)
     if batch.key_numbers is not None:
         numbers = batch.key_numbers.numbers
@@ -329,7 +346,11 @@ def _encode_column_metadata(batch: RecordBatch) -> tuple[int, list[Any]]:
 
 
 class _Index:
-    """A token for the sender's key index, which assigned the received key IDs."""
+    """A placeholder on the receiver for the sender's mapping from keys to integer IDs.
+
+    Only its identity matters. Two received key IDs are comparable if they have the same
+    placeholder.
+    """
 
 
 class Decoder:

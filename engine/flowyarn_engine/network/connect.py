@@ -35,14 +35,15 @@ from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.auth import SECRET_BYTES_MIN
 from flowyarn_engine.rpc.certificates import Certificates
 
-#: The maximum credit that a frame can grant, in bytes.
+#: The maximum flow-control credit, in bytes, that a consumer can grant in one frame.
 CREDIT_BYTES_MAX: Final = 1 << 31
 
 
 class Registry:
-    """This slot's output channels by key, and pending requests for unregistered channels.
+    """Matches the output channels of this slot's producers with requests from consumers.
 
-    Called from task threads and the I/O loop.
+    A channel or request is stored under its channel key until its counterpart arrives. Called from
+    task threads and the I/O loop.
     """
 
     def __init__(self) -> None:
@@ -51,7 +52,7 @@ class Registry:
         self._requests: dict[ChannelKey, Sink] = {}
 
     def register(self, key: ChannelKey, channel: OutputChannel) -> None:
-        """Register a producer's channel, and attach the sink of a pending request, if any."""
+        """Register a producer's channel, and connect it if a consumer has already requested it."""
         with self._lock:
             sink = self._requests.pop(key, None)
             if sink is None:
@@ -60,7 +61,10 @@ class Registry:
             channel.attach(sink)
 
     def request(self, key: ChannelKey, sink: Sink) -> None:
-        """Request a channel. The sink is attached now or when the producer registers."""
+        """Request a producer's channel on behalf of a consumer.
+
+        `sink` is attached to the channel at once, or later when the producer registers the channel.
+        """
         with self._lock:
             channel = self._channels.pop(key, None)
             if channel is None:
@@ -69,7 +73,7 @@ class Registry:
             channel.attach(sink)
 
     def withdraw(self, key: ChannelKey) -> None:
-        """Remove a registration or request that has not been matched."""
+        """Remove a channel that no consumer has requested, or a request still waiting for one."""
         with self._lock:
             self._requests.pop(key, None)
             self._channels.pop(key, None)
@@ -105,7 +109,8 @@ class DataPlane:
         self._registry = Registry()
         self._numbers = itertools.count(1)
         self._producers = Producers()
-        #: Records the addresses of other slots before subtasks read from them.
+        #: A method that records the addresses of other slots. It must be called before subtasks
+        #: read from those slots.
         self.locate = self._producers.locate
         #: The I/O loop of the slot, which the slot's main thread must run.
         self.io = IoLoop("flowyarn-io", on_error)

@@ -47,9 +47,11 @@ _READS_MAX: Final = 16
 _BUFFERS_MAX: Final = 256
 
 _REQUEST = struct.Struct("<III")  # the payload of REQUEST: a ChannelKey
-# The payload of GRANT: the target number of records per batch. The granted bytes are in the header.
+# The payload of a GRANT frame: the number of records per batch that the consumer wants. The amount
+# of credit, in bytes, is in the frame header.
 _GRANT = struct.Struct("<I")
-# The payload of BLOCK: the flags of the COLUMNS frame, the block number and the length.
+# The payload of a BLOCK frame, which replaces a COLUMNS frame whose data is in shared memory. The
+# fields are the flags of the COLUMNS frame, the number of the memory block and the data length.
 _BLOCK = struct.Struct("<HHI")
 
 
@@ -107,8 +109,9 @@ class RemoteChannel:
         element = self._decoder.decode(kind, flags, count, payload)
         size = codec.HEADER.size + len(payload)
         self.bytes_in += size
-        # The window covers all allowed records except the last, which needs only one byte of credit
-        # to be sent.
+        # Convert the buffer debloater's record limit into a credit window in bytes. The last
+        # allowed record counts as only one byte, because a producer may send a frame as long as it
+        # has any credit.
         if count:
             ahead = (self._pace.rows - 1) * size // count
             self._window = min(ahead + 1, self._credit_bytes)
@@ -203,18 +206,19 @@ class Connection:
         self._sinks: dict[int, RemoteSink] = {}
         self._blocks = blocks
         self._offered = False
-        #: Shared memory for columns: ours, once the peer has mapped it, and the peer's, once we
-        #: have.
+        #: Shared memory for sending columns between the two slots. `_lent` is this slot's memory,
+        #: and is set once the peer has mapped it. `_borrowed` is the peer's memory, and is set once
+        #: this slot has mapped it.
         self._lent: LentBlocks | None = None
         self._borrowed: BorrowedBlocks | None = None
         self._staging = staging
-        #: The bytes of a partially received header. They are stored here between read events,
-        #: because the staging buffer is shared.
+        #: The bytes of a partially received frame header. They are saved here between read events,
+        #: because other connections reuse the same read buffer (`_staging`).
         self._rest = b""
         self._staged = 0
-        #: The number of bytes to read into the staging buffer. After a large frame, only the next
-        #: header is read, because the next frame is usually also large and would need an extra
-        #: copy.
+        #: The number of bytes to read into the shared read buffer (`_staging`). After a large
+        #: frame, only the next header is read. The next frame is usually large too, and reading its
+        #: payload directly into its own buffer saves a copy.
         self._ahead = STAGING_BYTES
         self._head: tuple[int, int, int, int] = (0, 0, 0, 0)
         self._payload: memoryview | None = None
@@ -236,7 +240,10 @@ class Connection:
             self._write_frame(codec.frame(codec.RELEASE), channel.number)
 
     def grant(self, number: int, amount: int, batch_rows: int) -> None:
-        """Grant `amount` more bytes, in batches of `batch_rows` records. Thread-safe."""
+        """Grant the producer of channel `number` credit for `amount` more bytes. Thread-safe.
+
+        The grant also asks the producer to send batches of `batch_rows` records.
+        """
         self._write_frame(codec.frame(codec.GRANT, _GRANT.pack(batch_rows), count=amount), number)
 
     def send(self, sink: RemoteSink, frames: list[Frame], more: bool) -> bool:
@@ -250,8 +257,8 @@ class Connection:
         """
         with self._lock:
             if not self._open:
-                # The connection is closed. The partition will be notified that the channel was
-                # released.
+                # The connection is closed, so drop the frames and report no backpressure. `lost`
+                # notifies the producer's result partition that the channel was released.
                 return True
             for frame in frames:
                 if sink.credit.offer(frame, codec.HEADER.size + frame.length):
@@ -294,9 +301,9 @@ class Connection:
             self._sinks.pop(number, None)
 
     def _via_shared_memory(self, frame: Frame) -> Frame:
-        """Move the payload to shared memory and return a BLOCK frame, if possible.
+        """Move a frame's payload to shared memory and return a BLOCK frame that refers to it.
 
-        Otherwise, return the frame unchanged.
+        If no shared memory is available, return the frame unchanged.
         """
         if self._lent is not None:
             block = self._lent.write(frame.parts, frame.length)
@@ -317,7 +324,10 @@ class Connection:
         return frame
 
     def _flush(self) -> None:
-        """Write what the socket accepts and leave the rest to the I/O loop (lock held)."""
+        """Write as much queued data as the socket accepts, and leave the rest to the I/O loop.
+
+        The caller must hold the connection's lock.
+        """
         outbox = self._outbox
         while outbox and self._open:
             try:
@@ -350,7 +360,10 @@ class Connection:
     # ----------------------------------------------------------------------------------- reading
 
     def start(self, arrived: bytes) -> None:
-        """Start reading frames. `arrived` holds the bytes after the handshake (I/O loop)."""
+        """Start reading frames from the socket. Runs in the I/O loop.
+
+        `arrived` holds any bytes that were already read past the end of the handshake.
+        """
         self._staging[: len(arrived)] = arrived
         try:
             self._parse(len(arrived))
@@ -362,7 +375,10 @@ class Connection:
             self._schedule_tls_read()
 
     def lost(self, reason: str) -> None:
-        """Close the connection and notify its sinks, owner and channels (I/O loop)."""
+        """Close the connection and report its loss. Runs in the I/O loop.
+
+        Notifies the local producers and consumers that use the connection, and calls `on_closed`.
+        """
         with self._lock:
             if not self._open:
                 return
@@ -392,8 +408,9 @@ class Connection:
                     space = self._ahead - self._staged
                     count = self._sock.recv_into(self._staging[self._staged : self._ahead])
                 else:
-                    # One system call reads the rest of the frame into its own buffer and any
-                    # following bytes into the staging buffer.
+                    # Use a scatter read. One system call reads the rest of the current frame into
+                    # the frame's own buffer, and any following bytes into the shared read buffer
+                    # (`_staging`).
                     rest = self._payload[self._filled :]
                     space = len(rest) + self._ahead
                     count = self._sock.recvmsg_into([rest, self._staging[: self._ahead]])[0]
@@ -412,12 +429,20 @@ class Connection:
             self.lost(str(error))
 
     def _schedule_tls_read(self) -> None:
-        """Schedule a read if TLS has buffered data, which triggers no I/O loop event."""
+        """Schedule another read if the TLS layer still holds buffered data.
+
+        That data has already left the socket, so the I/O loop would not report it as readable.
+        """
         if isinstance(self._sock, TlsSocket) and self._sock.pending():
             self._io.call_soon(self._readable)
 
     def _fill(self, count: int) -> int:
-        """Account for `count` bytes read, and return how many are in the staging buffer."""
+        """Account for `count` newly read bytes, and dispatch the current frame if complete.
+
+        Returns:
+            The number of these bytes that went into the shared read buffer (`_staging`) instead of
+            the frame's own buffer.
+        """
         if self._payload is None:
             return count
         payload_bytes = min(count, len(self._payload) - self._filled)
@@ -507,10 +532,10 @@ class Connection:
 
 
 def _allocate_payload(kind: int, length: int) -> memoryview:
-    """Allocate a receive buffer for a payload.
+    """Allocate a receive buffer for a frame's payload.
 
-    Columns use Arrow's memory, which is aligned and not zeroed. Decoding them requires importing
-    Arrow anyway.
+    A columnar payload uses Arrow's allocator, whose memory is aligned and not zeroed. This adds no
+    import cost, because decoding the columns imports pyarrow anyway.
     """
     if kind != codec.COLUMNS:
         return memoryview(bytearray(length))

@@ -1,18 +1,18 @@
 """Credit-based flow control, which limits the bytes that a producer may send ahead.
 
 This module performs no I/O. Each channel has one `SendCredit` and one `ReceiveCredit`. They
-interact only through frames and grants, which arrive in order but with any delay.
+interact only through frames and credit grants, which arrive in order but with any delay.
 
-A channel starts with credit for one frame. A frame of any size may be sent while the balance is
-positive, so a frame larger than the credit is not blocked. Each time the consumer takes a frame, it
-chooses a *window* based on its throughput and memory. Granted but unconsumed bytes never exceed the
-window, or the remainder of an earlier, larger window. The consumer therefore buffers at most that
-amount plus one frame.
+A channel starts with credit for one frame. The producer may send a frame of any size while its
+credit balance is positive, so a frame larger than the credit is not blocked. Each time the consumer
+takes a frame, it chooses a *window* (a limit on in-flight bytes) based on its throughput and
+memory. Granted but unconsumed bytes never exceed the window, except that credit from an earlier,
+larger window stays valid. The consumer therefore buffers at most that amount plus one frame.
 
-The protocol cannot stall. Whenever a frame is consumed, either more than half a window of credit
-remains or the credit is topped up to a full window. A window is never empty. Once all frames are
-consumed, the balance is therefore positive and another frame may be sent. Each grant wakes an idle
-producer.
+The protocol cannot deadlock. Whenever a frame is consumed, either more than half a window of credit
+remains or the credit is topped up to a full window. A window is at least one byte. Once all frames
+are consumed, the balance is therefore positive and another frame may be sent. Each grant wakes an
+idle producer.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ F = TypeVar("F")
 #: consumer's throughput.
 INITIAL_BYTES: Final = 1
 
-#: The limit on in-flight bytes to a subtask, across all its channels. Barriers queue behind this
-#: data, and the slot needs memory for it. With a per-channel limit, both costs would grow with the
-#: parallelism.
+#: The limit on in-flight bytes to a subtask, across all its input channels. In-flight data delays
+#: checkpoint barriers and uses the slot's memory. With a per-channel limit, both costs would grow
+#: with the parallelism.
 GATE_BYTES: Final = 2 << 20
 
-#: The minimum share of that limit per channel, regardless of the number of channels. It holds a few
-#: thousand small records.
+#: Each input channel may have at least this many bytes in flight, however many channels share
+#: `GATE_BYTES`. This is enough for a few thousand small records.
 CHANNEL_BYTES_MIN: Final = 64 << 10
 
 
@@ -69,7 +69,10 @@ class SendCredit(Generic[F]):
         return sum(size for _, size in self._queue)
 
     def offer(self, frame: F, size: int) -> bool:
-        """Return True if a frame of `size` bytes may be sent now, else queue it for `grant`."""
+        """Spend credit on a frame of `size` bytes and return True if it may be sent now.
+
+        Without credit, queue the frame and return False. A later call of `grant` returns the frame.
+        """
         if self.open:
             self._balance -= size
             return True

@@ -24,7 +24,10 @@ def _has_dictionary(kind: pa.DataType) -> bool:
 
 
 class DictionaryWriter:
-    """An encoder of batches into IPC stream chunks that also acts as pyarrow's output file."""
+    """Encodes batches with dictionary columns as consecutive parts of an Arrow IPC stream.
+
+    The object is also the file-like output to which pyarrow's stream writer writes.
+    """
 
     closed = False
 
@@ -34,7 +37,12 @@ class DictionaryWriter:
         self._writer: Any = None
 
     def encode(self, columns: pa.RecordBatch) -> tuple[list[bytes], bool]:
-        """Return the batch's chunks and whether they start a new stream (for a new schema)."""
+        """Encode a batch as the next part of the Arrow IPC stream.
+
+        Returns:
+            The encoded byte strings, and whether they start a new stream. A new stream starts with
+            the first batch and whenever the schema changes.
+        """
         starts_stream = self._schema is None or not self._schema.equals(columns.schema)
         if starts_stream:
             self._schema = columns.schema
@@ -53,7 +61,10 @@ class DictionaryWriter:
 
 
 class DictionaryReader:
-    """A decoder of IPC stream chunks into batches that also acts as pyarrow's input file."""
+    """Decodes consecutive parts of an Arrow IPC stream into batches.
+
+    The object is also the file-like input from which pyarrow's stream reader reads.
+    """
 
     closed = False
 

@@ -87,7 +87,10 @@ class InputGate(Protocol):
         ...
 
     def took(self, records: int, seconds: float) -> None:
-        """Report the time spent processing `records` records, which sets the queue limit."""
+        """Report that the task spent `seconds` processing `records` records.
+
+        Buffer debloating uses this throughput to limit the number of records queued in the gate.
+        """
         ...
 
     def queued_records(self) -> int:
@@ -103,7 +106,10 @@ class InputGate(Protocol):
         ...
 
     def on_available(self, wake: Callable[[], None]) -> None:
-        """Register a callback that any thread may call when `poll` may have an element."""
+        """Register a callback that signals that `poll` may now return an element.
+
+        The callback may be called from any thread.
+        """
         ...
 
     def close(self) -> None:
@@ -140,14 +146,18 @@ class ResultPartition(Protocol):
         ...
 
     def batch_rows(self) -> int:
-        """Return the maximum number of records to emit at once; any excess would be queued."""
+        """Return the maximum number of records that the task should emit in one batch.
+
+        Records beyond this number are queued until the consumers can accept them.
+        """
         ...
 
     def flush(self, until_ms: float = 0.0) -> None:
         """Send the buffered data, because the task is idle or the buffer timeout has expired.
 
         Args:
-            until_ms: The earliest monotonic time at which this method can be called again.
+            until_ms: The monotonic time until which the caller will be unable to call `flush`
+                again. The partition uses it to decide whether sending can be deferred.
         """
         ...
 
@@ -159,7 +169,10 @@ class ResultPartition(Protocol):
         ...
 
     def on_available(self, wake: Callable[[], None]) -> None:
-        """Register a callback that any thread may call when `available` may have become True."""
+        """Register a callback that signals that `available` may now return True.
+
+        The callback may be called from any thread.
+        """
         ...
 
     def close(self, *, discard: bool) -> None:

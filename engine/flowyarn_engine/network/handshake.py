@@ -29,8 +29,9 @@ from flowyarn_engine.rpc.auth import NONCE_BYTES, new_nonce, prove, verify
 DATA_PROTOCOL: Final = 3
 
 _HELLO = struct.Struct("<4sHBB")
-# The header of an identity or rejection message has the same size as a hello header, because either
-# kind may arrive first.
+# The header of an identity or rejection message. It has the same size as the `_HELLO` header,
+# because the peer may send a rejection instead of its hello message, and the reader cannot know in
+# advance which one arrives.
 _TEXT = struct.Struct("<4sHxx")
 _MAGIC, _REFUSED, _IDENTITY = b"FLWY", b"FLWN", b"FLWI"
 _PROOF_BYTES: Final = 32
@@ -97,7 +98,8 @@ class Handshake:
         Pass empty `data` to get the initial message.
 
         Raises:
-            Refused: If this side rejects the peer. Send `reply`, then close the connection.
+            HandshakeRejected: If this side rejects the peer. Send the exception's `reply`, then
+                close the connection.
             AuthenticationError: If the server fails authentication. Close the connection.
             ClusterError: If the peer rejected this side or is not a slot. Close the connection.
         """
@@ -188,8 +190,8 @@ class Handshake:
         if kind != _REFUSED:
             return
         text = yield min(length, _TEXT_BYTES_MAX)
-        # This text may come from an unauthenticated peer and is logged, so reduce it to one short
-        # printable line.
+        # The rejection reason may come from an unauthenticated peer and is logged. Reduce it to one
+        # short printable line to prevent log injection.
         reason = shortened(printable(text.decode(errors="replace")))
         raise ClusterError(f"the other slot refused the connection: {reason}")
 

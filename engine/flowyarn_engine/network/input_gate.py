@@ -37,12 +37,16 @@ class ChannelInputGate:
         self._bytes_of_closed = 0
         #: The number of records polled so far.
         self.records_in = 0
-        #: Tracks the throughput that the task reports.
+        #: The buffer debloater, which limits the queued records based on the throughput that the
+        #: task reports.
         self.pace = BufferDebloater(len(self.input_index), by_pace)
 
     @property
     def bytes_in(self) -> int:
-        """The bytes polled so far: frame sizes, or estimated batch sizes for local channels."""
+        """The number of bytes that the task has polled so far.
+
+        Remote channels count frame sizes, and local channels count estimated batch sizes.
+        """
         return self._bytes_of_closed + sum(channel.bytes_in for channel in self._channels)
 
     def connect(self, channels: Sequence[InputChannel]) -> None:
@@ -90,7 +94,10 @@ class ChannelInputGate:
         self._turns.extend([channel] * self._blocked.pop(channel, 0))
 
     def on_available(self, wake: Callable[[], None]) -> None:
-        """Register a callback that any thread may call when `poll` may have an element."""
+        """Register a callback that signals that `poll` may now return an element.
+
+        The callback may be called from any thread.
+        """
         self._woken = wake
         if self._turns or self._error is not None:
             wake()

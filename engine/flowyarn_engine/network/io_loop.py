@@ -43,14 +43,15 @@ Callback = Callable[[], None]
 
 _READ, _WRITE = selectors.EVENT_READ, selectors.EVENT_WRITE
 
-#: The default of `IoLoop.away_s`, in seconds. The background thread takes over after the main
-#: thread has not run the loop for one to two such intervals.
+#: The default of `IoLoop.away_s`, in seconds. A background thread takes over the I/O loop if the
+#: main thread has not run the loop for between one and two times this interval.
 AWAY_S: Final = 0.05
 
 #: The time in seconds that `close` waits for the background thread, which may be in a callback.
 _JOIN_S: Final = 5.0
 
-#: Shorter waits (in seconds) use `select`, because the Linux selector has millisecond resolution.
+#: Waits shorter than this many seconds use `select.select`, because the default selector on Linux
+#: (epoll) has only millisecond resolution.
 _FINE_WAIT_S: Final = 0.01
 
 
@@ -77,19 +78,21 @@ class IoLoop:
         self._opening = threading.Lock()
         self._thread: threading.Thread | None = None
         self._closed = False
-        #: The lock that a thread holds while it runs the loop, and the identifier of that thread.
+        #: `_turn` is the lock that a thread holds while it runs the loop. `_runner` is the ID of
+        #: that thread.
         self._turn = threading.Lock()
         self._runner: int | None = None
-        #: Whether a thread is waiting for I/O or about to. If so, new work must call
-        #: `_interrupt_select`.
+        #: Whether the loop's thread is waiting for I/O or is about to wait. While this is true, a
+        #: thread that adds work must call `_interrupt_select` to end the wait.
         self._selecting = False
         #: Whether `wake` was called, in which case the main thread must check for work.
         self._woken = False
-        #: Whether the main thread is running the loop or waiting to, and its number of runs.
+        #: `_visiting` is true while the main thread runs the loop or waits to run it. `_visits`
+        #: counts how often the main thread has run the loop.
         self._visiting = False
         self._visits = 0
-        #: The lock on which the background thread sleeps, either for `away_s` or, if `_parked` is
-        #: set, until the main thread leaves the loop.
+        #: The background thread sleeps by blocking on the `_rest` lock, normally for `away_s`
+        #: seconds. If `_parked` is set, it sleeps until the main thread leaves the loop.
         self._rest = threading.Lock()
         self._rest.acquire()
         self._parked = False
@@ -97,7 +100,11 @@ class IoLoop:
     # --------------------------------------------------------------------------------- main thread
 
     def run(self, timeout_s: float | None) -> None:
-        """Run the due callbacks. If none is due, first wait for one, `wake` or the timeout."""
+        """Run one iteration of the I/O loop on the main thread.
+
+        If no callback is ready, first wait until a callback becomes ready, `wake` is called, or
+        `timeout_s` expires. Then run the ready callbacks.
+        """
         if self._selector is None:
             if timeout_s == 0.0:
                 self._woken = False
@@ -119,8 +126,8 @@ class IoLoop:
             self._visiting = False
             if self._parked:
                 self._wake_background()
-        # The main thread checks for work right after this, which covers all earlier calls of
-        # `wake`.
+        # Clearing the flag cannot lose a wakeup. The main thread checks for work right after this
+        # method returns, so it sees the work of all earlier `wake` calls.
         self._woken = False
 
     # ---------------------------------------------------------------------------------- any thread
@@ -179,8 +186,9 @@ class IoLoop:
             self._interrupt_select()
             self._wake_background()
             self._thread.join(_JOIN_S)
-        # The lock stays held if a callback hangs or if Ctrl-C interrupted the main thread inside
-        # `run`. In that case the file descriptors stay open until the process exits.
+        # The `_turn` lock is never released if a callback hangs or if Ctrl-C interrupted the main
+        # thread inside `run`, so wait with a timeout. After a timeout, the file descriptors stay
+        # open until the process exits.
         if self._turn.acquire(timeout=_JOIN_S):
             self._runner = threading.get_ident()
             while self._soon:
@@ -209,8 +217,9 @@ class IoLoop:
     def _step(self, timeout_s: float | None) -> None:
         """Run one iteration: wait for events, then run the due callbacks."""
         self._selecting = True
-        # Read these only after setting `_selecting`. Earlier work is then seen here, and later work
-        # writes to the wakeup pipe.
+        # Check for pending work only after setting `_selecting`, to avoid a lost-wakeup race. This
+        # check sees any work that was added earlier. A thread that adds work later sees
+        # `_selecting` and interrupts the wait through the wakeup pipe.
         if self._soon or self._closed or (self._visiting and self._woken):
             timeout_s = 0.0
         elif self._timers:
@@ -277,7 +286,7 @@ class IoLoop:
         try:
             os.write(self._wakeup_pipe[1], b"\0")
         except OSError:
-            pass  # a full pipe already signals a wakeup, and a closed pipe has no reader
+            pass  # the pipe is full (a wakeup is already pending) or closed (no thread waits)
 
     def _drain_wakeup_pipe(self) -> None:
         try:

@@ -3,11 +3,12 @@
 A partitioner splits a batch into one sub-batch per target channel and preserves the record order.
 It retains no records and is independent of buffers, sockets and time.
 
-HASH evaluates the key selector here and sends the keys with the rows (`RecordBatch.keys`), so a
-user function is called once per record. Only field selectors are evaluated again by the consumer,
-which is faster than sending their keys. If the key consists of fields of a columnar batch, only the
-distinct values are hashed and no per-record Python keys are created. Keys from an earlier exchange
-are never forwarded, because they belong to a different key selector.
+The HASH partitioner evaluates the key selector and sends the keys with the rows
+(`RecordBatch.keys`), so the user's selector is called only once per record. Keys that are plain
+fields are not sent, because it is faster for the consumer to read those fields again. If the key
+consists of fields of a columnar batch, only the distinct values are hashed and no per-record Python
+keys are created. Keys that a batch carries from an upstream exchange are never forwarded, because
+they belong to a different key selector.
 """
 
 from __future__ import annotations
@@ -38,10 +39,11 @@ if TYPE_CHECKING:
 
     from flowyarn_engine.keys.groups import KeyGrouper
 
-#: A table for `bytes.translate` that swaps the targets 0 and 1.
+#: A `bytes.translate` table that swaps the byte values 0 and 1. It inverts the mask that assigns
+#: each record to one of two channels.
 _OTHER: Final = bytes([1, *bytes(255)])
 
-#: A channel index and its non-empty share of a batch.
+#: A channel index and the non-empty sub-batch of records that is routed to that channel.
 Share = tuple[int, RecordBatch]
 
 
@@ -49,10 +51,10 @@ class Partitioner(Protocol):
     """Distributes batches across the channels of one result partition."""
 
     def split(self, batch: RecordBatch) -> Sequence[Share]:
-        """Split a non-empty batch into per-channel shares that each carry its watermarks.
+        """Split a non-empty batch into one sub-batch per target channel.
 
-        A channel that receives no records has no share. The caller must send the watermarks to such
-        channels.
+        Each sub-batch carries the watermarks of the original batch. Channels that receive no
+        records are omitted, so the caller must send the watermarks to those channels.
         """
         ...
 
@@ -100,9 +102,11 @@ def _calls_user_code(spec: PartitionerSpec) -> bool:
 
 
 class GuardedPartitioner:
-    """A wrapper that runs a partitioner with user functions inside the user code context.
+    """A wrapper that lets task cancellation interrupt a partitioner's user functions.
 
-    A cancellation can thus interrupt the partitioning, but not the writing of the resulting shares.
+    The partitioner runs inside the `user_code` context manager, which marks code that a
+    cancellation may interrupt. The resulting sub-batches are written outside that context, so
+    writing is never interrupted.
     """
 
     def __init__(self, partitioner: Partitioner, user_code: AbstractContextManager[None]) -> None:
@@ -110,7 +114,7 @@ class GuardedPartitioner:
         self._user_code = user_code
 
     def split(self, batch: RecordBatch) -> Sequence[Share]:
-        """Split the batch inside the user code context."""
+        """Split the batch inside `user_code`, so that task cancellation can interrupt it."""
         with self._user_code:
             return self._partitioner.split(batch)
 
@@ -138,8 +142,9 @@ class BroadcastPartitioner:
 class RoundRobinPartitioner:
     """Distributes records evenly, for REBALANCE and RESCALE.
 
-    Rows are assigned round-robin, as in Flink. Columnar batches are split into slices of the sizes
-    that round-robin would produce, so the channels' totals never differ by more than one.
+    Rows are assigned round-robin, as in Flink. A columnar batch is instead cut into contiguous
+    slices, with as many records per channel as round-robin would assign. The record counts of any
+    two channels therefore never differ by more than one.
     """
 
     def __init__(self, num_channels: int, start: int) -> None:
@@ -147,7 +152,11 @@ class RoundRobinPartitioner:
         self._next = start % num_channels
 
     def split(self, batch: RecordBatch) -> Sequence[Share]:
-        """Assign every n-th row, or a column slice of that length, to each of n channels."""
+        """Split the batch evenly across the channels.
+
+        Rows are assigned round-robin. A columnar batch is cut into one contiguous slice per
+        channel.
+        """
         batch = batch.with_keys(None)
         count, length, first = self._num_channels, len(batch), self._next
         self._next = (first + length) % count
@@ -188,7 +197,8 @@ class CustomPartitioner:
         assert spec.custom is not None and spec.key is not None, (
             "CUSTOM requires a key and a function"
         )
-        # PyFlink's Partitioner objects have the method `partition`.
+        # `spec.custom` is either a plain function or a PyFlink `Partitioner` object with a
+        # `partition` method.
         self._partition: Callable[[Any, int], int] = getattr(spec.custom, "partition", spec.custom)
         self._key = key_function(spec.key)
         self._num_channels = num_channels
@@ -220,7 +230,8 @@ class CustomPartitioner:
 class HashPartitioner:
     """Routes each record to the subtask that owns its key group.
 
-    Used only with several channels, because a single channel needs no key.
+    Used only if there are several channels. With a single channel, all records go to the same
+    subtask, so no key has to be computed.
     """
 
     def __init__(self, key: KeySpec, num_channels: int, max_parallelism: int) -> None:
@@ -264,12 +275,19 @@ class HashPartitioner:
         return split_rows(batch, subtasks, self._num_channels)
 
     def _selected_fields(self, batch: RecordBatch) -> tuple[int | str, ...] | None:
-        """Return the field that the key function selects, if the batch's type has it."""
+        """Return the key field as a 1-tuple, if the key selector only reads a single field.
+
+        Return None for other key selectors, or if the batch's record type lacks that field.
+        """
         field = self._field
         return None if field is None or not has_field(batch.type_info, field) else (field,)
 
     def _split_plain_rows(self, batch: RecordBatch) -> Sequence[Share] | None:
-        """Split rows without timestamps or watermarks, like `_cached_subtasks` but in one pass."""
+        """Split a row batch in one pass, using the cached subtask of each key (fast path).
+
+        The batch must have no timestamps or watermarks. Return None if the fast path does not
+        apply, for example because a key is not cached yet.
+        """
         rows = batch.rows()
         if not self._takes_fields or (self._fields is not None and type(rows[0]) is not tuple):
             return None
@@ -293,7 +311,11 @@ class HashPartitioner:
         ]
 
     def _cached_subtasks(self, rows: list[Any]) -> list[int] | None:
-        """Look up each row's subtask by its field key, or return None to use the slow path."""
+        """Return each row's target subtask from the key-to-subtask cache (fast path).
+
+        Return None if the key is not a plain field or if any key is not cached. The caller must
+        then hash the keys.
+        """
         if not self._takes_fields:
             return None
         key_of, subtask_by_key = self._quick_key, self._grouper.subtask_cache
@@ -303,7 +325,12 @@ class HashPartitioner:
             return None  # a new or invalid key, which the slow path handles
 
     def _route_rows(self, batch: RecordBatch) -> tuple[list[int], RecordBatch]:
-        """Return each row's subtask, and the batch with its keys if they are to be sent."""
+        """Compute each row's key and target subtask (slow path).
+
+        Returns:
+            The subtask indices and the batch to send. The batch carries the computed keys, unless
+            they are plain fields that the consumer can read itself.
+        """
         rows, key_of = batch.rows(), self._key
         keys = [key_of(row) for row in rows]
         try:
@@ -317,9 +344,11 @@ class HashPartitioner:
     def _route_columns(
         self, batch: RecordBatch, fields: tuple[int | str, ...]
     ) -> tuple[np.ndarray | None, KeyIds | None]:
-        """Return each record's channel and, if available, its key ID.
+        """Compute the target channel of each record in a columnar batch.
 
-        Both results are None if the columns do not store the key values directly.
+        Returns:
+            The channel indices, and integer IDs for the records' keys if available. Both are None
+            if the key columns do not store the key values directly.
         """
         from flowyarn.records.arrow import stores_plain_values
 
@@ -343,8 +372,9 @@ class HashPartitioner:
         for index in indices:
             encoded = pc.dictionary_encode(columns.column(index), null_encoding="encode")
             codes = codes * len(encoded.dictionary) + encoded.indices.to_numpy()
-            # The codes are renumbered after each column, so that the product of the dictionaries'
-            # sizes cannot overflow.
+            # `codes` identifies each combination of key values so far. Renumber the codes from 0
+            # after each column, so that repeated multiplication by the number of distinct values
+            # cannot overflow int64.
             _, first, codes = np.unique(codes, return_index=True, return_inverse=True)
         distinct = columns.take(first)
         keys = zip(*(values_of(distinct.column(index)) for index in indices), strict=True)
@@ -352,7 +382,7 @@ class HashPartitioner:
 
 
 def split_rows(batch: RecordBatch, targets: Sequence[int], num_channels: int) -> Sequence[Share]:
-    """Split a batch of rows into shares, given each record's channel."""
+    """Split a row batch into one sub-batch per channel, given each record's channel."""
     if num_channels == 2:
         mask = bytes(targets)
         second_count = mask.count(1)
@@ -372,7 +402,11 @@ def split_rows(batch: RecordBatch, targets: Sequence[int], num_channels: int) ->
 def split_columns(
     batch: RecordBatch, targets: np.ndarray, num_channels: int, numbers: KeyIds | None = None
 ) -> Sequence[Share]:
-    """Split a columnar batch into shares, given each record's channel and key ID."""
+    """Split a columnar batch into one sub-batch per channel.
+
+    `targets` holds each record's channel. `numbers` optionally holds integer IDs for the records'
+    keys, which are passed on with the sub-batches.
+    """
     import numpy as np
 
     batch = batch.with_keys(None, numbers)

@@ -1,7 +1,8 @@
-"""Resolution of a subtask's input channels and of the slots that produce them.
+"""Lookup of a subtask's input channels and of the slots that run their producers.
 
-This module performs no I/O. A slot process runs each subtask of its job at most once, so the
-producer's subtask index, the edge and the channel index identify a channel within that process.
+This module performs no I/O. A slot process runs each subtask of its job at most once. Within that
+process, three values therefore identify a channel: the producer's subtask index, the edge and the
+channel index.
 """
 
 from __future__ import annotations
@@ -12,7 +13,8 @@ from flowyarn_engine.graph.channels import POINTWISE, channels_of
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.slot_addresses import SlotName, unpack
 
-#: Identifies a channel by producer subtask index, edge, and channel index within the partition.
+#: Identifies a channel as (producer's subtask index, edge index, channel index within the
+#: producer's result partition).
 ChannelKey = tuple[int, int, int]
 
 
@@ -50,8 +52,9 @@ class Producers:
         for gate in deployment.gates:
             pointwise = partitioners[gate.edge] in POINTWISE
             producers = gate.producer_parallelism
-            #: Whether this slot also runs a producer of an all-to-all edge, in which case every
-            #: consumer reads from this slot.
+            #: Whether this slot also runs one of the producers of this all-to-all edge. If it does,
+            #: all consumers of the edge read from this slot, so data flows in both directions
+            #: between the slots.
             produces = gate.producer_group == local_slot[0] and index < producers and not pointwise
             for producer, number in channels_of(index, producers, vertex.parallelism, pointwise):
                 slot = (gate.producer_group, producer)

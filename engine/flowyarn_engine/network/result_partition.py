@@ -1,15 +1,15 @@
-"""One output edge of a subtask: a partitioner, the channels and one buffer per channel.
+"""The result partition of one output edge: a partitioner and a buffer per channel.
 
 A buffered batch is sent in these cases:
 
 - The batch is full (see batch_buffer.py). Several full batches may be sent together.
 - The edge's buffer timeout has expired since the batch's first record.
-- A control element is about to be sent.
+- A control element, such as a checkpoint barrier, is about to be sent.
 - The task is idle and calls `flush`.
 
-A flush that closely follows another is delayed until the idle linger time (0.5 ms) has passed.
-Otherwise a slow stream would produce one frame per record, and a frame costs far more than a
-record.
+Two flushes are at least 0.5 ms apart (the idle linger time), and an earlier flush is delayed.
+Otherwise a slow stream would produce one network frame per record, and a frame costs far more than
+a record.
 
 Only the main thread may use a partition, except for the callbacks from channels.
 """
@@ -28,13 +28,14 @@ from flowyarn_engine.network.channels import Outgoing, OutputChannel, Sink, igno
 from flowyarn_engine.network.elements import ControlElement, Element, Watermark
 from flowyarn_engine.network.partitioner import BroadcastPartitioner, Partitioner
 
-#: Full row batches are accumulated up to this many rows and sent together. A write that wakes the
-#: receiver takes about 0.1 ms regardless of its size.
+#: Full batches of rows are held back until they total this many rows, and are then sent in one
+#: write. This saves time, because a write that wakes the receiver takes about 0.1 ms regardless of
+#: its size.
 ROWS_TOGETHER: Final = 4096
 
 #: The number of records in a channel's first batch. It is small so that the consumer can measure
-#: its throughput early. A batch of one record would be sent immediately and could occupy a consumer
-#: that shares this task's thread.
+#: its throughput early. It is not 1, because the first record would then be sent immediately. A
+#: consumer that shares the producer's thread could start on that record and block the producer.
 FIRST_ROWS: Final = 2
 
 #: After this many milliseconds without backpressure, a producer assumes that its consumers have
@@ -75,15 +76,18 @@ class ChannelResultPartition:
         self._linger_ms = idle_linger_ms
         self._now_ms = clock.monotonic_ms
         self._blocked: set[int] = set()
-        #: A one-element list with the channel sink that was most recently full. Each report creates
-        #: a new list, so an identity check detects new reports.
+        #: The latest backpressure report: a one-element list with the sink of the channel that was
+        #: full. Each report creates a new list, so that `batch_rows` can detect a new report by
+        #: identity.
         self._latest_report: list[Sink | None] = [None]
-        #: The last handled report, the slow consumer that it names, and the time at which it
-        #: expires (None if nothing has been emitted since the report).
+        #: `_handled_report` is the last backpressure report that `batch_rows` has seen. `_slow` is
+        #: the sink of the slow consumer in that report. `_report_expiry_ms` is the time at which
+        #: the report expires, or None if nothing has been emitted since the report.
         self._handled_report = self._latest_report
         self._slow: Sink | None = None
         self._report_expiry_ms: float | None = None
-        #: Whether the batch size adapts to slow consumers, and the current batch size in records.
+        #: `by_pace` is whether the batch size adapts to slow consumers. `_rows_max` is the current
+        #: batch size in records.
         self.by_pace = by_pace
         self._rows_max = FIRST_ROWS if by_pace else ROWS_MAX
         self._woken: Callable[[], None] = ignore
@@ -96,8 +100,8 @@ class ChannelResultPartition:
         broadcasts = isinstance(partitioner, BroadcastPartitioner)
         self._groups = [self.channels] if broadcasts else [[channel] for channel in self.channels]
         self._buffers = [BatchBuffer() for _ in self._groups]
-        #: For each buffer, the number of rows that were passed to its channels but may still be
-        #: waiting to be sent together with later rows.
+        #: For each buffer, the number of rows that its channels may still be holding back in order
+        #: to send them in one write with later rows.
         self._held_rows = [0] * len(self._groups)
         self._waiting: set[int] = set()
         self._due_ms: float | None = None
@@ -147,11 +151,13 @@ class ChannelResultPartition:
         return not self._blocked
 
     def batch_rows(self) -> int:
-        """Return the number of records to emit at once, based on the slow consumer's batch size.
+        """Return how many records the task should emit at once.
 
-        The batch size is multiplied by the number of channels, up to `ROWS_MAX`. A consumer that
-        shares this task's thread may occupy the thread for a long time, and the other consumers
-        need work meanwhile.
+        The result is the current batch size times the number of channels, at most `ROWS_MAX`. Under
+        backpressure, the batch size is the size that the slow consumer requests.
+
+        The multiplication provides a batch for every consumer. A consumer that shares this task's
+        thread may occupy the thread for a long time, and the other consumers need work meanwhile.
         """
         report, until_ms = self._latest_report, self._report_expiry_ms
         if report is not self._handled_report:
@@ -159,16 +165,19 @@ class ChannelResultPartition:
         elif until_ms is not None and self._now_ms() >= until_ms:
             self._slow, self._rows_max = None, ROWS_MAX
         if self._slow is not None:
-            # Read on every call, because the value at the time of the report may have been an
-            # estimate.
+            # Read the slow consumer's batch size on every call. When the backpressure was reported,
+            # that size may still have been an estimate.
             self._rows_max = self._slow.batch_rows
         return min(self._rows_max * len(self.channels), ROWS_MAX)
 
     def flush(self, until_ms: float = 0.0) -> None:
-        """Send the buffered data, or defer it to the time that `next_flush_ms` returns.
+        """Send the buffered data, unless the previous flush was too recent.
+
+        If the flush is deferred, `next_flush_ms` returns the time at which it is due.
 
         Args:
-            until_ms: The earliest monotonic time at which this method can be called again.
+            until_ms: The monotonic time until which the caller may be too busy to call again. A
+                flush that would be due by then is done now.
         """
         if not self._waiting or self._timeout_ms == NO_TIMEOUT:
             return

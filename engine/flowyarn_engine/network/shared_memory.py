@@ -1,14 +1,17 @@
 """Shared memory transfer of large columnar payloads between slots on the same machine.
 
-A sending slot owns a few memory blocks. It writes a payload into a block once and sends only a
-reference to the block over the socket. The receiver reads the payload in place: its columns are
-views of the block, and the block is freed when the last view is released. If no block is free (a
-window may retain its columns for a long time), the sender falls back to the socket, so it never
-waits for a block.
+A sending slot owns a shared memory region that is divided into a few fixed-size blocks. The sender
+writes a payload into a block once and sends only a reference to the block over the socket. The
+receiver reads the payload without copying it: the columns point into the block. The block is freed
+when the last reference to it is released.
 
-The memory is anonymous so that it cannot outlive a killed slot. Peers open it through /proc. Peers
-with the same address are not always on the same machine, and process IDs differ between containers,
-so a random token in the memory verifies that the peer opened the right region.
+All blocks may be in use, for example because a window retains its columns for a long time. The
+sender then sends the payload over the socket, so it never waits for a block.
+
+The memory is anonymous so that it cannot outlive a killed slot. A receiver opens it through a /proc
+path that contains the sender's process ID. That path can lead to the wrong memory, because peers
+with the same address are not always on the same machine, and process IDs differ between containers.
+The receiver therefore checks a random token that the sender stored in the memory.
 """
 
 from __future__ import annotations
@@ -19,18 +22,21 @@ import secrets
 import threading
 from typing import Any, Final
 
-#: The number of blocks per slot, shared by all peers. It exceeds what two channels can have in
-#: flight.
+#: The number of shared memory blocks that a slot has for sending to all of its peers. This is more
+#: blocks than two channels can have in flight at once.
 BLOCKS: Final = 8
 
-#: The block size, which is also the maximum payload size. Only written pages consume memory.
+#: The size of a shared memory block, which is also the maximum payload size. Only written pages
+#: consume memory.
 BLOCK_BYTES: Final = 2 << 20
 
-#: Smaller payloads are sent over the socket, because copying them costs less than managing a block.
+#: Payloads below this size are sent over the socket, because copying them costs less than managing
+#: a shared memory block.
 PAYLOAD_BYTES_MIN: Final = 64 << 10
 
-#: The size of the header that precedes the blocks. The header has one byte per block (1 while the
-#: block is lent), followed by the verification token.
+#: The size of the header at the start of the shared memory. The header has one flag byte per block
+#: (1 while the block is in use). The flags are followed by a random token, with which a receiver
+#: verifies that it opened the right memory.
 _HEAD_BYTES: Final = mmap.PAGESIZE
 _TOKEN_BYTES: Final = 16
 
@@ -47,8 +53,8 @@ class LentBlocks:
         self._lock = threading.Lock()
         token = secrets.token_bytes(_TOKEN_BYTES)
         self._memory[BLOCKS : BLOCKS + _TOKEN_BYTES] = token
-        #: The path at which peers on this machine open the memory, followed by the verification
-        #: token.
+        #: The string that a peer on this machine needs to open the shared memory: a /proc path and
+        #: a random token that identifies the memory.
         self.place = f"/proc/{os.getpid()}/fd/{self._file} {token.hex()}"
 
     def close(self) -> None:
@@ -56,7 +62,7 @@ class LentBlocks:
         os.close(self._file)
 
     def write(self, parts: tuple[Any, ...], length: int) -> int | None:
-        """Copy a payload into a free block and mark the block as lent.
+        """Copy a payload into a free shared memory block and mark the block as in use.
 
         Args:
             parts: The bytes-like parts of the payload.
@@ -110,7 +116,9 @@ class BorrowedBlocks:
         self._process = os.getpid()
 
     def read(self, block: int, length: int) -> memoryview:
-        """Return a view of a block's payload. The block is freed when no references remain.
+        """Return the payload in a shared memory block as a zero-copy `memoryview`.
+
+        The block is freed when no references to the payload remain.
 
         Raises:
             ValueError: If `block` or `length` is out of range.
@@ -123,15 +131,15 @@ class BorrowedBlocks:
         return memoryview(pa.foreign_buffer(address, length, _Loan(self, block))).cast("B")
 
     def release(self, block: int) -> None:
-        """Free a block that this process no longer refers to."""
-        # User code may have forked this process. The child inherits the references to blocks but
-        # must not free the blocks.
+        """Mark a shared memory block as free, so that the sender can reuse it."""
+        # User code may have forked this process. The child inherits the references to the shared
+        # memory blocks, but must not free blocks that the parent may still be reading.
         if os.getpid() == self._process:
             self._memory[block] = 0
 
 
 class _Loan:
-    """The owner of a block's buffer, which frees the block when it is garbage collected."""
+    """A handle that frees a shared memory block when the handle is garbage collected."""
 
     __slots__ = ("_block", "_blocks")
 

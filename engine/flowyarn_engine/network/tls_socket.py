@@ -49,7 +49,7 @@ class TlsSocket:
         self._tls.do_handshake()
 
     def sendmsg(self, buffers: Sequence[Any]) -> int:
-        """Send the first buffer, or small buffers joined into one TLS record.
+        """Send the first buffer. If it is small, fill its TLS record from the next buffers.
 
         Returns:
             The number of bytes sent.
@@ -129,5 +129,8 @@ class TlsSocket:
         return self._tls.getsockopt(level, name)
 
     def close(self) -> None:
-        """Close the socket without a TLS close_notify, because frames mark the end of a stream."""
+        """Close the socket without sending a TLS close_notify alert.
+
+        The alert is not needed, because flowyarn's own frames mark the end of a stream.
+        """
         self._tls.close()

@@ -47,8 +47,9 @@ AnySocket = socket.socket | TlsSocket
 #: The time in milliseconds that a peer has to authenticate before its connection is closed.
 HANDSHAKE_TIMEOUT_MS: Final = 10_000
 
-#: The maximum number of concurrent incoming handshakes. A job's slots connect in a burst, and
-#: unauthenticated clients may too. Beyond this limit, the oldest pending connection is closed.
+#: The maximum number of concurrent incoming handshakes. It is high because a job's slots all
+#: connect at about the same time. Unauthenticated clients can also open many connections, so the
+#: oldest pending connection is closed when the limit is reached.
 HANDSHAKES_MAX: Final = 512
 
 #: The number of connections that may wait to be accepted.
@@ -58,7 +59,8 @@ _BACKLOG: Final = 1024
 #: autotuning, which was measured to use a third less CPU per record than any fixed size.
 _UNIX_BUFFER_BYTES: Final = 2 << 20
 
-#: The maximum length of a Unix socket path that is used directly. Linux accepts 107 bytes.
+#: The maximum length of a Unix socket path, in bytes. Linux accepts 107 bytes. A longer path is
+#: replaced with a short alias under /proc/self/fd.
 _UNIX_PATH_BYTES_MAX: Final = 100
 
 #: The time for which a listener pauses after `accept` fails, such as for lack of file descriptors.
@@ -103,7 +105,8 @@ class Transport:
         self._listeners: list[socket.socket] = []
         self._unix_path: Path | None = None
         self._own_directory: str | None = None
-        #: Maps pending handshakes, oldest first, to whether the peer initiated the connection.
+        #: The connections whose handshake is in progress, oldest first. The value is True for an
+        #: incoming connection and False for an outgoing one.
         self._opening: dict[_Opening, bool] = {}
         self._rejected = _RejectionLog()
         self._connections: set[Connection] = set()
@@ -115,11 +118,13 @@ class Transport:
     def listen(self, bind_host: str, work_dir: str, ports: Sequence[int] = (0,)) -> pb.DataAddress:
         """Open the slot's listening sockets and return their address.
 
-        The TaskManager replaces a wildcard host with a host name. On a loopback host, no TCP port
-        is opened unless TLS is configured, and all peers use the Unix socket.
+        If `bind_host` is a wildcard, the TaskManager later replaces it with a host name in the
+        returned address. If `bind_host` is a loopback address and TLS is not configured, no TCP
+        port is opened and all peers use the Unix socket.
 
         Raises:
-            ClusterError: If the slot cannot listen on the host or in the directory.
+            ClusterError: If the slot cannot listen on `bind_host` or create its Unix socket in
+                `work_dir`.
         """
         address = pb.DataAddress(
             slot_id=self._identity.slot_id, task_manager=self._identity.task_manager
@@ -222,7 +227,7 @@ class Transport:
             failed(os.strerror(code))
 
     def _failed(self, address: pb.DataAddress, reason: str) -> None:
-        """Fail the channels that wait for a slot whose connection or handshake failed."""
+        """Handle a failed connection attempt by failing all channels that were waiting for it."""
         slot = f"slot {address.slot_id} (task manager {address.task_manager})"
         error = ClusterError(f"cannot connect to {slot}", detail=reason)
         self._dialled.discard(address.slot_id)
@@ -331,10 +336,11 @@ class Transport:
 
 @contextlib.contextmanager
 def _short(path: str) -> Iterator[str]:
-    """Yield an alias of `path` that fits a Unix socket address and is valid in the context.
+    """Yield `path`, or a shorter alias if `path` is too long for a Unix socket address.
 
-    The socket must be in the slot's own directory, even if that path is long, as it is on YARN. A
-    directory elsewhere would outlive a killed slot.
+    The alias is valid only inside the `with` block. The socket must be in the slot's own directory,
+    even if that path is long, as it is on YARN. A directory with a shorter path elsewhere would be
+    left behind if the slot were killed.
     """
     if len(os.fsencode(path)) <= _UNIX_PATH_BYTES_MAX:
         yield path
@@ -396,7 +402,7 @@ class _Opening:
             self._begin()
 
     def _begin(self) -> None:
-        """Start the handshake on the connected socket, preceded by TLS if configured."""
+        """Start the authentication handshake, after a TLS handshake if TLS is configured."""
         if self._encrypt is None:
             self._advance(b"")
             return
@@ -508,7 +514,7 @@ def _tune(sock: socket.socket) -> None:
 
 
 class _RejectionLog:
-    """A rate-limited log of refused connections, which any client can trigger at will."""
+    """A log of refused connections, rate-limited so that clients cannot flood it."""
 
     def __init__(self) -> None:
         self._silent_until = 0.0

@@ -5,19 +5,22 @@ authorized as another. There are four access levels, each including the previous
 
 * `READ`: Open to any client of a loopback server, as Flink's tools and browsers expect.
 * `LOGS`: Logs, exceptions and checkpoint failure causes, which can all quote records.
-* `OWNER`: Job changes, and the configuration, whose secrets cannot all be detected by name.
+* `OWNER`: Changing jobs, and reading the configuration, which may contain unmasked secrets.
 * `TOKEN`: Submitting (runs code), fetching results (consumes them) and shutdown (ends jobs).
 
 A token grants one level and is sent as `Authorization: Bearer <token>`. `rpc.auth.rest_token`
-derives the full-access token from the cluster secret. From that token, `page_token` is derived for
-the owner's browser and `view_token` for read-only users. A server that is bound beyond loopback, or
-configured accordingly, requires a token for everything except the web UI's static files, which
-contain no data.
+derives the full-access token from the cluster secret. Two weaker tokens are derived from the
+full-access token: `page_token` for the browser of the cluster's owner, and `view_token` for
+read-only users.
 
-On loopback, the owner's processes need a token only for `TOKEN`, because the kernel reports the
-user of a connection (`peer.py`). A browser runs untrusted code, so it is treated as the owner only
-if it uses the host name generated for it (`page_host`). No other party can have stored content
-under that name.
+A server that is bound to a non-loopback address requires a token for all levels. A loopback server
+can be configured to do the same. Only the web UI's static files are exempt, because they contain no
+data.
+
+On loopback, the kernel reports which user opened a connection (`peer.py`). The owner's processes
+therefore need a token only for the `TOKEN` level. Browsers are an exception, because they run
+untrusted code. A browser counts as the owner only if it uses the host name that was generated for
+the web UI (`page_host`). No other party can have stored content in the browser under that name.
 """
 
 from __future__ import annotations
@@ -66,7 +69,10 @@ UNAUTHORIZED_MESSAGE: Final = (
 
 
 class Access(enum.IntEnum):
-    """Access level of a route or token, as described in the module docstring."""
+    """The access level that a route requires or a token grants.
+
+    Each level includes the lower levels. The module docstring lists what each level allows.
+    """
 
     READ = 1
     LOGS = 2
@@ -155,7 +161,10 @@ async def describe_client(request: Request) -> str:
 
 
 def _credential(headers: Headers) -> bytes:
-    """Return the bearer token, or the password for clients that only have basic authentication."""
+    """Return the token from the `Authorization` header.
+
+    A client that supports only basic authentication sends the token as the password.
+    """
     scheme, _, value = headers.get("authorization", "").partition(" ")
     if scheme.lower() == "basic":
         with suppress(ValueError):
@@ -164,7 +173,11 @@ def _credential(headers: Headers) -> bytes:
 
 
 def _is_browser(headers: Headers) -> bool:
-    """Return whether a request may be from a browser. Scripts cannot omit all these headers."""
+    """Return whether a request may be from a browser.
+
+    The check uses the `Sec-Fetch-*`, `Origin` and `User-Agent` headers. JavaScript that runs in a
+    browser cannot suppress all of them.
+    """
     has_browser_header = (
         "sec-fetch-site" in headers or "sec-fetch-mode" in headers or "origin" in headers
     )

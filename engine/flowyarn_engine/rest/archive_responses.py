@@ -1,4 +1,4 @@
-"""The REST responses, by path, that make up the archive of a terminated job."""
+"""Archiving of a terminated job as a mapping from REST paths to their responses."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from flowyarn_engine.jobmanager.monitoring.archive import OVERVIEW
 from flowyarn_engine.jobmanager.monitoring.views import JobView
 from flowyarn_engine.rest import checkpoint_responses, job_responses, metrics
 
-#: An exception limit high enough to include all retained failures.
+#: A limit on the number of exceptions that is so high that the archive includes all retained
+#: failures.
 _ALL: Final = 1 << 30
 
 

@@ -1,8 +1,10 @@
 """Checkpoint responses in Flink's JSON format.
 
-As in Flink, a job without checkpoints reports zeros. A checkpoint's duration lasts until it
-completes. In Flink it ends with the last acknowledgment, but a checkpoint is unusable until its
-metadata is written.
+As in Flink, a job without checkpoints reports zeros.
+
+The reported duration of a checkpoint differs from Flink's. In Flink it ends with the last
+acknowledgment. Here it also includes writing the metadata, because a checkpoint is unusable until
+then.
 """
 
 from __future__ import annotations
@@ -87,8 +89,9 @@ def _spread(values: Collection[int], quantiles: bool = True) -> Json:
     }
 
 
-#: Flink no longer tracks quantiles of buffered bytes. It reports zeros here, whereas other metrics
-#: without quantiles report NaN.
+#: The summary of bytes buffered during alignment, which is always zero. Flink no longer tracks
+#: quantiles for this metric and reports them as 0. For other metrics without quantiles, Flink
+#: reports NaN.
 _NOTHING_BUFFERED: Final = {"min": 0, "max": 0, "avg": 0, **dict.fromkeys(_QUANTILES, 0.0)}
 
 
@@ -154,8 +157,11 @@ def details(checkpoints: CheckpointsView, record: CheckpointRecord, job: JobView
 def parts_of(
     record: CheckpointRecord, job: JobView, target_vertex: VertexView
 ) -> list[TaskPart | None]:
-    """Return a vertex's checkpoint parts by subtask index, with None if not acknowledged."""
-    attempts = iter(record.job.tasks)  # attempts are stored in the order of the graph
+    """Return the checkpoint acknowledgments of a vertex's subtasks, by subtask index.
+
+    The value is None for a subtask that has not acknowledged the checkpoint.
+    """
+    attempts = iter(record.job.tasks)  # ordered by vertex, then by subtask index
     for vertex, parallelism in zip(job.vertices, record.job.parallelism, strict=True):
         parts = [record.parts.get(next(attempts)) for _ in range(parallelism)]
         if vertex is target_vertex:

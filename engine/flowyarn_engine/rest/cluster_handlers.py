@@ -92,7 +92,7 @@ class ClusterHandlers:
         return JSONResponse({}, background=BackgroundTask(self._shut_down))
 
     async def datasets(self, _: Request) -> Response:
-        """Return the intermediate results that outlive their job, always an empty list."""
+        """Return an empty list, because no intermediate data sets outlive their job."""
         return JSONResponse({"dataSets": []})
 
     async def jars(self, request: Request) -> Response:
@@ -186,7 +186,7 @@ class ClusterHandlers:
         return JSONResponse(metrics.metric_values(values, requested_metrics(request)))
 
     async def task_manager_threads(self, request: Request) -> Response:
-        """Return a thread dump of a TaskManager, excluding its separate slot processes."""
+        """Return a thread dump of the TaskManager process, without its slot processes."""
         chunk = await self._jobs.connections.threads(self._task_manager(request).id)
         return JSONResponse(cluster_responses.thread_dump(json.loads(chunk.data)))
 

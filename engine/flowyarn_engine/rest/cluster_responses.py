@@ -1,4 +1,4 @@
-"""Conversion of cluster and process views to Flink's REST API JSON."""
+"""Conversion of cluster and TaskManager status to Flink's REST API JSON."""
 
 from __future__ import annotations
 
@@ -51,7 +51,10 @@ def log_list(chunk: pb.LogChunk) -> Json:
 
 
 def task_manager(view: TaskManagerView) -> Json:
-    """Build an entry of GET /taskmanagers, which is also the base of GET /taskmanagers/:id."""
+    """Build the JSON summary of one TaskManager.
+
+    GET /taskmanagers lists these summaries, and GET /taskmanagers/:id adds details to one.
+    """
     return {
         "id": view.id,
         "path": f"grpc://{view.host}/{view.id}",

@@ -1,7 +1,8 @@
 """Request handlers for the REST API's job endpoints.
 
-Handlers read the JobManager's views and call its methods, but make no decisions themselves. An
-invalid request raises `RestError`, or a flowyarn error that `server` translates.
+Handlers only read status snapshots (views) from the JobManager and call its methods. The JobManager
+makes all decisions. For an invalid request, a handler raises `RestError` or a flowyarn error, which
+`server.py` converts to an HTTP error response.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ from flowyarn_engine.rest.responses import JSONResponse
 
 logger = logging.getLogger(__name__)
 
-#: Maximum time that a collect request waits for results, in seconds.
+#: Maximum time that a request for a collect sink's results waits for new results, in seconds.
 COLLECT_WAIT_S = 0.5
 #: Default length of the exception history (Flink's web.exception-history-size).
 EXCEPTIONS_MAX = 16
@@ -98,7 +99,8 @@ class JobHandlers:
     def or_archived(self, endpoint: Endpoint) -> Endpoint:
         """Wrap a handler so that it also serves jobs that ended under an earlier JobManager.
 
-        For these jobs, the response is the archive's entry for the request path.
+        Each of these jobs has an archive of REST responses. The wrapper returns the archived
+        response for the request path.
         """
 
         @wraps(endpoint)
@@ -120,9 +122,10 @@ class JobHandlers:
         return respond
 
     async def take_failed_calls(self, request: Request) -> Response:
-        """Return a zip archive with a job's failed calls and its program.
+        """Return a zip archive with a job's program and its failed calls.
 
-        The records may contain sensitive data, so the user who downloads them is logged.
+        A failed call is the recorded arguments of a user function that raised an exception. These
+        arguments may contain sensitive data, so the user who downloads them is logged.
         """
         job_id = request.path_params["jobid"].lower()
         self._jobs.job_status(job_id)  # raises an error if there is no such job
@@ -137,7 +140,10 @@ class JobHandlers:
         return Response(archive, media_type="application/zip")
 
     async def job_file(self, request: Request) -> Response:
-        """Return a running job as it was submitted (see `graph.job_file`), for resubmission."""
+        """Return a zip file with a running job's graph and files, so it can be resubmitted.
+
+        The file contains the job as it was submitted. See `graph.job_file` for the format.
+        """
         graph, blobs = self._jobs.submission(request.path_params["jobid"].lower())
         file = io.BytesIO()
         await asyncio.to_thread(write_job, file, graph, blobs)
@@ -303,7 +309,10 @@ class JobHandlers:
         return JSONResponse(checkpoint_responses.subtasks(record, parts))
 
     async def collect(self, request: Request) -> Response:
-        """Return a collect sink's results from a given position, as length-prefixed chunks."""
+        """Return a collect sink's results, starting at the position in the request body.
+
+        The response body is a sequence of byte strings, each prefixed with its length.
+        """
         job = self._job(request)
         position = await position_of(request)
         operator_id = request.path_params["operatorid"]
@@ -451,7 +460,9 @@ class JobHandlers:
 
 
 def _job_graph(data: bytes) -> graph_pb.JobGraph:
-    """Parse a submitted job graph, including the plan JSON that is read later.
+    """Parse a submitted job graph, and check that its `plan_json` is valid JSON.
+
+    The plan is read only later, so an invalid plan would otherwise not be noticed at submission.
 
     Raises:
         RestError: If `data` is not a valid job graph.

@@ -1,8 +1,9 @@
-"""Conversion of job views to Flink's REST API JSON, with one function per response type.
+"""Conversion of job status snapshots (views) to Flink's REST API JSON.
 
-Field names match Flink's, including those with two spellings (`backpressureLevel` and
-`backpressure-level`), because dashboards and tools depend on them. Timestamps are in milliseconds
-since the epoch, or -1 if the event has not happened.
+There is one function per response type. Field names match Flink's, because dashboards and tools
+depend on them. This includes fields that Flink spells in two ways (`backpressureLevel` and
+`backpressure-level`). Timestamps are in milliseconds since the epoch, or -1 if the event has not
+happened.
 """
 
 from __future__ import annotations
@@ -40,7 +41,8 @@ _TIMED_STATES = (
     ExecutionState.RUNNING,
 )
 
-#: Backpressure ratios above which Flink reports the levels "low" and "high".
+#: Flink reports the backpressure level "low" for a ratio above `_LOW`, and "high" for a ratio above
+#: `_HIGH`.
 _LOW, _HIGH = 0.1, 0.5
 
 
@@ -185,9 +187,9 @@ def execution_result(job: JobView) -> Json:
 def exceptions(job: JobView, entries_max: int) -> Json:
     """Build the response for GET /jobs/:jobid/exceptions, with the newest failure first.
 
-    flowyarn adds the field `restarts`, which contains the restart count and, for recent restarts,
-    the cause and the restored checkpoint. The checkpoint is 0 if the job started from the
-    beginning, and null if it is not known yet.
+    flowyarn adds the field `restarts`, which contains the restart count and a list of recent
+    restarts. Each restart has its cause and the ID of the restored checkpoint. The ID is 0 if the
+    job started from the beginning, and null if it is not known yet.
     """
     newest = list(reversed(job.failures))
     entries = newest[:entries_max]
@@ -248,9 +250,10 @@ def _history_entry(view: FailureView) -> Json:
 
 
 def _stack_trace(view: FailureView) -> str:
-    """Format a failure as in Java, with the error class and message before the traceback.
+    """Format a failure like a Java stack trace, with the error class and message first.
 
-    Dashboards and scripts show only the first line.
+    The Python traceback follows. This order matters because dashboards and scripts show only the
+    first line.
     """
     cause = view.failure
     summary = f"{cause.error_class}: {cause.message}" if cause.error_class else cause.message
@@ -264,7 +267,11 @@ def _stack_trace(view: FailureView) -> str:
 
 
 def _io(io: IoView, attempts: Iterable[AttemptView]) -> Json:
-    """Format the I/O counters. "complete" means known for all attempts, even if not final."""
+    """Return the I/O counters as Flink's JSON fields.
+
+    The `*-complete` fields are true if the counters of all `attempts` are known. The counters may
+    still increase.
+    """
     complete = all(view.counted for view in attempts)
     return {
         "read-bytes": io.bytes_in,
@@ -286,8 +293,8 @@ def _vertex_summary(vertex: VertexView) -> Json:
 
     flowyarn adds four metrics that cover the last minute. `busy-max` and `back-pressured-max` are
     the highest ratios (0 to 1) of any subtask, because a mean would hide a single bottleneck.
-    `read-rate` and `write-rate` are in records per second, averaged so that a source that emits in
-    bursts also has a rate.
+    `read-rate` and `write-rate` are in records per second. They are averaged over the minute, so
+    that a source that emits in bursts does not show 0 between bursts.
     """
     subtasks = [attempt_metrics(subtask.current) for subtask in vertex.subtasks]
     return {
@@ -328,7 +335,10 @@ def vertex_details(vertex: VertexView, now_ms: int) -> Json:
 
 
 def _attempt_location(view: AttemptView) -> Json:
-    """Return an attempt's location. The endpoint has no port, since each slot has its own."""
+    """Return the `host` and `endpoint` fields for an execution attempt.
+
+    The endpoint omits the port, because each slot of a TaskManager has a different port.
+    """
     host = view.host or UNASSIGNED
     return {"host": host, "endpoint": host}
 

@@ -44,7 +44,9 @@ HEAD_BYTES_MAX: Final = 32 << 10
 
 
 class RestServer:
-    """An HTTP server for an ASGI application that does not install signal handlers.
+    """An HTTP server for an ASGI application.
+
+    Unlike a plain uvicorn server, it does not install signal handlers.
 
     Args:
         app: The application to serve.
@@ -146,7 +148,7 @@ class _Acceptor:
             await asyncio.wait(self._opening)
 
     def _listen(self) -> None:
-        if self._listener.fileno() >= 0:  # the listener may have been closed during the pause
+        if self._listener.fileno() >= 0:  # it may have been closed while accepting was paused
             self._loop.add_reader(self._listener, self._accept)
 
     def _accept(self) -> None:
@@ -186,7 +188,7 @@ class TimeoutProtocol(H11Protocol):
     _has_read: bool = False
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """Register the connection, enforce the connection limit and start the timeout."""
+        """Register the connection, enforce the connection limit and start the client timeout."""
         super().connection_made(transport)
         self.app_state = {**self.app_state, CONNECTION: transport.get_extra_info("socket")}
         self._opened_s = self.loop.time()
@@ -195,7 +197,7 @@ class TimeoutProtocol(H11Protocol):
         self._watch()
 
     def data_received(self, data: bytes) -> None:
-        """Process incoming data and update the timeout."""
+        """Process incoming data and update the timeout that disconnects slow clients."""
         super().data_received(data)
         self._watch()
 
@@ -218,10 +220,15 @@ class TimeoutProtocol(H11Protocol):
         return self.cycle is not None and not self.cycle.response_complete
 
     def _watch(self) -> None:
-        """Set the timeout for the connection's current state."""
+        """Set the timeout after which a slow client is disconnected.
+
+        The timeout depends on whether the client is sending headers, sending a body or waiting for
+        a response.
+        """
         if not self._is_answering():
-            # A single deadline covers all headers, or the rest of a discarded body. Incoming bytes
-            # do not extend it.
+            # The client has one deadline for sending all request headers, or the rest of a body
+            # that the server discards. Incoming bytes do not extend the deadline, so a client
+            # cannot keep the connection open by sending slowly.
             if self._deadline is None:
                 self._arm(HEAD_TIMEOUT_S)
             return

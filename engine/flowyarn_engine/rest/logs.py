@@ -1,10 +1,13 @@
 """Serving of log files over HTTP: the tail, a byte range, or the content from `?start=`.
 
-`Range: bytes=...` is handled according to RFC 9110. YARN's proxies drop that header, and a client
-that follows a file needs only the new content. `?start=n` therefore returns the content from byte
-n, counted from the end if n is negative. The response has the headers `X-Flow-Log-Start`,
-`X-Flow-Log-Size` and `X-Flow-Log-Modified` (milliseconds since the epoch). A file shorter than n
-bytes was truncated or replaced. It is returned from the beginning, and `X-Flow-Log-Start` is 0.
+`Range: bytes=...` is handled according to RFC 9110. However, YARN's proxies drop that header, and a
+client that follows a growing file needs only the new content. The query parameter `?start=n` is the
+alternative. It returns the content from byte n, counted from the end if n is negative.
+
+A response to `?start=n` has the headers `X-Flow-Log-Start`, `X-Flow-Log-Size` and
+`X-Flow-Log-Modified` (milliseconds since the epoch). If the file is shorter than n bytes, it must
+have been truncated or replaced. The file is then returned from the beginning, and
+`X-Flow-Log-Start` is 0.
 """
 
 from __future__ import annotations

@@ -24,19 +24,28 @@ Json = dict[str, Any]
 
 
 def metric_values(values: dict[str, float], names: Iterable[str] | None) -> list[Json]:
-    """Return the values of the requested metrics that exist, or all names if `names` is None."""
+    """Return the name and value of each metric in `names`, skipping unknown names.
+
+    If `names` is None, return the names of all metrics without values.
+    """
     if names is None:
         return [{"id": name} for name in values]
     return [{"id": name, "value": _number(values[name])} for name in names if name in values]
 
 
 def _number(value: float) -> str:
-    """Format a metric value. Clamp integers, since a float rounds the final watermark up."""
+    """Format a metric value as a string.
+
+    Integers are capped at `MAX_WATERMARK`, because storing that watermark as a float rounds it up.
+    """
     return str(min(int(value), MAX_WATERMARK)) if float(value).is_integer() else str(value)
 
 
 def attempt_metrics(attempt: AttemptView) -> dict[str, float]:
-    """Return an attempt's metrics by name. An ended attempt has totals, and its rates are 0."""
+    """Return the metrics of an execution attempt by name.
+
+    If the attempt has ended, its counters keep their final values and its per-second rates are 0.
+    """
     io = attempt.io
     seconds = max(attempt.duration_ms, 1) / 1000
     values: dict[str, float] = {
@@ -78,9 +87,10 @@ def vertex_metrics(vertex: VertexView) -> dict[str, float]:
 def aggregated_metrics(
     parts: list[dict[str, float]], names: Iterable[str] | None, aggregations: list[str]
 ) -> list[Json]:
-    """Aggregate each requested metric over subtasks, jobs or other parts.
+    """Aggregate each requested metric over several subtasks, jobs or TaskManagers.
 
-    If `names` is None, only the metric names are returned.
+    `parts` has one dict of metrics for each of them. If `names` is None, only the metric names are
+    returned.
     """
     if names is None:
         return [{"id": name} for name in dict.fromkeys(name for part in parts for name in part)]
@@ -150,7 +160,10 @@ def checkpoint_metrics(history: CheckpointHistory) -> dict[str, float]:
 
 
 def task_manager_metrics(task_manager: TaskManagerView) -> dict[str, float]:
-    """Return a TaskManager's metrics, with its process tree's memory under the JVM names."""
+    """Return a TaskManager's metrics.
+
+    Flink's JVM heap metrics report the memory of the TaskManager and its child processes.
+    """
     return {
         "Status.JVM.Memory.Heap.Used": task_manager.resident_bytes,
         "Status.JVM.Memory.Heap.Committed": task_manager.resident_bytes,

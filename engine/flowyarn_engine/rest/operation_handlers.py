@@ -78,7 +78,10 @@ class OperationHandlers:
         return await self._begin(request, work)
 
     async def profile(self, request: Request) -> Response:
-        """Profile a job, or one `vertex` of it, for the number of `seconds` in the body."""
+        """Profile a job for the duration in the request body's `seconds` field.
+
+        The optional `vertex` field restricts the profile to one job vertex.
+        """
 
         def work(job_id: str, fields: Json) -> Awaitable[Json]:
             seconds = _field(fields, "seconds", lambda value: type(value) is int)
@@ -118,7 +121,11 @@ class OperationHandlers:
     async def _begin(
         self, request: Request, work: Callable[[str, Json], Awaitable[Json]]
     ) -> Response:
-        """Start `work` with the job ID and the body's fields, unless the trigger ID is known."""
+        """Start an asynchronous operation and respond with its trigger ID.
+
+        `work` is called with the job ID and the fields of the request body. A request that repeats
+        an existing `triggerId` starts nothing, so retries are idempotent.
+        """
         fields, job_id = await fields_of(request), _job_id(request)
         if job_id:
             self._jobs.job_status(job_id)  # raises an error if there is no such job

@@ -2,9 +2,10 @@
 
 The cluster's owner is trusted without a token on local connections. However, a tunneled connection
 also originates from one of the owner's processes, and anyone who can reach the tunnel can use it. A
-process that may forward traffic is therefore not treated as the owner. This applies if the process
-has accepted a connection itself, or if its file descriptors are not visible, as with sshd after it
-has switched to the owner's user.
+process that may forward traffic is therefore not treated as the owner.
+
+A process may be forwarding traffic if it has accepted a connection itself. The same is assumed if
+its file descriptors are not visible. An example is sshd after it has switched to the owner's user.
 """
 
 from __future__ import annotations
@@ -22,11 +23,12 @@ from typing import Any, Final, NamedTuple
 _IPV4, _IPV6 = "/proc/net/tcp", "/proc/net/tcp6"
 _ESTABLISHED, _LISTENS = "01", "0A"
 _UNIX, _UNIX_CONNECTED = "/proc/net/unix", "03"
-#: The IPv4-mapped address prefix (::ffff:0:0/96) in the IPv6 socket table, where Java's sockets
-#: appear.
+#: The prefix of IPv4-mapped addresses (::ffff:0:0/96) as written in /proc/net/tcp6. The IPv4
+#: connections of Java clients are listed in that table.
 _MAPPED: Final = "0" * 16 + f"{int.from_bytes(bytes.fromhex('0000ffff'), sys.byteorder):08X}"
-#: Programs that connect on behalf of others. `ssh -R` forwards remote clients over a connection
-#: that it opened itself.
+#: The names of tunnel programs, which are never trusted as the cluster's owner. They are recognized
+#: by name because `ssh -R` forwards remote clients without accepting a connection: it uses a
+#: connection that it opened itself.
 _TUNNELS: Final = frozenset({"ssh"})
 
 
@@ -53,7 +55,8 @@ def is_owner(connection: socket.socket | TransportSocket) -> bool:
         return True
     sockets = [*_table(_IPV4), *_table(_IPV6)]
     ports = {_port(entry.local) for entry in sockets if entry.state == _LISTENS}
-    # A client can half-close its connection to a proxy, so every state counts.
+    # Find the accepted sockets, because a process that holds one may be a proxy. Include all TCP
+    # states, not only ESTABLISHED, because a client can half-close its connection to the proxy.
     accepted = {
         entry.inode for entry in sockets if entry.state != _LISTENS and _port(entry.local) in ports
     }
@@ -69,7 +72,10 @@ def is_owner(connection: socket.socket | TransportSocket) -> bool:
 
 
 def _accepted_unix_sockets() -> Iterator[str]:
-    """Yield the inodes of connected Unix sockets that have an address, as accepted ones do."""
+    """Yield the inodes of Unix sockets that appear to be accepted connections.
+
+    These are the sockets that are connected and have an address.
+    """
     with suppress(FileNotFoundError):
         for line in Path(_UNIX).read_text(errors="replace").splitlines()[1:]:
             fields = line.split()
@@ -78,7 +84,11 @@ def _accepted_unix_sockets() -> Iterator[str]:
 
 
 def _has_reset_connection(pid: int, known_inodes: set[str]) -> bool:
-    """Return whether a process has a TCP socket that a reset has removed from the tables."""
+    """Return whether a process holds a TCP socket whose connection was reset.
+
+    After a reset, the socket is no longer listed in /proc/net/tcp or tcp6, so its inode is missing
+    from `known_inodes`.
+    """
     with suppress(OSError):
         for descriptor in os.scandir(f"/proc/{pid}/fd"):
             with suppress(OSError):
@@ -112,12 +122,13 @@ def _peer(connection: socket.socket | TransportSocket) -> _Socket | None:
         entry = next(
             (row for path, pair in tables for row in _table(path) if row[:2] == pair), None
         )
-        # No other process can use the same ports while the connection is open. If it was reset, the
-        # entry may belong to a process that connected later, and this call raises an error.
+        # Check that the connection is still open: `getpeername` raises an error after a reset.
+        # While the connection is open, no other process can use the same ports. After a reset, the
+        # table row found above could belong to a process that connected later.
         connection.getpeername()
     except (OSError, ValueError, IndexError):
         return None
-    # An orphaned socket has inode 0 and appears to be owned by root.
+    # Ignore a socket that no process holds anymore. It has inode 0 and appears to be owned by root.
     is_open = entry is not None and entry.state == _ESTABLISHED and entry.inode != "0"
     return entry if is_open else None
 
@@ -133,9 +144,10 @@ def _table(path: str) -> Iterator[_Socket]:
 
 
 def _in_table(end: tuple[Any, ...]) -> str:
-    """Format an address as in the socket tables, in 4-byte words with native byte order.
+    """Format a socket address as it appears in /proc/net/tcp and /proc/net/tcp6.
 
-    For example, `127.0.0.1:8081` becomes `0100007F:1F91` on a little-endian machine.
+    The IP address is written in hex, as 4-byte words in native byte order. For example,
+    `127.0.0.1:8081` becomes `0100007F:1F91` on a little-endian machine.
     """
     packed = ipaddress.ip_address(end[0].partition("%")[0]).packed
     words = [

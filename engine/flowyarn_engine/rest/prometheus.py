@@ -139,7 +139,8 @@ def _add_task(page: MetricsPage, job: JobView, vertex: VertexView, task: Attempt
     values = attempt_metrics(task)
     page.add(_TASK, labels, {n: v for n, v in values.items() if "." not in n})
     by_operator: dict[str, dict[str, float]] = {}
-    # Several names can map to the same Prometheus name. Sort so that the same metric always wins.
+    # Several metric names can map to the same Prometheus name, and the last value overwrites the
+    # others. Sort so that the same metric is exported every time.
     for full, value in sorted(task.metrics.items()):
         operator, dot, name = full.partition(".")
         if dot:
@@ -155,7 +156,10 @@ def _add_task(page: MetricsPage, job: JobView, vertex: VertexView, task: Attempt
 
 
 def _without_keys(full: str, existing_labels: Mapping[str, str]) -> tuple[str, dict[str, str]]:
-    """Split a metric name with `key:value` groups into a name with only the keys, and labels.
+    """Convert the `key:value` segments of a metric name to Prometheus labels.
+
+    Return the name without the values, and the labels. For example, `region:eu.count` becomes the
+    name `region.count` and the label `region="eu"`.
 
     A label that is already in use or is reserved by Prometheus gets the prefix `exported_`,
     following Prometheus's convention for label conflicts.

@@ -13,7 +13,8 @@ from flowyarn_engine.rest import metrics
 
 #: Maximum number of digits of an integer in a request. Python cannot parse very long integers.
 DIGITS_MAX: Final = 18
-#: Maximum body size in bytes, except for job submissions. A body may contain a file path.
+#: Maximum size of a request body in bytes, large enough for a body that contains a file path. The
+#: limit does not apply to job submissions.
 BODY_BYTES_MAX: Final = 8192
 
 
@@ -33,7 +34,10 @@ def query_list(request: Request, name: str) -> list[str] | None:
 
 
 def requested_metrics(request: Request) -> list[str] | None:
-    """Return the metric names in `get`, or None if the request asks for the list of names."""
+    """Return the metric names in the `get` query parameter, or None if it is absent.
+
+    A request without `get` asks for the list of available metric names.
+    """
     return query_list(request, "get")
 
 
@@ -55,7 +59,10 @@ _SPAN = re.compile(r"(\d{1,18})(?:-(\d{1,18}))?$", re.ASCII)
 
 
 def combined_metrics(request: Request, parts: list[dict[str, float]]) -> list[metrics.Json]:
-    """Aggregate the metrics of `parts` according to the `get` and `agg` query parameters.
+    """Aggregate metrics over several subtasks, jobs or TaskManagers, as the request specifies.
+
+    `parts` has one dict of metrics for each of them. The query parameter `get` selects the metrics,
+    and `agg` selects the aggregations.
 
     Raises:
         RestError: If an aggregation is unknown.

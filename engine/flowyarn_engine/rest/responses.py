@@ -14,6 +14,10 @@ class JSONResponse(starlette.responses.JSONResponse):
     media_type = "application/json; charset=UTF-8"
 
     def render(self, content: Any) -> bytes:
-        """Encode the content. A lone surrogate, which a request may contain, is escaped."""
+        """Encode the content as UTF-8 JSON.
+
+        Text copied from a request may contain lone surrogates. UTF-8 cannot encode them, so they
+        are escaped.
+        """
         text = json.dumps(content, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
         return text.encode(errors="backslashreplace")

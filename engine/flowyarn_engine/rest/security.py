@@ -3,9 +3,9 @@
 * Web pages from other sites must not reach the server. A request is rejected if its Host is not one
   of the server's names (DNS rebinding) or its Origin is another site. Another port on the same
   machine counts as another site, because it may belong to another user.
-* Requests through YARN's proxies need no token. They arrive on the loopback interface, under an
-  unguessable path (`BehindPrefix`), from skein's web UI, which has authenticated the user through
-  YARN.
+* Requests through YARN's proxies need no token, because YARN has already authenticated the user.
+  The web UI of skein (the library that runs the cluster on YARN) forwards these requests. They
+  arrive on the loopback interface, under an unguessable path (`BehindPrefix`).
 
 Authorization for each route is defined in `access.py`.
 """
@@ -21,7 +21,8 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from flowyarn.system.addresses import host_of, is_address, is_loopback
 from flowyarn_engine.rest.responses import JSONResponse
 
-#: Pages load nothing from other servers, and no other page may frame them.
+#: This policy prevents the web UI from loading anything from other servers, and prevents other
+#: pages from embedding the web UI in a frame.
 CONTENT_SECURITY_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
@@ -93,20 +94,23 @@ class Guard:
 
 
 class BehindPrefix:
-    """ASGI middleware that serves an application under a secret prefix known only to skein.
+    """ASGI middleware that serves an application only under a secret path prefix.
 
-    All other paths return 404.
+    The prefix is known only to skein, the YARN library whose web proxy forwards requests to this
+    server. All other paths return 404.
 
     Args:
         app: The application to serve.
         prefix: The first segment of every path, at least 16 random bytes in hex.
-        route: The name of the page in skein, which links to it without a trailing slash.
+        route: The name under which skein's web UI links to this application. The link has no
+            trailing slash.
     """
 
     def __init__(self, app: ASGIApp, *, prefix: str, route: str) -> None:
         self._app = app
         self._prefix = prefix.strip("/").encode()
-        # The redirect is relative to the browser's URL, which ends with the route.
+        # A page that redirects the browser from `.../<route>` to `.../<route>/`. The target is
+        # relative to the URL that the browser sees through the proxy.
         self._onward = HTMLResponse(f'<meta http-equiv="refresh" content="0; url={route}/">')
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:

@@ -39,12 +39,13 @@ from flowyarn_engine.rest.requests import RestError
 from flowyarn_engine.rest.responses import JSONResponse
 from flowyarn_engine.rest.security import BehindPrefix, Guard, SafeHeaders
 
-#: The route name of the web UI in skein's `add_page`.
+#: The route under which the web UI is registered with skein's proxy on YARN (see skein's
+#: `add_page`).
 SKEIN_ROUTE = "flow"
 
-#: Routes whose non-GET methods are not served through YARN's proxies. Submitting a job runs code,
-#: and results belong to the client that requested them. Only the cluster's owner may fetch records
-#: and programs or delete files.
+#: Paths for which YARN's proxies may use only GET. Their other methods require a direct connection.
+#: The reasons are that submitting a job runs code, and that results belong to the client that
+#: requested them. Also, only the cluster's owner may download records and programs or delete files.
 _DIRECT_ONLY = {
     "/jobs",
     "/jobs/{jobid}/coordinators/{operatorid}",
@@ -180,7 +181,8 @@ def proxied_routes(
 ) -> list[RouteSpec]:
     """Return the routes for YARN's proxies, which forward only GET and PUT.
 
-    The result includes Flink's `yarn-cancel` and `yarn-stop` GET routes, which change a job.
+    The result includes Flink's `yarn-cancel` and `yarn-stop` routes, which cancel or stop a job on
+    a GET request.
     """
     job = "/jobs/{jobid}"
     proxied = [
@@ -326,7 +328,7 @@ def _application(
             ClientDisconnect: _client_disconnected,
         },
     )
-    app.router.redirect_slashes = False  # a redirect would expose the real address to proxies
+    app.router.redirect_slashes = False  # a redirect would reveal the unproxied address
     return app
 
 

@@ -17,12 +17,13 @@ from pathlib import Path
 
 from flowyarn.errors import AuthenticationError
 
-#: The length of a nonce and of a new secret in bytes. Both match the digest size, so that neither
-#: weakens the scheme.
+#: `NONCE_BYTES` and `SECRET_BYTES` are the lengths of a nonce and of a newly generated secret. Both
+#: match the SHA-256 digest size, so that neither weakens the HMAC authentication.
 NONCE_BYTES = 32
 SECRET_BYTES = 32
-#: A shorter secret could be brute-forced. Any client that connects receives a certificate derived
-#: from the secret and can test guesses offline.
+#: The minimum length of the cluster secret in bytes. A shorter secret could be brute-forced,
+#: because any client that connects receives a certificate derived from the secret and can test
+#: guesses offline.
 SECRET_BYTES_MIN = 32
 
 
@@ -160,15 +161,15 @@ def gateway_token(secret: bytes) -> str:
 
 
 def page_token(token: str, host: str = "") -> str:
-    """Derive the token for the owner's browser from the full-access token.
+    """Derive the web UI token of the cluster's owner from the full-access REST token.
 
-    The token can read everything and stop jobs. It cannot submit jobs, because it is stored in a
-    browser.
+    The derived token allows reading everything and stopping jobs. It does not allow submitting
+    jobs, because it is stored in a browser.
 
     Args:
         token: The full-access token.
-        host: The host name generated for the web UI. The token is valid only while the server uses
-            that name.
+        host: The random host name generated for the web UI. The derived token is valid only while
+            the server uses that name.
     """
     return hmac.new(token.encode(), f"flowyarn page {host}".encode(), hashlib.sha256).hexdigest()
 

@@ -22,15 +22,15 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
     from cryptography.x509 import Certificate
 
-#: The host name in every cluster certificate. It can be constant because the CA's signature
-#: identifies the cluster.
+#: The host name in every cluster certificate. All clusters can use the same name, because the
+#: signature of the certificate authority (CA) identifies the cluster.
 SERVER_NAME: Final = "flowyarn"
 
 #: The order of the elliptic curve P-256 (SEC 2, section 2.4.2).
 _ORDER: Final = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 
-#: Certificates effectively never expire. Clocks may be skewed, applications may run for a long
-#: time, and each certificate is discarded when its process exits.
+#: The validity period of certificates, which is effectively unlimited because clocks may be skewed
+#: and applications may run for a long time. Each certificate is discarded when its process exits.
 _BEGIN, _END = datetime(2020, 1, 1, tzinfo=UTC), datetime(2999, 12, 31, tzinfo=UTC)
 
 

@@ -1,4 +1,7 @@
-"""Commands that several state machines send to the components that drive them."""
+"""Timer commands and a failure helper, shared by the control plane's state machines.
+
+A state machine returns commands, and the component that drives it executes them.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,8 @@ from msgspec import Struct
 
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: Identifies a timer by its purpose and its subject. Starting a running timer restarts it.
+#: The ID of a timer as (purpose, subject), such as `("slot", allocation_id)`. Starting a timer with
+#: the key of a running timer restarts that timer.
 TimerKey = tuple[str, str]
 
 

@@ -13,8 +13,9 @@ from google.protobuf.message import Message
 
 from flowyarn.errors import ClusterError
 
-#: The maximum frame size in bytes. A TaskDeployment with 1,000 channels takes about 150 kB, and
-#: frames may also carry the state of small tasks. gRPC's default is 4 MiB.
+#: The maximum size of a control message in bytes (gRPC's default is 4 MiB). For comparison, a
+#: `TaskDeployment` message with 1,000 channels takes about 150 kB. Messages may also carry the
+#: state of small tasks.
 FRAME_BYTES_MAX = 64 << 20
 
 _LENGTH = struct.Struct(">I")

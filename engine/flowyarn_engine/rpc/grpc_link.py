@@ -44,9 +44,9 @@ from flowyarn_engine.rpc.versions import check_compatible, hello
 HANDSHAKE_TIMEOUT_S = 10.0
 #: The size in bytes of the chunks in which blobs are sent.
 BLOB_CHUNK_BYTES = 1 << 20
-#: The interval in milliseconds between pings on an idle connection. An unanswered ping closes the
-#: connection. Pings are needed only for problems that heartbeats cannot detect, such as a router
-#: that drops idle connections.
+#: gRPC pings an idle connection every `KEEPALIVE_MS` and closes it if a ping is not answered within
+#: `KEEPALIVE_TIMEOUT_MS`. Pings are needed only for problems that heartbeats cannot detect, such as
+#: a router that drops idle connections.
 KEEPALIVE_MS = 20_000
 KEEPALIVE_TIMEOUT_MS = 10_000
 
@@ -59,8 +59,8 @@ _CLIENT_GATEWAY = "flowyarn.rpc.ClientGateway"
 _PROOF_KEY = "flowyarn-proof"
 _CLIENT, _SERVER, _BLOBS = "task-manager", "job-manager", "blobs"
 
-#: The time in milliseconds after which a client is disconnected if it sends no request or does not
-#: complete the handshake. A TaskManager's stream counts as an active request.
+#: The time in milliseconds after which the server disconnects a client that sends no request or
+#: does not complete the handshake. A TaskManager's open control stream counts as an active request.
 IDLE_MS = 10_000
 
 _OPTIONS: list[tuple[str, int | str]] = [
@@ -224,7 +224,10 @@ class ControlServer:
             link.close("the JobManager closed the connection")
 
     async def _handshake(self, context: Any) -> str:
-        """Perform mutual authentication and return the session's proof for blob requests."""
+        """Perform mutual authentication with a TaskManager and return its session token.
+
+        The token is an HMAC that the TaskManager must include in its blob requests.
+        """
         first = await context.read()
         if first is _EOF or first.WhichOneof("message") != "hello":
             raise AuthenticationError("the peer did not start with a handshake message")
@@ -366,8 +369,8 @@ class GrpcJobManagerLink:
                     message = await self._call.read()
                 if message is _EOF:
                     break
-                # The JobManager sends heartbeats after registration, so apply the timeout from then
-                # on.
+                # The JobManager sends heartbeats only after this TaskManager has registered, so
+                # enable the heartbeat timeout only then.
                 if message.HasField("registered"):
                     silence_s = message.registered.heartbeat_timeout_ms / 1000 or None
                 self._inbox.put(message)
@@ -420,7 +423,8 @@ async def connect(
         if isinstance(error, grpc.RpcError):
             raise _translate(error, f"the JobManager at {address} cannot be reached") from error
         if isinstance(error, asyncio.InvalidStateError):
-            # gRPC raises this for a write to a call that a stopping JobManager has just ended.
+            # gRPC raises `InvalidStateError` on a write to a stream that has ended. This happens if
+            # the JobManager shuts down during the handshake.
             raise ClusterUnreachableError(
                 f"the JobManager at {address} closed the connection during the handshake"
             ) from error
@@ -434,7 +438,10 @@ async def connect(
 
 
 async def _client_handshake(call: Any, secret: bytes) -> tuple[str, str]:
-    """Perform the client handshake and return the leader epoch and the blob proof."""
+    """Perform the client handshake and return the leader epoch and the session token.
+
+    The token is an HMAC that authenticates later blob requests.
+    """
     nonce = auth.new_nonce()
     await call.write(pb.ToJobManager(hello=hello(nonce)))
     reply = await call.read()
@@ -543,9 +550,10 @@ def _details(error: grpc.RpcError) -> str:
 def _silent() -> Iterator[None]:
     """Disable gRPC's own logging if gRPC is initialized inside this context.
 
-    gRPC also raises its errors, so the log output is redundant. It reads `GRPC_VERBOSITY` only
-    once. The variable is removed afterward so that processes running user functions do not inherit
-    it. A value set by the user is left unchanged.
+    The log output is redundant, because gRPC also raises its errors as exceptions. This context
+    sets the environment variable `GRPC_VERBOSITY`, which gRPC reads only once. The variable is
+    removed afterward so that processes running user functions do not inherit it. A value set by the
+    user is left unchanged.
     """
     if _VERBOSITY in os.environ:
         yield

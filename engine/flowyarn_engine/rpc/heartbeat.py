@@ -90,8 +90,8 @@ class HeartbeatMonitor(Generic[K]):
 
     def _tick(self, at_ms: int) -> list[Request[K] | HeartbeatTimedOut[K]]:
         if at_ms - self._ticked_ms > self._timeout_ms:
-            # This process was itself stalled (suspended, for example), so its peers' messages are
-            # still waiting to be read.
+            # This process was itself stalled (suspended, for example), so its peers' messages may
+            # still be unread. Restart their timeouts instead of declaring the peers dead.
             self._heard_ms = dict.fromkeys(self._heard_ms, at_ms)
         self._ticked_ms = at_ms
         self._sequence += 1

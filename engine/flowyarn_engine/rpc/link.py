@@ -23,7 +23,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 #: memory use.
 OUTBOX_MESSAGES_MAX = 100_000
 
-#: Returns a blob by its digest, or None if there is none.
+#: A function that returns a blob's content by its digest, or None if the blob does not exist.
 BlobSource = Callable[[str], bytes | None]
 
 
@@ -85,17 +85,18 @@ class TaskManagerLink(Protocol):
         ...
 
 
-#: A callback that the server calls with each new TaskManager link. It reads the link until the link
-#: closes.
+#: The JobManager's callback for each new TaskManager connection. The callback reads messages from
+#: the connection until it closes.
 Acceptor = Callable[[TaskManagerLink], Awaitable[None]]
 
 T = TypeVar("T")
 
 
 class MessageQueue(Generic[T]):
-    """A non-blocking queue for one direction of a link, with a single reader on one loop.
+    """A non-blocking message queue for one direction of a control connection.
 
-    After `end`, the reader still receives the items that were already queued.
+    The queue has a single reader and is used from one event loop. After `end` is called, the reader
+    still receives the items that were already queued.
     """
 
     def __init__(self) -> None:
@@ -207,8 +208,8 @@ class InProcessTaskManagerLink:
         return self._pair.reason
 
 
-#: Strong references to the tasks that serve in-process links. The event loop has only weak
-#: references.
+#: Strong references that keep the asyncio tasks of in-process connections from being garbage
+#: collected. The event loop has only weak references to tasks.
 _serving: set[asyncio.Future[None]] = set()
 
 

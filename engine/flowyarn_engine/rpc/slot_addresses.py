@@ -1,4 +1,7 @@
-"""Encoding of a job's slot addresses as one message that all consumers share."""
+"""Encoding of the network addresses of a job's slots as one compressed message.
+
+All slots that consume data receive the same message.
+"""
 
 from __future__ import annotations
 

@@ -8,8 +8,8 @@ from flowyarn.errors import ClusterError
 from flowyarn.version import __version__
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: The version of the messages between processes. It changes whenever a message changes its meaning;
-#: additional optional fields do not count.
+#: The version of the RPC protocol between processes. It must change whenever the meaning of a
+#: message changes. Adding an optional field does not require a new version.
 PROTOCOL_VERSION = "3"
 
 #: The Python minor version. Processes exchange pickles only if their versions match, because

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 CONNECT_S: Final = 10.0
 
 _quiet = logging.getLogger("flowyarn.zookeeper")
-_quiet.setLevel(logging.CRITICAL + 1)  # silent, since errors are raised
+_quiet.setLevel(logging.CRITICAL + 1)  # disable kazoo's logging, since errors are raised
 
 
 @dataclass(frozen=True)
@@ -45,7 +45,7 @@ class LeaderAddress:
     rpc: str
 
     def to_json(self) -> bytes:
-        """Serialize the addresses for the leader node."""
+        """Serialize the addresses as JSON, to be stored in the leader's ZooKeeper node."""
         return json.dumps(asdict(self)).encode()
 
 

@@ -27,10 +27,12 @@ class BlobCache:
         return self._root / job_id
 
     async def acquire(self, job_id: str, digests: Iterable[str], fetch: Fetch) -> Path:
-        """Acquire a job's blobs for one slot, fetching them if needed, and return their directory.
+        """Fetch a job's blobs if they are not cached, and return their directory.
+
+        Each call adds one slot's reference to the blobs, which `release` removes.
 
         Raises:
-            FlowyarnError: If a blob cannot be fetched. In that case, nothing is acquired.
+            FlowyarnError: If a blob cannot be fetched. In that case, no reference is added.
         """
         self._users[job_id] = self._users.get(job_id, 0) + 1
         if job_id not in self._fetching:

@@ -51,7 +51,10 @@ class TaskManagerSettings(Struct, frozen=True):
         )
 
     def ports_of_slot(self, index: int) -> tuple[int, ...]:
-        """Return the candidate data ports of a slot, which binds the first free port."""
+        """Return the ports that slot `index` tries, in order, to listen for data connections.
+
+        If a single nonzero port is configured, the slot uses that port plus `index`.
+        """
         first, *others = self.data_ports
         return self.data_ports if others or not first else (first + index,)
 
@@ -59,8 +62,8 @@ class TaskManagerSettings(Struct, frozen=True):
         """Create the configured temporary directory if it does not exist, and validate it.
 
         Args:
-            is_alone: Whether other users' processes are unable to see this process's files, as in a
-                Kubernetes pod. This skips the permission check, because pod volumes are
+            is_alone: Whether this process's files are isolated from other users, as in a Kubernetes
+                pod. If true, a world-writable directory is accepted, because pod volumes are
                 world-writable.
 
         Raises:

@@ -24,8 +24,9 @@ from flowyarn_engine.taskmanager.diagnostics.watchdog import mark_blocked
 #: The interval at which cancellation is resent to a task that is still running, because user code
 #: may swallow `TaskCancelled`.
 CANCEL_RESEND_INTERVAL_MS: Final = 250
-#: The time that a task that stops before the end of its input may take to finalize its output, in
-#: addition to the grace period for user code. Each file on HDFS takes half a second.
+#: The time that a canceled task may take to finalize its output, such as open files, before its
+#: process is killed. This time is in addition to the cancellation grace period for user code.
+#: Finalizing a file on HDFS takes half a second.
 COMPLETION_MS_MAX: Final = 10_000
 #: The interval at which running tasks report statistics to the JobManager, in addition to
 #: heartbeats.
@@ -37,7 +38,7 @@ _TERMINAL: Final = (pb.FINISHED, pb.CANCELED, pb.FAILED)
 
 
 class Connected(Struct, frozen=True):
-    """A connection to the JobManager that is the leader in `epoch` was established."""
+    """An event indicating that this TaskManager connected to the leader of `epoch`."""
 
     epoch: str
 
@@ -50,8 +51,10 @@ class Received(Struct, frozen=True):
 
 
 class ReleaseAll(Struct, frozen=True):
-    """The connection was lost or the TaskManager is stopping. Later JobManager messages are
-    ignored.
+    """An event that releases all slots of this TaskManager.
+
+    It occurs when the JobManager connection is lost or the TaskManager is stopping. Later
+    JobManager messages are ignored.
     """
 
     reason: str
@@ -85,7 +88,10 @@ Event = Connected | Received | ReleaseAll | ProcessMessage | ProcessEnded | Time
 
 
 class Send(Struct, frozen=True):
-    """Send a message to the JobManager. The executor adds memory usage to heartbeats."""
+    """A command to send a message to the JobManager.
+
+    If the message is a heartbeat, `TaskExecutor` adds the memory usage before sending it.
+    """
 
     message: pb.ToJobManager
 
@@ -250,7 +256,10 @@ class TaskSlotTable:
         return slot if slot is not None and slot.state is TaskSlotState.ACTIVE else None
 
     def _allocate(self, allocation_id: str, job: pb.JobInformation) -> None:
-        """Allocate a slot to a job. On a job restart, an existing allocation gets a new process."""
+        """Allocate a slot to a job and start the slot's process.
+
+        If the allocation already exists, the job is restarting, and the slot's process is replaced.
+        """
         if slot := self.slots.get(allocation_id):
             self._release(slot, "the job is restarting", successor=job)
             return
@@ -281,7 +290,8 @@ class TaskSlotTable:
             return
         starting = slot.state is TaskSlotState.ALLOCATED
         slot.state = TaskSlotState.RELEASING
-        # A slot that is just starting runs no user code that would need time to close.
+        # Kill a slot that is still starting without a grace period, because it runs no user code
+        # yet.
         if starting and self._killable:
             self._commands.append(KillProcess(slot.allocation_id))
             return
@@ -347,7 +357,8 @@ class TaskSlotTable:
     def _blocked(self, slot: TaskSlot, blocked: pb.Blocked) -> None:
         for attempt_id in blocked.attempt_ids or slot.attempts:
             if attempt_id in slot.attempts:
-                # A task that is blocked in `open` has not reported metrics yet.
+                # Start from empty metrics, because a task that is blocked in `open` has not
+                # reported any yet.
                 metrics = pb.TaskMetrics(
                     attempt_id=attempt_id, io={"input_watermark": NO_TIMESTAMP}
                 )
@@ -384,8 +395,8 @@ class TaskSlotTable:
         if attempt_id not in slot.attempts:
             return
         if state.state in _TERMINAL:
-            # Report the operators' final metrics. The task's own metrics are part of its state
-            # update.
+            # Send the final operator metrics before they are removed. The task-level metrics are
+            # included in the state update below.
             if attempt_id in slot.metrics:
                 self._report(sequence=0)
             self._remove_attempt(slot, attempt_id)
@@ -412,10 +423,11 @@ class TaskSlotTable:
         self._commands.append(StartTimer(slot.timer, min(CANCEL_RESEND_INTERVAL_MS, remaining_ms)))
 
     def _force_cancel(self, slot: TaskSlot) -> None:
-        """Kill a slot process and report the tasks that were being canceled as canceled.
+        """Kill a slot process whose tasks did not stop within the cancellation grace period.
 
-        Any other tasks in the process are lost rather than canceled. If the slot runs in the user's
-        process, which is never killed, the threads of the canceled tasks are abandoned.
+        The tasks that were being canceled are reported as canceled. Any other tasks in the process
+        are lost. A slot that runs in the user's own process is never killed, so the threads of its
+        canceled tasks are abandoned instead.
         """
         grace = f"task.cancellation.grace ({self._grace_ms} ms)"
         slot.failure = failure("SlotKilled", f"canceled tasks did not stop within {grace}")

@@ -36,9 +36,9 @@ from flowyarn_engine.taskmanager.settings import TaskManagerSettings
 
 logger = logging.getLogger(__name__)
 
-#: The interval between checks of slot memory usage, in seconds. A growing list can allocate 40 MiB
-#: in that time. Killing one slot is better than having YARN, which checks every three seconds, kill
-#: the whole container.
+#: The interval between checks of slot memory usage, in seconds. It is short because a growing
+#: Python list can allocate 40 MiB even in this time. The TaskManager should kill a slot that
+#: exceeds its limit before YARN, which checks every three seconds, kills the whole container.
 MEMORY_WATCH_S: Final = 0.1
 
 #: Opens a new connection to the JobManager.
@@ -93,8 +93,9 @@ class TaskExecutor:
         self._background: set[asyncio.Future[None]] = set()
         self._released = asyncio.Event()
         self._closed: asyncio.Future[None] | None = None
-        #: After a stall of this many milliseconds, the JobManager may have declared this
-        #: TaskManager dead and replaced its slots. 0 means unknown.
+        #: The longest time in milliseconds for which a slot process can safely be stalled, or 0 if
+        #: unknown. After a longer stall, the JobManager may have declared this TaskManager dead and
+        #: replaced its slots.
         self._max_pause_ms = 0
         #: Set when the JobManager has accepted the registration.
         self.registered = asyncio.Event()
@@ -140,8 +141,9 @@ class TaskExecutor:
         return await retry_async(self._connect, ClusterUnreachableError, backoff, on_retry=log)
 
     async def close(self, reason: str = "the TaskManager was stopped") -> None:
-        """Deregister, stop all slots and release all resources. Repeated calls also wait for
-        this.
+        """Deregister from the JobManager, stop all slots and release all resources.
+
+        The shutdown runs only once. Every call waits until it has completed.
         """
         if self._closed is None:
             self._closed = asyncio.ensure_future(self._close(reason))
@@ -149,8 +151,8 @@ class TaskExecutor:
 
     async def _close(self, reason: str) -> None:
         if self._link is not None:
-            # Send the goodbye message first so that jobs fail with the root cause instead of a
-            # secondary error.
+            # Notify the JobManager before stopping the slots, so that jobs fail with the shutdown
+            # reason instead of a secondary error.
             self._link.send(pb.ToJobManager(goodbye=pb.Goodbye(reason=reason)))
         await self._release_all(reason)
         if self._link is not None:
@@ -181,8 +183,8 @@ class TaskExecutor:
                 self._execute(slots.Send(pb.ToJobManager(log_chunk=chunk)))
             case "registered":
                 logger.info("Registered with the JobManager as %s", self.info.resource_id)
-                # The last heartbeat may have been sent up to one interval before a stall, so use
-                # only half of the timeout.
+                # Tolerate process stalls of only half the heartbeat timeout, because the last
+                # heartbeat may already be one heartbeat interval old when a stall begins.
                 self._max_pause_ms = message.registered.heartbeat_timeout_ms // 2
                 self.registered.set()
             case "refused":
@@ -250,7 +252,7 @@ class TaskExecutor:
             certificates=vars(self._certificates) if self._certificates else None,
             max_pause_ms=self._max_pause_ms,
         )
-        cleanup = ExitStack()  # removes what the slot leaves behind
+        cleanup = ExitStack()  # releases the slot's files when its process exits
         on_exit = partial(self._ended, allocation_id, cleanup)
         try:
             if not self._launcher.in_process:
@@ -316,8 +318,9 @@ class TaskExecutor:
                 self._handles[name].kill()
 
     async def _watch_gil(self) -> None:
-        """Report slots that are blocked by a call holding the GIL, as they cannot report it
-        themselves.
+        """Periodically detect and report slots that are blocked in a call that holds the GIL.
+
+        Such a slot cannot report the call itself, because none of its other threads can run.
         """
         while True:
             await asyncio.sleep(watchdog.CHECK_S)

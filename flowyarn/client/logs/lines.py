@@ -13,7 +13,7 @@ from typing import BinaryIO, Final
 from flowyarn.client.logs.source import LogFile
 from flowyarn.errors import UsageError
 
-#: Longer lines are split into several parts.
+#: The maximum length of a log line in bytes. Longer lines are split into several parts.
 LINE_BYTES_MAX: Final = 1 << 20
 
 #: Supported timestamp formats: Python logging (2026-11-23 23:30:42,844), ISO 8601, and skein's Java
@@ -49,7 +49,8 @@ def split_lines(stream: BinaryIO, offset: int, *, final: bool) -> Iterator[tuple
 
     Args:
         offset: The file offset of the stream's next byte.
-        final: Whether to also yield an unterminated last line, because no more data will follow.
+        final: Whether no more data will follow. If true, a last line without a newline is yielded
+            too.
     """
     while raw := stream.readline(LINE_BYTES_MAX):
         if not final and not raw.endswith(b"\n") and len(raw) < LINE_BYTES_MAX:

@@ -10,7 +10,9 @@ from flowyarn.errors import ClusterError
 
 
 class Processes:
-    """A process filter that records every process it is called with.
+    """A predicate that selects the cluster processes whose logs are shown.
+
+    It records every process that it tests, so that `check` can list them if none matched.
 
     Args:
         only_job_manager: Whether to select only the JobManager.
@@ -46,9 +48,10 @@ class Processes:
 
 
 def process_of_task_manager(source: LogSource, task_manager: str) -> str:
-    """Return the ID of the process that runs a TaskManager.
+    """Return the `LogProcess.id` (on YARN, the container ID) of a TaskManager.
 
-    A TaskManager logs its ID at startup, near the beginning of its log.
+    A TaskManager logs its own ID at startup, so the beginning of each log is searched for
+    `task_manager`.
 
     Raises:
         ClusterError: If the TaskManager does not exist or the logs cannot be found.
@@ -68,7 +71,7 @@ def process_of_task_manager(source: LogSource, task_manager: str) -> str:
             ):
                 return process.id
         except ClusterError:
-            continue  # an unresponsive process is reported when its lines are read
+            continue  # skip an unresponsive process; reading its log reports the error later
     raise _missing(task_manager, candidates.values())
 
 

@@ -12,9 +12,11 @@ from flowyarn.client.logs.source import JOB_MANAGER, TASK_MANAGER, LogFile, LogL
 from flowyarn.client.rest_client import RestClient
 from flowyarn.errors import ClusterError, ClusterUnreachableError
 
-#: A JobManager that has responded before is considered terminated after this much silence (s).
+#: Seconds without a response after which a previously reachable JobManager is considered
+#: terminated.
 SILENCE_S: Final = 5.0
-#: The REST path below a process and the file suffix for each kind of log.
+#: Pairs of a REST endpoint (such as "log" in /jobmanager/log) and the suffix of the file that it
+#: serves.
 _FILES: Final = (("log", "log"), ("stdout", "out"))
 
 
@@ -89,7 +91,10 @@ class RestLogs:
             yield LogFile(process, name, size, modified, None, complete=False, read=read)
 
     def _read(self, path: str, size: int, offset: int) -> Iterator[bytes]:
-        """Yield the file in chunks chosen by the server, until the listed size is reached."""
+        """Yield a log file's bytes from `offset` until `size` is reached, one response at a time.
+
+        The server chooses the size of each response.
+        """
         while offset < size:
             response = self._client.fetch(f"{path}?start={offset}")
             if not response.body or int(response.headers.get("x-flow-log-start", 0)) != offset:

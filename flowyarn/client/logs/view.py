@@ -1,8 +1,8 @@
-"""A view of all log files of a cluster, merged by timestamp, read once or followed.
+"""Reading and following all log files of a cluster, merged by timestamp.
 
-Each file has a read position that advances only past complete lines, and only as they are emitted.
-No line is lost or duplicated after a failure, even if the file is then read from a different
-location.
+Each file has a read position. It advances past a line only when the line is complete and is
+emitted. As a result, no line is lost or duplicated after a failed read, even if the file is then
+read from a different location.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ from flowyarn.errors import ClusterError
 POLL_S: Final = 0.5
 #: Following stops after this many consecutive failed polls (about a minute).
 FAILURES_MAX: Final = 120
-#: The number of polls for the logs of a cluster that has just terminated (10 s in total).
+#: The maximum number of polls (10 s in total) while waiting for the logs of a terminated cluster to
+#: be collected.
 SETTLE_TRIES: Final = 20
 #: The number of attempts to read the remaining logs after the cluster has terminated.
 LAST_TRIES: Final = 20
@@ -39,7 +40,8 @@ _LINE_BYTES: Final = 200
 _TAIL_BYTES_MIN: Final = 64 * 1024
 #: The factor by which the fetch size grows if a fetch returned too few lines.
 _TAIL_FACTOR: Final = 8
-#: The number of bytes before the read position that are compared to detect a replaced file.
+#: The number of already read bytes that each fetch reads again. If they have changed, the log file
+#: was replaced, for example by rotation.
 _CHECK_BYTES: Final = 64
 _ROTATED: Final = re.compile(r"\.\d+$")
 
@@ -73,7 +75,9 @@ class LogFilter:
         return fnmatchcase(name, self.files)
 
     def accepts(self, message: Sequence[LogLine]) -> bool:
-        """Return whether the message passes the filter."""
+        """Return whether a log message (one or more lines) passes the `since` and `grep`
+        filters.
+        """
         if self.since is not None and message[0].time < self.since:
             return False
         return all(any(pattern.search(line.text) for line in message) for pattern in self.grep)
@@ -89,15 +93,16 @@ _YARN_LAUNCH_FILES = frozenset(
 
 @dataclass
 class _Position:
-    """The read position in a file, at the start of the next line.
+    """The read position in a log file, at the start of the next line.
 
     Attributes:
-        check: The bytes before the position.
+        check: The last bytes before the position, used to detect that the file was replaced.
         time: The timestamp of the previous line.
         dated: Whether an earlier line had its own timestamp. If so, lines without a timestamp
             continue the previous message.
         matched: Whether the previous message passed the filter.
-        seen: The file size up to which no further complete line was found.
+        seen: The file size at the last complete fetch, or -1. It avoids fetching the same
+            unfinished line again until the file grows.
     """
 
     offset: int = 0
@@ -209,8 +214,8 @@ class LogView:
     def _new_lines(self, listing: LogListing, *, first: bool = False) -> Iterator[LogLine]:
         """Return the matching lines added since the previous poll, merged by timestamp."""
         streams = []
-        # Read rotated files last. Rotation is detected while reading the active file, and only then
-        # are the positions assigned to the rotated names.
+        # Read the active log files before the rotated files (`.1`, `.2`, ...). Reading an active
+        # file detects a rotation and moves the read positions to the rotated file names.
         for rotated in (False, True):
             files = [file for file in listing.files if bool(_ROTATED.search(file.name)) is rotated]
             grown = [file for file in files if self._has_new_data(file)]
@@ -293,7 +298,11 @@ class LogView:
         return None
 
     def _replaced(self, file: LogFile, position: _Position) -> None:
-        """Handle a log rotation by moving each position to the next name (`.1`, `.2`, ...)."""
+        """Update the read positions after a log file was rotated.
+
+        The position of `name` moves to `name.1`, the position of `name.1` moves to `name.2`, and so
+        on. The new active file is read from the beginning.
+        """
         shifted: _Position | None = position
         name, count = file.name, 0
         while shifted is not None:
@@ -316,7 +325,11 @@ class LogView:
             yield from self._filter_message(message, fetched.position)
 
     def _filter_message(self, message: list[LogLine], position: _Position) -> list[LogLine]:
-        """Return the message if it matches or continues a matching message, else no lines."""
+        """Return the lines of a log message if it passes the filter, or an empty list.
+
+        Lines that continue an already accepted message, such as the rest of a traceback, always
+        pass.
+        """
         is_continuation = not message[0].begins
         position.matched = (is_continuation and position.matched) or self._choice.accepts(message)
         return message if position.matched else []
@@ -343,7 +356,11 @@ class LogView:
         fetched.data.close()
 
     def _time_ahead(self, fetched: _Fetched) -> float:
-        """Return the next timestamp in the data, or else the file's modification time."""
+        """Return a time for the lines that precede a log file's first timestamp.
+
+        The result is the next timestamp in the fetched data, or the file's modification time if
+        none is found.
+        """
         place = fetched.data.tell()
         following = fetched.data.read(_TAIL_BYTES_MIN).splitlines()
         fetched.data.seek(place)

@@ -1,7 +1,8 @@
 """Fast creation of reproducible archives, which are byte-identical for the same contents.
 
-The tar entries are sorted and have no timestamps or owners. A gzip file may consist of several
-members, so chunks are compressed in parallel on all cores.
+The tar entries are sorted and have no timestamps or owners. The tar stream is split into fixed-size
+parts that are compressed in parallel on all cores. Each part becomes a gzip member, and the
+concatenated members form a valid gzip file.
 """
 
 from __future__ import annotations
@@ -18,11 +19,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Final
 
-#: The uncompressed size of a gzip member. It is large enough to compress well and small enough to
-#: keep many cores busy.
+#: The number of bytes that one thread compresses at a time, as one gzip member. It is large enough
+#: to compress well and small enough to keep many cores busy.
 _PIECE_BYTES: Final = 2 * 1024 * 1024
 _GZIP_HEADER: Final = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x04\xff"
-#: The fastest gzip level. Environments consist mostly of code, which this level compresses by half.
+#: The fastest gzip level. Python environments consist mostly of code, which this level compresses
+#: by half.
 FASTEST: Final = 1
 
 

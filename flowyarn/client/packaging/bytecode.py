@@ -1,4 +1,8 @@
-"""Precompiled bytecode, shipped with an environment because localized directories are read-only."""
+"""Precompilation of the bytecode that is shipped with a Python environment.
+
+The directories that YARN localizes on the nodes are read-only, so Python cannot cache bytecode
+there.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +55,8 @@ def compiled(source: Path, data: bytes, cache: Path) -> bytes | None:
         code: CodeType = compile(data, source.name, "exec", dont_inherit=True)
     except (SyntaxError, ValueError):
         return None
-    # The code has no path yet: the interpreter sets it when it loads the file.
+    # The code object needs no full source path, because the interpreter sets the path when it loads
+    # the .pyc file.
     body = marshal.dumps(code)
     partial = cache_file.with_name(f"{cache_file.name}.{os.getpid()}")
     partial.write_bytes(body)

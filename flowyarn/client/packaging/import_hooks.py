@@ -1,9 +1,9 @@
 """Pickling by value for programs whose import hooks make their modules unimportable in tasks.
 
 A program started with `python` may alias `pyflink` to `flowyarn`, either with a custom finder on
-`sys.meta_path` or with aliases in `sys.modules`. In that case, all of the program's modules are
-pickled by value, as `__main__` always is. (Under `flow run`, the tasks have the `pyflink` aliases
-too.)
+`sys.meta_path` or with aliases in `sys.modules`. The tasks lack these aliases and cannot import the
+program's modules. All of these modules are therefore pickled by value, as `__main__` always is.
+Under `flow run`, this is not needed, because the tasks have the `pyflink` aliases too.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ from flowyarn.pyflink_names import emulates_pyflink
 
 _INSTALLED = (
     *{sysconfig.get_path(name) for name in ("stdlib", "platstdlib", "purelib", "platlib")},
-    # The standard library is a zip file in environments that were packed for a cluster.
+    # In Python environments packed for a cluster, the standard library is a zip file. Locate it
+    # through one of its modules.
     os.path.dirname(sysconfig.__file__),
     # The directory of flowyarn's dependencies, which may be the user site directory or belong to
     # another environment.
@@ -72,7 +73,10 @@ def _imports_are_changed() -> bool:
 
 
 def _is_program_module(module: ModuleType) -> bool:
-    """Return whether a module is not part of Python, an installed package or flowyarn."""
+    """Return whether a module belongs to the user's program.
+
+    Modules of the standard library, of installed packages and of flowyarn do not.
+    """
     if module.__name__ == "__main__":
         return True
     file = getattr(module, "__file__", None)

@@ -36,12 +36,13 @@ if TYPE_CHECKING:
 IMPORTABLE_SUFFIXES = (".py", ".zip", ".whl", ".egg")
 #: Suffixes of archives that can be unpacked on the nodes.
 ARCHIVE_SUFFIXES = (".zip", ".tar", ".tar.gz", ".tgz", ".jar")
-#: The name of the archive with the program's own modules.
+#: The file name of the zip archive that ships the user program's own modules.
 PROGRAM_MODULES = "program.zip"
 #: All entries get the earliest timestamp that zip supports, so that archives are reproducible.
 _ZIP_EPOCH = (1980, 1, 1, 0, 0, 0)
 _BLOCK_BYTES: Final = 4 * 1024 * 1024
-#: A file in a FileStore is named by its SHA-256 digest, so it need not be read to get the digest.
+#: Matches the SHA-256 digest at the start of a file name in a `FileStore`. This provides the digest
+#: without reading the file.
 _STORED_NAME: Final = re.compile(r"[0-9a-f]{64}(?=\.)")
 
 
@@ -62,11 +63,11 @@ class Package:
 def package_pipeline(
     pipeline: Pipeline, *, embedded: bool, store: FileStore | None = None
 ) -> Package:
-    """Package the dependencies that a pipeline needs on the nodes.
+    """Package the dependencies that a job needs on the cluster's nodes.
 
     Args:
-        pipeline: The program's pipeline. If its requirements are already installed and packed, they
-            are specified as the URL of the archive stored by `upload_requirements`.
+        pipeline: The job description that `execute()` created. Its requirements may be the URL of
+            an archive that `upload_requirements` has already stored.
         embedded: Whether the job runs on this machine, with this process's `sys.path` and working
             directory.
         store: The store for large files, or None to ship everything as blobs.
@@ -112,10 +113,11 @@ def package_pipeline(
     )
     if embedded:
         search_paths = _search_paths()
-        # Functions of an embedded job can import whatever the program could, even if `sys.path` has
-        # changed since.
+        # Pass both the current `sys.path` and the directories of the modules that are already
+        # imported. The tasks can then import those modules even if the program has changed
+        # `sys.path` since.
         environment.local_paths.extend(dict.fromkeys((*search_paths, *map(str, import_roots()))))
-    if store is None:  # on YARN, tasks run in the container directory with the shipped files
+    if store is None:  # with a store (on YARN), tasks run in their container's directory instead
         # If the working directory was deleted, tasks use their own working directory.
         with contextlib.suppress(FileNotFoundError):
             environment.working_directory = os.getcwd()
@@ -248,7 +250,7 @@ def _add_archive(path: str, package: Package, store: FileStore | None) -> str:
             _read_url(path, description) if is_url(path) else _local_archive(path).read_bytes()
         )
     if is_url(path):
-        # The nodes download the archive from this URL themselves, and compare it with the digest.
+        # The nodes download the archive directly from its URL and verify it against this digest.
         digest = _digest_of_url(path, description)
         package.environment.stored[digest] = path
         return digest
@@ -259,7 +261,9 @@ def _add_archive(path: str, package: Package, store: FileStore | None) -> str:
 
 
 def keep_archive(path: str, store: FileStore) -> str:
-    """Upload a local archive and return its URL, which a pipeline can use instead of the path.
+    """Upload a local archive to the file store and return its URL.
+
+    A job can specify the URL instead of the local path.
 
     Raises:
         ProgramError: If the file does not exist or is not an archive.

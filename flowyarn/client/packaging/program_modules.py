@@ -18,18 +18,21 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
-#: The directories of the standard library, and the names of package installation directories.
+#: `_PYTHON` lists the directories of the standard library. `_INSTALLED` lists the names of
+#: directories that contain installed packages. Modules in these locations are not shipped.
 _PYTHON: Final = tuple(
     {Path(sysconfig.get_path(name)).resolve() for name in ("stdlib", "platstdlib")}
-    # The standard library is a zip file in environments that were packed for a cluster.
+    # In Python environments packed for a cluster, the standard library is a zip file. Locate it
+    # through one of its modules.
     | {Path(os.path.dirname(sysconfig.__file__)).resolve()}
 )
 _INSTALLED: Final = {"site-packages", "dist-packages"}
-#: Modules that are never shipped. (The program itself is pickled by value.)
+#: Modules that are never shipped to the tasks. `__main__` is listed because its functions and
+#: classes are pickled by value.
 _NEVER: Final = {"__main__", "__mp_main__", "flowyarn", "flowyarn_engine"} | sys.stdlib_module_names
 
-#: Matches an indented import, such as one in a function. The import may not have run yet, so its
-#: module may not be loaded.
+#: Matches an indented import, such as one in a function. Such an import may not have run yet, so
+#: its module can be missing from `sys.modules` and must be found in the source code.
 _LATE_IMPORT: Final = re.compile(
     rb"^[ \t]+(?:from[ \t]+(\w+)[\w.]*[ \t]+import\b|import[ \t]+([\w., \t]+))", re.M
 )
@@ -46,17 +49,19 @@ def import_roots() -> list[Path]:
 
 
 def program_modules(already_shipped: Iterable[str] = ()) -> tuple[dict[str, Path], list[Path]]:
-    """Find the modules that the program has imported or that its functions will import.
+    """Find the user's modules that the program has imported or that its functions will import.
 
-    A regular package is included in full. A directory without `__init__.py` has no clear extent, so
-    only its modules and the packages in it are included.
+    A regular package is included with all of its files. A namespace package (a directory without
+    `__init__.py`) may contain unrelated files, so only its modules and regular packages are
+    included.
 
     Args:
-        already_shipped: Files and directories that are already shipped.
+        already_shipped: Files and directories to skip, because they are already shipped to the
+            tasks.
 
     Returns:
-        The files keyed by their path relative to a `sys.path` entry, and the zip files to import
-        from.
+        A pair of the module files, keyed by their path relative to a `sys.path` entry, and the zip
+        files to import from.
     """
     shipped_paths = [Path(shipped_path).resolve() for shipped_path in already_shipped]
     files: dict[str, Path] = {}
@@ -93,7 +98,8 @@ def _imported() -> set[str]:
 def _places(name: str) -> Iterator[Path]:
     """Yield the locations of a program module: a file, package directories or a zip file."""
     spec = _spec(name)
-    # An alias of another module, which is shipped under its own name.
+    # Skip a module that cannot be found or is an alias. The target of an alias is shipped under its
+    # real name.
     if spec is None or spec.name != name:
         return
     if archive := getattr(spec.loader, "archive", None):
@@ -142,7 +148,8 @@ def files_below(directory: Path, *, modules_only: bool = False) -> Iterator[Path
 
     Args:
         directory: The directory to search.
-        modules_only: Whether to yield only importable files outside of packages.
+        modules_only: Whether to skip non-module files in directories that are not part of a
+            package. Files inside a package are always yielded.
     """
     packages = set()
     for root, directories, files in os.walk(directory):
@@ -175,7 +182,7 @@ def _late_imports(path: Path) -> frozenset[str]:
     try:
         status = path.stat()
         return _imports_of_text(path, status.st_mtime_ns, status.st_size)
-    except OSError:  # the program's source is not a file
+    except OSError:  # the script is not a readable file, so it cannot be scanned
         return frozenset()
 
 

@@ -1,9 +1,9 @@
 """Client-side installation of a job's Python requirements.
 
-Both `main()` and the tasks import the requirements. On a cluster with a file store, the tasks
-receive an archive of the client's installation. On other clusters, each machine installs the
-requirements itself. Each set of requirements is installed once, into a directory named after a hash
-of the requirements.
+Both the program's `main()` and the tasks import the required packages. If the cluster has a
+`FileStore` (storage that all nodes can read), the tasks receive an archive of the client's
+installation. On other clusters, each machine installs the requirements itself. Each set of
+requirements is installed once, into a directory named after a hash of the requirements.
 """
 
 from __future__ import annotations
@@ -60,7 +60,8 @@ def install_requirements(
             )
     python = interpreter or sys.executable
     directory = cache_directory("requirements") / _key(Path(file), packages, python)
-    # Modules under "site-packages" are treated as installed packages, not as part of the program.
+    # Name the directory "site-packages", so that its modules count as installed packages and are
+    # not shipped as the program's own modules.
     target = directory / "site-packages"
     with open(f"{directory}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)

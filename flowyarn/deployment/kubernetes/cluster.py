@@ -45,8 +45,8 @@ _CLUSTER_ID: Final = re.compile(r"[a-z]([a-z0-9-]{0,43}[a-z0-9])?")
 #: The largest Secret that Kubernetes accepts.
 _SECRET_BYTES_MAX: Final = 1 << 20
 _POLL_S: Final = 0.2
-#: Timeout in seconds for retrying while the API server is unreachable or an old object with the
-#: same name is being deleted.
+#: How long to keep retrying, in seconds. Requests are retried while the API server is unreachable,
+#: and while an old object with the same name is still being deleted.
 RETRY_TIMEOUT_S: Final = 60.0
 
 
@@ -81,9 +81,9 @@ class KubernetesCluster:
         """Create the cluster and wait until its JobManager is ready.
 
         Args:
-            mode: The deployment mode. See `kubernetes.layout`.
-            program: The program description returned by `package_program`.
-            archive: The path of the packaged program.
+            mode: `SESSION` or `APPLICATION`.
+            program: In application mode, the program description returned by `package_program`.
+            archive: In application mode, the path of the packaged program.
 
         Raises:
             ConfigurationError: If an option or pod template is invalid, or the program is too
@@ -120,7 +120,10 @@ class KubernetesCluster:
         line.clear()
 
     def _create(self, kind: str, body: dict[str, Any]) -> None:
-        """Create an object, retrying while an object of a recently deleted cluster has its name."""
+        """Create a Kubernetes object, retrying while its name is taken (HTTP 409).
+
+        An object of a recently deleted cluster may still have the same name.
+        """
         for _ in range(round(RETRY_TIMEOUT_S / _POLL_S)):
             try:
                 self._api.create(kind, body)
@@ -148,7 +151,7 @@ class KubernetesCluster:
 
     @property
     def options(self) -> str:
-        """The command-line options that select this cluster."""
+        """The `flow` command-line options that direct a command to this cluster."""
         return options_of(self.id, self.namespace)
 
     @property
@@ -189,7 +192,8 @@ class KubernetesCluster:
             options.TASKMANAGER_MEMORY.key: memory.removesuffix("i"),
             options.JOBMANAGER_MEMORY.key: f"{kubernetes_job_manager_bytes(configuration) // MIB}m",
         }
-        # The directories may be volumes of the user's pod template.
+        # `io.tmp.dirs` is normally not passed to the cluster. Pass it here, because it may name
+        # volumes that the user's pod template mounts.
         if directories := configuration.get(options.TMP_DIRS):
             sizes[options.TMP_DIRS.key] = directories
         application = {"mode": mode, "base-url": "", "name": self.id, "program": dict(program)}
@@ -266,7 +270,10 @@ class KubernetesCluster:
         return replicas
 
     def _owned(self, owner: Mapping[str, str], name: str, **content: Any) -> dict[str, Any]:
-        """Return the manifest of an object that is deleted together with the Deployment."""
+        """Return the manifest of a Kubernetes object that the cluster's Deployment owns.
+
+        Kubernetes deletes the object when the Deployment is deleted.
+        """
         metadata = {"name": name, "labels": labels_of(self.id), "ownerReferences": [owner]}
         return {"metadata": metadata, **content}
 

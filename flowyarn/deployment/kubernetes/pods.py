@@ -1,7 +1,8 @@
-"""Pod manifests, built from the cluster configuration and the user's pod templates.
+"""Kubernetes pod manifests, built from the configuration and the user's pod templates.
 
-The JobManager receives a complete TaskManager manifest and adds only a name, an owner and its own
-address (see `jobmanager/drivers/kubernetes.py`).
+The client builds the TaskManager manifest too and passes it to the JobManager. To start a
+TaskManager, the JobManager adds only a pod name, an owner reference and its own address (see
+`jobmanager/drivers/kubernetes.py`).
 """
 
 from __future__ import annotations
@@ -25,14 +26,15 @@ from flowyarn.kubernetes.layout import (
 )
 from flowyarn.version import __version__
 
-#: The name of the container that runs flowyarn. Pod templates may also use Flink's name for it.
+#: The name of the container that runs flowyarn. A pod template may also call this container
+#: `flink-main-container`, as in Flink.
 MAIN_CONTAINER: Final = "flow-main-container"
 _MAIN_CONTAINERS: Final = (MAIN_CONTAINER, "flink-main-container")
 
 
-# The log and standard output are written both to the container's output and to files, which `flow
-# logs` and the web UI read. Standard error is written directly to the container's output, so that
-# the final messages of a process are never lost.
+# The container's startup script. The log and standard output are written both to the container's
+# output and to files, which `flow logs` and the web UI read. Standard error is written directly to
+# the container's output, so that the final messages of a process are never lost.
 _SCRIPT: Final = """\
 mkdir -m 700 -p {work}/log && cd {work} && touch log/{role}.log
 tail -q -n +1 -F log/{role}.log >&2 2>/dev/null &
@@ -119,7 +121,8 @@ def job_manager_pod(cluster_id: str, configuration: Configuration) -> Object:
         "httpGet": {"path": "/", "port": REST_PORT, "scheme": scheme},
         "timeoutSeconds": 5,
     }
-    # Kubernetes has no client certificate for probes over TLS.
+    # The REST server requires a client certificate, which Kubernetes' HTTP probes cannot present.
+    # Use a TCP probe instead.
     if configuration.get(options.SSL_REST_AUTHENTICATION):
         probe = {"tcpSocket": {"port": REST_PORT}}
     if pod["spec"].get("hostNetwork"):
@@ -189,7 +192,8 @@ def _pod(role: _Role, cluster_id: str, configuration: Configuration) -> Object:
     )
     container["command"] = ["bash", "-c", script]
     container["terminationMessagePolicy"] = "FallbackToLogsOnError"
-    # A template may also request other resources, such as GPUs.
+    # Keep the other resources that the user's pod template requests, such as GPUs. Only CPU and
+    # memory are overridden.
     template_resources = container.get("resources") or {}
     container["resources"] = {
         kind: {**(template_resources.get(kind) or {}), **amounts}

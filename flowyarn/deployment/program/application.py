@@ -72,14 +72,15 @@ def package_program(
     Args:
         program: The program to run.
         arguments: The program's command-line arguments.
-        context: The FLOWYARN_CONTEXT that the program would have on this machine, except that
-            archives and requirements must already be uploaded to the cluster.
+        context: The settings that the client passes to the program (the fields of
+            FLOWYARN_CONTEXT), with local paths. Its archives and requirements must already be
+            uploaded to the cluster.
         imports: The files and directories that main() must be able to import.
         path: The path of the archive to write.
 
     Returns:
-        The "program" entry of application.json, which describes the program and its context as seen
-        by the JobManager's child process.
+        The "program" entry of application.json. It describes the program and its context, with
+        paths that are valid in the JobManager's container.
 
     Raises:
         ProgramError: If a referenced file or directory does not exist.
@@ -120,7 +121,10 @@ def package_program(
 
 
 def _add_search_path(archive: _Archive, search_path: str) -> str:
-    """Add the modules of a `sys.path` entry to the archive and return the container path."""
+    """Add the modules of a `sys.path` entry to the archive.
+
+    Return the corresponding `sys.path` entry in the JobManager's container.
+    """
     path = Path(search_path)
     if path.is_file():
         return archive.add(search_path, "main")
@@ -131,7 +135,10 @@ def _add_search_path(archive: _Archive, search_path: str) -> str:
 
 
 def _add_import(archive: _Archive, source: str, number: int) -> str:
-    """Add a `-pyfs` path to the archive and return the `sys.path` entry that main() needs."""
+    """Add a `-pyfs` file or directory to the archive.
+
+    Return the `sys.path` entry that lets the program import it in the JobManager's container.
+    """
     subdirectory = f"imports/{number}"
     container_path = archive.add(source, subdirectory)
     path = Path(source)
@@ -140,7 +147,10 @@ def _add_import(archive: _Archive, source: str, number: int) -> str:
 
 
 def _add_task_file(archive: _Archive, source: str) -> str:
-    """Add a task dependency to the archive and return its container path. URLs are unchanged."""
+    """Add a Python file that tasks need to the archive; return its path in the container.
+
+    If `source` is a URL, nothing is added and the URL is returned.
+    """
     return source if "://" in source else archive.add(source, "files")
 
 
@@ -177,10 +187,14 @@ def _imported_names(path: Path) -> list[str]:
 
 
 def upload_packages(context: Mapping[str, Any], store: FileStore) -> dict[str, Any]:
-    """Upload a program's archives and requirements and return the updated context fields.
+    """Upload a program's archives (`-pyarch`) and requirements (`-pyreq`) to `store`.
 
     Requirements are installed on the client, because cluster nodes may lack pip or access to a
     package index.
+
+    Returns:
+        New values for the `python_archives` and `python_requirements` fields of `context`, which
+        refer to the uploaded files.
     """
     fields: dict[str, Any] = {
         "python_archives": [

@@ -24,8 +24,8 @@ class ReportedJobClient(JobClient):
 
     Attributes:
         over: Whether the end of the job has been observed or its cancellation requested.
-        is_collected: Whether the program collects the job's records. If so, nothing else reads the
-            records that the program leaves unread.
+        is_collected: Whether the program reads the job's records through `collect`. Such a job is
+            not awaited when the program ends, because nothing would consume its remaining records.
     """
 
     def __init__(self, inner: JobClient, *, attached: bool, embedded: bool) -> None:
@@ -45,7 +45,7 @@ class ReportedJobClient(JobClient):
 
     @property
     def cluster(self) -> str | None:
-        """The command-line options that select the cluster, or None for an embedded job."""
+        """The `flow` options that select the job's cluster, or None for an embedded job."""
         from flowyarn.client.job_client import RestJobClient
 
         return self._inner.options if isinstance(self._inner, RestJobClient) else None
@@ -56,7 +56,11 @@ class ReportedJobClient(JobClient):
             self._line.close()
 
     def ended(self, result: JobExecutionResult | None) -> None:
-        """Record that the job has ended. `result` is its result if it finished, or None."""
+        """Record that the job has ended, stop showing progress and print the result.
+
+        `result` is None if no result is available, for example because the job failed. The result
+        is printed only for an attached job.
+        """
         if self.over:
             return
         self.over = True
@@ -107,10 +111,10 @@ class ReportedJobClient(JobClient):
 
 
 class _ReportedResult(CompletableFuture["JobExecutionResult"]):
-    """A future that reports the job's result when the result is retrieved.
+    """A future that prints the job's result when the program calls `result()`.
 
-    Waiting is delegated to the inner future, because on an embedded cluster the wait may run the
-    job.
+    All waiting is delegated to the wrapped future, because an embedded job may run on the thread
+    that waits for that future.
     """
 
     def __init__(

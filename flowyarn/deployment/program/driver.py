@@ -30,7 +30,7 @@ from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.system.termination import Terminated
 from flowyarn.system.uncaught import is_broken_stdout_pipe
 
-#: The target that starts a new cluster for the job.
+#: The `execution.target` that starts a new YARN cluster for each job.
 PER_JOB = "yarn-per-job"
 
 #: The exit code that shells report for a process terminated by Ctrl-C.
@@ -50,7 +50,8 @@ def main() -> int:
     per_job = context.target == PER_JOB and run.plan_only is None
     reported: FlowyarnError | None = None
     try:
-        # `run_program` has started this process with SIGINT blocked.
+        # The parent process (`run_program`) started this process with SIGINT blocked. Unblock it
+        # now that Ctrl-C can be handled.
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
         if per_job:
             _begin_early(context.configuration)
@@ -65,8 +66,8 @@ def main() -> int:
         return EXIT_INTERRUPTED
     except SystemExit as end:
         if end.code is not None:
-            # Skip the check for a job even on exit code 0: the program may have printed its
-            # `--help`.
+            # The program called `sys.exit` with a code. Do not report that it started no job, even
+            # for code 0, because it may only have printed its `--help`.
             return _exit_code(end)
     except FlowyarnError as error:
         reported = error
@@ -75,14 +76,15 @@ def main() -> int:
         if not is_broken_stdout_pipe(error):
             print_to_stderr(describe(error, verbose=run.verbose))
         return error.exit_code
-    # A program may raise anything; it is shown as the program's own error.
+    # Catch every other exception and print it as an error in the user's program, not in flowyarn.
     except BaseException as error:
         if not is_broken_stdout_pipe(error):
             print_to_stderr(program_traceback(error))
         return 1
     finally:
         run.close()
-        if REHEARSAL_SPEC_VARIABLE not in os.environ:  # a rehearsal reports them as an error
+        # `flow rehearse` reports blocked side effects itself
+        if REHEARSAL_SPEC_VARIABLE not in os.environ:
             warn_about_blocked_effects(reported)
         if per_job:
             _abandon()
@@ -93,7 +95,7 @@ def main() -> int:
 
 
 def _begin_early(configuration: Mapping[str, str]) -> None:
-    """Start preparing a YARN cluster while main() runs.
+    """Start the slow parts of a YARN deployment in the background while the program runs.
 
     Warnings and errors are reported when the job is submitted.
     """

@@ -12,11 +12,12 @@ from typing import Final
 
 from flowyarn.system.termination import detach_from_terminal, interrupt
 
-#: Signals within this many seconds count as one. `timeout`, shells and `flow run` signal both a
-#: process and its parent, and the parent forwards the signal.
+#: Signals that arrive within this many seconds count as one interrupt. Duplicates are common:
+#: `timeout`, shells and `flow run` signal both a process and its parent, and the parent forwards
+#: the signal.
 INTERRUPT_PAUSE_S: Final = 1.0
-#: An interrupt is deferred while an import is running. These are the interval between checks, in
-#: seconds, and the maximum number of checks.
+#: An interrupt is deferred while an import is running. `IMPORT_PAUSE_S` is the delay in seconds
+#: before the signal is sent again, and `IMPORT_TRIES` is the maximum number of deferrals.
 IMPORT_PAUSE_S: Final = 0.01
 IMPORT_TRIES: Final = 500
 _IMPORT_MACHINERY: Final = "<frozen importlib._bootstrap>"
@@ -59,11 +60,11 @@ class Interrupts:
             raise interrupt(signum)
 
     def _importing(self, frame: FrameType | None) -> bool:
-        """Return whether `frame` is in the import machinery, which handles module locks.
+        """Return whether to defer an interrupt because `frame` is inside `importlib`.
 
-        An exception raised there is either lost or leaks the lock. Another thread that imports the
-        same module would then block indefinitely, and such threads exist while a cluster is being
-        prepared.
+        An exception raised in `importlib` is either lost or leaves a module lock held. Another
+        thread that imports the same module would then block indefinitely. Such threads run while a
+        cluster deployment is being prepared.
         """
         inside = frame is not None and frame.f_code.co_filename == _IMPORT_MACHINERY
         self._import_tries = self._import_tries + 1 if inside else 0
@@ -72,7 +73,10 @@ class Interrupts:
 
 @contextlib.contextmanager
 def interruptible() -> Iterator[None]:
-    """Raise KeyboardInterrupt for any termination signal in the block, to allow cleanup."""
+    """Turn SIGINT, SIGTERM and SIGHUP into KeyboardInterrupt inside the `with` block.
+
+    This lets the caller clean up before the process exits.
+    """
     previous_handlers = {signum: signal.getsignal(signum) for signum in termination_signals()}
     Interrupts().install()
     try:

@@ -1,4 +1,7 @@
-"""Writes a program's job to a file, so that `flow apply` can compare it before submitting."""
+"""Writes a program's job to a file instead of submitting it, for `flow apply`.
+
+`flow apply` can then compare the job with the running version before submitting it.
+"""
 
 from __future__ import annotations
 

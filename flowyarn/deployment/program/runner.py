@@ -34,16 +34,20 @@ CANCEL_TIMEOUT_S = 5.0
 _DASHES = "-" * 62
 
 
-#: The environment variable that contains the rehearsal specification as JSON.
+#: The environment variable in which `flow rehearse` passes its settings as JSON. It is set only
+#: during a rehearsal (a dry run with sinks disabled).
 REHEARSAL_SPEC_VARIABLE: Final = "FLOWYARN_REHEARSAL_SPEC"
 
-# The tools are in a higher layer, so they are loaded by name, as executors are.
+# The functions that take over a job for `flow debug` and `flow rehearse`. They are loaded by name
+# because this package must not import `flowyarn.tools`, which is a higher layer.
 _DEBUG_HANDLER: Final = "flowyarn.tools.debug.process:debug_pipeline"
 _REHEARSAL_HANDLER: Final = "flowyarn.tools.rehearse.process:rehearse_pipeline"
 
 
 class PlanCaptured(BaseException):
-    """Stops the program once `flow info`, `flow debug` or `flow rehearse` has its job.
+    """Raised from `execute()` to stop a program whose job must not be submitted.
+
+    `flow info`, `flow debug` and `flow rehearse` need only the program's job definition.
 
     Args:
         exit_code: The exit code of the process.
@@ -116,7 +120,10 @@ class ProgramRun:
     # ------------------------------------------------------------------------- JobListener methods
 
     def before(self, pipeline: Pipeline) -> None:
-        """Intercept the job for `flow info`, `flow debug` or `flow rehearse` before it runs."""
+        """Intercept a job before submission for `flow info`, `flow debug` or `flow rehearse`.
+
+        These commands handle the job here and then stop the program with `PlanCaptured`.
+        """
         if failed_call := os.environ.pop("FLOWYARN_FAILED_CALL", ""):
             debug_pipeline = pkgutil.resolve_name(_DEBUG_HANDLER)
             raise PlanCaptured(0 if debug_pipeline(Path(failed_call), pipeline) else 1)
@@ -131,7 +138,10 @@ class ProgramRun:
         reject_write("run a job in an explicitly local or remote environment")
 
     def submitted(self, job_id: str, *cluster: str) -> None:
-        """Record the job ID and print the submission message that scripts wait for."""
+        """Record the job ID and print "Job has been submitted with JobID ...".
+
+        Users' scripts wait for this message.
+        """
         self.job_ids.append(job_id)
         lines = (f"Job has been submitted with JobID {job_id}", *cluster)
         print(printable("\n".join(lines), lines=True), flush=True)
@@ -151,18 +161,23 @@ class ProgramRun:
     # ------------------------------------------------------------------------------------ Shutdown
 
     def wait_for_embedded(self) -> None:
-        """Wait for embedded `execute_async` jobs, whose cluster stops with this process."""
+        """Wait for the jobs that `execute_async` started on an in-process (embedded) cluster.
+
+        That cluster stops when this process exits, which would end the jobs prematurely.
+        """
         for client in self.clients:
             if client.embedded and not (client.over or client.is_collected):
                 client.get_job_execution_result().result()
 
     def interrupted(self, by_user: bool = True) -> None:
-        """Cancel the jobs that should end on an interrupt, and report those that keep running.
+        """Handle an interrupt: cancel each unfinished job or report that it keeps running.
+
+        Ctrl-C cancels embedded jobs. It cancels jobs on a cluster only with `-sae`.
 
         Args:
-            by_user: Whether the interrupt was Ctrl-C. If not, no job is canceled. Embedded jobs are
-                suspended when this process exits, and the cluster suspends jobs that are tied to
-                this client when its heartbeats stop.
+            by_user: True for Ctrl-C. If False (a termination signal), no job is canceled. Embedded
+                jobs are then suspended when this process exits. A job that is tied to this client
+                is suspended by its cluster when the client's heartbeats stop.
         """
         for client in self.clients:
             if client.over:
@@ -199,7 +214,7 @@ def start_program(run: ProgramRun) -> None:
     load_protected_libraries()
     stand_in_for_pyflink(announces=True)
     if run.plan_only == "json" or run.job_file:
-        sys.stdout = sys.stderr  # keep the program's output out of the command's output
+        sys.stdout = sys.stderr  # standard output is reserved for the `flow` command's own result
     if run.job_file:
         from flowyarn.deployment.program.job_file import JobFileExecutor
 

@@ -17,13 +17,13 @@ _ZOOKEEPER: Final = "high-availability.zookeeper."
 
 @dataclass(frozen=True)
 class Acl:
-    """The users and groups that have a permission in addition to the owner."""
+    """A YARN access control list: the users and groups with access besides the owner."""
 
     users: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()
 
     def __str__(self) -> str:
-        """Return the list in Hadoop's format."""
+        """Return the ACL in Hadoop's format: "user1,user2 group1,group2", or "*" for everyone."""
         if "*" in (*self.users, *self.groups):
             return "*"
         return f"{','.join(self.users)} {','.join(self.groups)}"
@@ -31,16 +31,17 @@ class Acl:
 
 @dataclass(frozen=True, kw_only=True)
 class ApplicationOptions:
-    """The validated options.
+    """The validated recovery, ACL and resource options of a YARN application.
 
     Attributes:
-        attempts: The number of ApplicationMaster failures that end the application. With 1, the
-            JobManager is not restarted in place either.
+        attempts: The number of ApplicationMaster failures that end the application. If it is 1, a
+            crashed JobManager is not restarted inside its container either.
         validity_interval_ms: How long a failure counts toward `attempts`, or -1 for no time limit.
-        storage_dir: The parent directory of the job store, or "" for the application's directory.
+        storage_dir: The directory under which jobs are stored for recovery, or "" for the
+            application's directory.
         view_acl: The ACL for viewing the application, or None if the option is not set.
         modify_acl: The ACL for modifying the application, or None if the option is not set.
-        unused_keys: The ZooKeeper options that are set.
+        unused_keys: The ZooKeeper options that are set. They have no effect on YARN.
     """
 
     attempts: int
@@ -55,7 +56,7 @@ class ApplicationOptions:
 
     @classmethod
     def of(cls, configuration: Configuration) -> ApplicationOptions:
-        """Read the options.
+        """Read and validate the YARN application options in `configuration`.
 
         Raises:
             ConfigurationError: If a value is invalid, or cannot take effect on YARN.
@@ -136,7 +137,8 @@ def _storage_dir(configuration: Configuration) -> str:
 def _acl(key: str, text: str | None) -> Acl | None:
     if text is None:
         return None
-    # The configuration strips the leading space with which Hadoop marks a list of groups only.
+    # Hadoop marks a groups-only ACL with a leading space, but configuration values are stripped.
+    # Users therefore write `, group1` instead.
     lists = [tuple(filter(None, names.split(","))) for names in text.split()]
     if len(lists) > 2 or ", " in text.removeprefix(", "):
         raise ConfigurationError(

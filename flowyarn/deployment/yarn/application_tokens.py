@@ -1,8 +1,10 @@
 """The initial HDFS, YARN and Hive delegation tokens of an application under Kerberos.
 
 YARN renews the HDFS and YARN tokens up to their maximum lifetime, and the JobManager renews the
-Hive token. The Hive token is shipped as a file because skein's driver accepts no tokens. That
-driver submits the application if the REST API cannot authenticate the user.
+Hive token.
+
+If YARN's REST API cannot authenticate the user, the application is submitted through the Java
+driver of the skein library. That driver accepts no tokens, so the Hive token is shipped as a file.
 """
 
 from __future__ import annotations
@@ -62,7 +64,11 @@ def metastore_tokens(user: str) -> list[Token]:
 
 
 def _by_address(hadoop: HadoopConfiguration, service: str) -> str:
-    """Return a token's service name in the form that Java clients look up."""
+    """Replace the host names in a token's service name with IP addresses.
+
+    Hadoop's Java clients look up tokens by IP address, unless
+    `hadoop.security.token.service.use_ip` is false. In that case the name is returned unchanged.
+    """
     if hadoop.get("hadoop.security.token.service.use_ip", "true").lower() != "true":
         return service
     names = service.split(",")

@@ -90,11 +90,15 @@ class Payload:
 
 
 class YarnClusterDescriptor:
-    """Deploys one cluster. Use it as a context manager so that the client's JVM is stopped.
+    """A deployer of one YARN cluster.
+
+    Submission may start a helper JVM on the client. Use this class as a context manager so that the
+    JVM is stopped.
 
     Args:
         configuration: The client's effective configuration.
-        preparation: A preparation that has already started. It is closed with this descriptor.
+        preparation: Background work for this deployment (such as uploads) that has already started.
+            It is closed with this descriptor.
 
     Raises:
         ConfigurationError: If Hadoop is not configured, its tools are missing, or the cluster
@@ -137,7 +141,8 @@ class YarnClusterDescriptor:
                     "high-availability.zookeeper.* is not used"
                 )
             self._line.print_line("submitting the application")
-            # Ctrl-C may interrupt up to here: nothing has to be undone yet.
+            # Wait until the submitter is ready. Ctrl-C is still safe here, because no application
+            # has been submitted yet.
             self._prepared.driver.started()
             # Defer interrupts during submission. Otherwise an application could be left running
             # before its ID is known.
@@ -158,7 +163,7 @@ class YarnClusterDescriptor:
         return cluster
 
     def close(self) -> None:
-        """Stop the client's JVM. This method is idempotent."""
+        """Stop the background work and the helper JVM for submission. This is idempotent."""
         self._line.clear()
         self._prepared.close()
 
@@ -207,7 +212,8 @@ class YarnClusterDescriptor:
     def _wait(self, cluster: YarnCluster, mode: str) -> None:
         start_up = StartUp(cluster, self._configuration, self.specification, self._line)
         start_up.wait_for_job_manager()
-        # in other modes, the job's progress line reports what it is waiting for
+        # Only a session waits for its TaskManagers here. In the other modes, the job's progress
+        # line shows that the job is waiting for resources.
         if mode == SESSION:
             missing = start_up.wait_for_task_managers()
             if missing:
@@ -263,7 +269,8 @@ class YarnClusterDescriptor:
         master = {**common_files, APPLICATION_FILE: application_path, **payload.files}
         master[CLASSES_FILE] = self._prepared.skein_classes.result()
         self._prepared.hadoop.write_site_of_master(directory / "yarn-site.jar")
-        # Jars in the container's directory come before the node's configuration on the class path.
+        # Ship yarn-site.xml in a jar so that it overrides the node's yarn-site.xml. Jars in the
+        # container's directory come before the node's configuration on the class path.
         master["yarn-site.jar"] = str(directory / "yarn-site.jar")
         retry_timeout = get(options.YARN_HDFS_RETRY_TIMEOUT)
         environ = {
@@ -317,7 +324,9 @@ class YarnClusterDescriptor:
 
     def _master_script(self, python: str) -> str:
         flag = f"{supervisor.NO_RESTART_FLAG} " if self._options.attempts == 1 else ""
-        # If a signal kills the supervisor, only the attempt must end, so the JVM is killed too.
+        # The script's parent ($PPID) is the ApplicationMaster's JVM, which ends the whole
+        # application when the script exits. If a signal kills the JobManager's supervisor process,
+        # kill the JVM too, so that only this YARN attempt ends.
         return (
             f"{supervisor.JVM_VARIABLE}=$PPID {python} -m {_SUPERVISOR} "
             f"{flag}-m {_JOB_MANAGER} --configDir .\n"
@@ -325,7 +334,10 @@ class YarnClusterDescriptor:
         )
 
     def _special(self) -> dict[str, Any]:
-        """Return the configured settings that skein does not support. See `ApplicationRequest`."""
+        """Return the configured YARN submission fields that the skein library cannot set.
+
+        The keys are the field names of YARN's REST API. See `ApplicationRequest.special`.
+        """
         get = self._configuration.get
         entries: dict[str, Any] = {}
         if application_type := get(options.YARN_TYPE):
@@ -346,7 +358,8 @@ class YarnClusterDescriptor:
         }
         if self._configuration.get(options.KERBEROS_KEYTAB):
             overrides[options.KERBEROS_PRINCIPAL.key] = principal()
-        # Processes of the cluster must not look for their leader in ZooKeeper.
+        # Remove the high-availability type and the ZooKeeper options. Otherwise the cluster's
+        # processes would look for their leader in ZooKeeper, which is not used on YARN.
         unused = {options.HA_TYPE.key, *self._options.unused_keys}
         values = {
             key: text for key, text in self._configuration.to_dict().items() if key not in unused

@@ -10,9 +10,11 @@ from flowyarn.config import options
 from flowyarn.config.memory import MIB, task_manager_bytes
 from flowyarn.errors import ConfigurationError, NoResourceError, UsageError
 
-#: The minimum JobManager container size in MiB: 300 for skein's JVM, plus enough for a few jobs.
+#: The minimum JobManager container size in MiB: 300 for the JVM of the ApplicationMaster (from the
+#: skein library), plus enough for a few jobs.
 JOB_MANAGER_MIB_MIN = 512
-#: The minimum TaskManager container size in MiB: the process, its zygote and one slot.
+#: The minimum TaskManager container size in MiB. It covers the TaskManager process, one slot
+#: process, and the zygote (the helper process that forks slot processes).
 TASK_MANAGER_MIB_MIN = 256
 
 

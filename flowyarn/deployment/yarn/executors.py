@@ -44,15 +44,16 @@ class YarnSessionExecutor:
         cluster = _session(pipeline.configuration)
         rest = cluster.rest()
         built = build_job(pipeline, embedded=False, store=_archives(cluster))
-        if options.LOST_JOB.key in pipeline.configuration:  # else the session's value applies
+        # if unset, the session's own setting applies
+        if options.LOST_JOB.key in pipeline.configuration:
             _resume_lost_job(built, cluster.base, cluster.resource_manager)
         built.graph.cancel_on_client_exit = ends_with_client(built.graph, attached=attached)
         rest.submit(built.graph.SerializeToString(), built.blobs)
         client = YarnJobClient(cluster, rest, built.graph.job_id)
         if built.graph.cancel_on_client_exit:
             client.start_heartbeats(heartbeat_interval_s(pipeline))
-        # Track the job before printing its ID, because the user may press Ctrl-C as soon as the ID
-        # appears.
+        # Register the job with the listener before printing its ID. The user may press Ctrl-C as
+        # soon as the ID appears, and the interrupt handler must already know the job.
         followed = listener.follow(client, attached=attached, embedded=False)
         application_line = f"Application id: {cluster.application_id}"
         listener.submitted(str(client.get_job_id()), application_line, client.output)
@@ -124,8 +125,8 @@ class YarnPerJobExecutor:
         client = YarnJobClient(cluster, cluster.rest_at(address), built.graph.job_id)
         if built.graph.cancel_on_client_exit:
             client.start_heartbeats(heartbeat_interval_s(pipeline))
-        # Track the job before printing its ID, because the user may press Ctrl-C as soon as the ID
-        # appears.
+        # Register the job with the listener before printing its ID. The user may press Ctrl-C as
+        # soon as the ID appears, and the interrupt handler must already know the job.
         followed = listener.follow(client, attached=attached, embedded=False)
         listener.submitted(
             str(client.get_job_id()),
@@ -141,7 +142,13 @@ class YarnPerJobExecutor:
 
 
 def _resume_lost_job(built: BuiltJob, base: str, yarn: ResourceManager) -> None:
-    """Apply `execution.state-recovery.lost-job` before deployment, as the JobManager would."""
+    """Make the job resume from a lost job with the same name, if so configured.
+
+    A lost job is one that was still running when its YARN application ended. The option
+    `execution.state-recovery.lost-job` specifies whether the new job resumes from that job's latest
+    checkpoint, starts without state or is rejected. The client applies the option before
+    deployment, as the JobManager would.
+    """
     graph = built.graph
     if graph.savepoint_path or not is_recorded(graph):
         return
@@ -157,7 +164,11 @@ def _resume_lost_job(built: BuiltJob, base: str, yarn: ResourceManager) -> None:
 
 
 def _check_size(built: BuiltJob, pipeline: Pipeline) -> None:
-    """Enforce the REST upload limit, because the JobManager holds the job's files in memory."""
+    """Raise `ProgramError` if the files shipped with the job exceed the REST upload limit.
+
+    A per-job cluster does not receive its job over REST. The limit still applies because the
+    JobManager holds the files in memory.
+    """
     limit = Configuration(pipeline.configuration).get(options.REST_SERVER_MAX_CONTENT)
     size = sum(map(len, built.blobs.values()))
     if size > limit:

@@ -39,5 +39,5 @@ def failure_log_tail(user: str, report: ApplicationReport) -> str:
             if lines:
                 return f"last lines of {name}:\n" + "\n".join(lines[-_LINES:])
     except ClusterError:
-        pass  # the log would only improve the message, so an error here is ignored
+        pass  # the log only adds detail to the application's error message
     return ""

@@ -26,7 +26,7 @@ from flowyarn.system.user import user_name
 
 _FILES = ("core-default.xml", "core-site.xml", "hdfs-site.xml", "yarn-site.xml")
 _VARIABLE = re.compile(r"\$\{([^${}\s]+)\}")
-#: The limit of nested variables in Hadoop's configuration, as in Hadoop.
+#: The maximum number of `${variable}` substitutions in one value. Hadoop has the same limit.
 _SUBSTITUTIONS_MAX = 20
 
 _RM_PORT, _RM_WEB_PORT, _RM_WEB_PORT_TLS = 8032, 8088, 8090
@@ -75,8 +75,8 @@ class HadoopConfiguration:
             if path.is_file():
                 values.update(site_files.read(path))
         hadoop = cls(directory, values, environ.get("HADOOP_USER_NAME") or user_name())
-        # A process with delegation tokens needs no ticket. It runs in a container whose user is
-        # known to YARN.
+        # Skip the Kerberos login if this process has a delegation token file. Such a process runs
+        # in a YARN container, where YARN already knows the user.
         if not hadoop.kerberos or FILE_VARIABLE in environ:
             return hadoop
         settings = Configuration(configuration or {})
@@ -159,21 +159,26 @@ class HadoopConfiguration:
         return self.get("hadoop.security.authentication").lower() == "kerberos"
 
     def write_site_of_master(self, path: Path) -> None:
-        """Write a jar with the yarn-site.xml of skein's ApplicationMaster."""
+        """Write a jar containing an adjusted yarn-site.xml for the ApplicationMaster.
+
+        The ApplicationMaster is the Java process from the skein library that starts the JobManager.
+        """
         site = self.directory / "yarn-site.xml"
         values = site_files.read(site) if site.is_file() else {}
-        # skein requests containers with its heartbeats, whose interval is half of this value.
+        # Speed up container allocation. skein's ApplicationMaster sends container requests with its
+        # heartbeats, and its heartbeat interval is half of this value.
         values["yarn.am.liveness-monitor.expiry-interval-ms"] = "1000"
-        # skein's shutdown hook reports a final status other than SUCCEEDED only in the attempt that
-        # it considers to be the last.
+        # Make skein's ApplicationMaster treat every attempt as the last. Its shutdown hook reports
+        # a final status other than SUCCEEDED only in the last attempt.
         values["yarn.resourcemanager.am.max-attempts"] = "1"
         with zipfile.ZipFile(path, "w") as jar:
             jar.writestr("yarn-site.xml", site_files.content(values))
 
     def pack(self, path: Path) -> None:
-        """Write the configuration files to a ZIP archive for shipping.
+        """Write the Hadoop configuration files to a ZIP archive that is shipped to containers.
 
-        Nodes may have a different configuration, or may not expose any to containers.
+        The cluster's nodes may have a different Hadoop configuration, or may not expose any to
+        containers.
         """
         with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as archive:
             for name in _FILES:
@@ -182,8 +187,8 @@ class HadoopConfiguration:
                     archive.writestr(name, site_files.content(site_files.read(file)))
                 elif file.is_file():
                     archive.write(file, name)
-            # The original hive-site.xml may contain the password of the Metastore's database, so it
-            # is not shipped.
+            # Generate a minimal hive-site.xml instead of shipping the original, which may contain
+            # the password of the Metastore's database.
             with suppress(ConfigurationError):
                 site = MetastoreSettings.of().as_site()
                 archive.writestr("hive-site.xml", site_files.content(site))

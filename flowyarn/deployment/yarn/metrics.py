@@ -1,7 +1,7 @@
 """The metrics of all of a user's YARN applications as one Prometheus target.
 
 Each application has its own address, token and certificate. Prometheus can discover addresses but
-not credentials, so this module scrapes the JobManagers and merges their pages.
+not credentials, so this module scrapes the JobManagers and merges their `/metrics` responses.
 """
 
 from __future__ import annotations
@@ -22,13 +22,17 @@ CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 _LIVE_STATES: Final = ("NEW", "NEW_SAVING", "SUBMITTED", "ACCEPTED", "RUNNING")
 _SCRAPERS: Final = 16
-#: Shorter than Prometheus' default scrape timeout of 10 seconds.
+#: The default timeout for requests to a JobManager. It is shorter than Prometheus' default scrape
+#: timeout of 10 seconds.
 _TIMEOUT: Final = "5 s"
 _ESCAPES: Final = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
 
 class MergedPage:
-    """Samples from several metrics pages, grouped by metric as Prometheus requires."""
+    """The merged `/metrics` responses of several JobManagers.
+
+    Samples are grouped by metric name, as Prometheus' text format requires.
+    """
 
     def __init__(self) -> None:
         self._comments: dict[str, dict[str, str]] = {}
@@ -46,7 +50,7 @@ class MergedPage:
                 self._samples.setdefault(name, []).append(f"{name}{{{prefix},{rest}")
 
     def add_gauge(self, name: str, help_text: str, labels: Mapping[str, str], value: int) -> None:
-        """Add one sample."""
+        """Add one sample of the gauge `name`."""
         comments = {"HELP": f"# HELP {name} {help_text}", "TYPE": f"# TYPE {name} gauge"}
         self._comments.setdefault(name, comments)
         self._samples.setdefault(name, []).append(f"{name}{{{_label_text(labels)}}} {value}")
@@ -60,7 +64,9 @@ class MergedPage:
 
 
 def scrape(configuration: Mapping[str, str]) -> str:
-    """Return the metrics of the user's applications and lost jobs in Prometheus' text format.
+    """Return the metrics of the user's YARN applications in Prometheus' text format.
+
+    Lost jobs, which were still running when their application ended, are reported too.
 
     Raises:
         FlowyarnError: If YARN or HDFS is unavailable.

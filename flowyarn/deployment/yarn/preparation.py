@@ -1,8 +1,10 @@
-"""The slow parts of a deployment, which start early and run in the background.
+"""The slow parts of a YARN deployment, which start early and run in the background.
 
-`begin` is called before a program's main() runs, and the deployment of its job uses the results.
-This module imports everything that its threads need. Two threads can deadlock if they import a
-package concurrently and one of them starts with a submodule.
+`begin` starts this work before the user's program runs. The results are used when the program
+submits its job.
+
+This module imports everything that its threads need in advance, to avoid an import deadlock. Two
+threads can deadlock if one imports a package while the other imports a submodule of that package.
 """
 
 from __future__ import annotations
@@ -47,7 +49,10 @@ _early: Preparation | None = None
 
 
 class Preparation:
-    """Background work for a deployment: JVM startup, environment upload and cleanup on HDFS.
+    """The background work that prepares a YARN deployment.
+
+    It starts the helper JVM for submission if one is needed, uploads the Python environment, and
+    deletes obsolete files on HDFS.
 
     Args:
         configuration: The client's effective configuration.
@@ -75,9 +80,10 @@ class Preparation:
         self._begin(self._sweep, "flowyarn-sweep")
 
     def close(self) -> None:
-        """Stop the JVM, abort the background work and wait for it. This method is idempotent.
+        """Stop the helper JVM, abort the background threads and wait for them to end.
 
-        The process aborts if a thread is inside the HDFS library when the interpreter exits.
+        Waiting is necessary because the process crashes if a thread is inside the HDFS library when
+        the interpreter exits. This method is idempotent.
         """
         self._aborted = True
         self.driver.close()
@@ -93,7 +99,11 @@ class Preparation:
         return min(largest, self.queue.container_mib_max or largest)
 
     def _start_driver(self) -> SkeinDriver | RestSubmitter:
-        """Create the submitter: REST if YARN authenticates the user there, or else skein's JVM."""
+        """Create the object that submits the application to YARN.
+
+        YARN's REST API is used if it authenticates the user. Otherwise, the Java driver of the
+        skein library is started.
+        """
         tokens: list[Token] = []
         try:
             can_use_rest = self.resource_manager.authenticates_user()
@@ -128,7 +138,7 @@ class Preparation:
         return ship_environment(self._files, self.base, self._configuration, self._report_progress)
 
     def _ship_skein(self) -> str:
-        """Upload skein's jar if necessary and return its URL on the cluster."""
+        """Upload the jar with skein's ApplicationMaster if necessary, and return its URL."""
         path = classes()
         with path.open("rb") as file:
             sha256 = hashlib.file_digest(file, "sha256").hexdigest()
@@ -136,21 +146,22 @@ class Preparation:
         return store.keep(sha256, ".jar", path, "skein")
 
     def _sweep(self) -> None:
-        """Delete old results and archives, and the directories of killed applications."""
+        """Delete old job results, unused archives and directories left by killed applications."""
         remove_results(self._files, self.base, SystemClock().now_ms() - RESULT_RETENTION_MS)
         skein_base = skein_directory(self.hadoop)
         for application_id in application_directories(self._files, self.base):
             if self._aborted:
                 return
-            # An application that this ResourceManager does not know may run on another YARN
-            # cluster that shares the file system.
+            # Keep the directory if this ResourceManager does not know the application. The
+            # application may be running on another YARN cluster that shares the file system.
             report = self.resource_manager.application(application_id)
             if report is not None and report.ended:
-                # Other programs use skein too. The flowyarn directory shows that this application
-                # belongs to flowyarn.
+                # Delete the application's `.skein` directory too. Other programs also use `.skein`,
+                # but this application belongs to flowyarn because it has a flowyarn directory.
                 ApplicationDirectory(filesystem(skein_base), skein_base, application_id).remove()
                 ApplicationDirectory(self._files, self.base, application_id).remove()
-        # Wait until the leases on this submission's archives have been renewed.
+        # Wait until this submission has uploaded its archives or marked them as used, so that they
+        # are not deleted below.
         self.environment.result()
         self.skein_classes.result()
         retention_ms = self._configuration.get(options.YARN_ARCHIVE_RETENTION).to_millis()
@@ -171,7 +182,8 @@ class Preparation:
         def run() -> None:
             try:
                 future.set_result(work())
-            # Any exception is raised where the result is needed.
+            # Store every exception in the future, so that it is raised in the thread that calls
+            # `result()`.
             except BaseException as error:
                 future.set_exception(error)
 
@@ -182,14 +194,19 @@ class Preparation:
 
 
 def begin(configuration: Mapping[str, str]) -> None:
-    """Start preparing for the program's job. Errors are reported when the job is submitted."""
+    """Start the background work for a YARN deployment before the user's program runs.
+
+    Errors are ignored here and reported when the program submits its job.
+    """
     global _early
     with suppress(FlowyarnError):
         _early = Preparation(configuration)
 
 
 def prepared(configuration: Mapping[str, str]) -> Preparation:
-    """Take over the preparation started by `begin`, or create one. The caller must close it.
+    """Return the `Preparation` that `begin` started, or a new one if there is none.
+
+    The caller must close it.
 
     Raises:
         FlowyarnError: If a new `Preparation` cannot be created.
@@ -200,7 +217,7 @@ def prepared(configuration: Mapping[str, str]) -> Preparation:
 
 
 def abandon() -> None:
-    """Close the preparation started by `begin` if no job has used it."""
+    """Stop the background work that `begin` started, unless a job submission has used it."""
     global _early
     preparation, _early = _early, None
     if preparation is not None:

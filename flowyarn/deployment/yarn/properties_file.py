@@ -1,9 +1,11 @@
-"""The properties file that lets later commands find the most recently started session.
+"""The properties file that lets later commands find the last started YARN session.
 
-The file is `.flowyarn-properties-$USER` in `yarn.properties-file.location` or
-`system.run_directory`, and only its owner can access it. Because it determines where programs are
-submitted, it is trusted only if the current user or root owns it. A file owned by another user is
-ignored and does not fail the command. Flink's own `.yarn-properties-$USER` is not used.
+The file is named `.flowyarn-properties-$USER`, and only its owner can access it. It is stored in
+`yarn.properties-file.location`, or by default in flowyarn's run directory (see
+`system.run_directory`). Flink's own `.yarn-properties-$USER` is not used.
+
+The file determines where programs are submitted, so it is trusted only if the current user or root
+owns it. A file owned by another user is ignored and does not fail the command.
 
 The file also stores the session's `-D` options, such as the default parallelism or its HDFS
 directory. As in Flink, these options apply to the jobs that are submitted to the session.
@@ -31,7 +33,7 @@ _ID_KEY, _PROPERTIES_KEY = "applicationID", "dynamicProperties"
 
 @dataclass(frozen=True)
 class LastSession:
-    """The contents of the properties file.
+    """The most recently started YARN session, as recorded in the properties file.
 
     Attributes:
         application_id: The session's YARN application ID.
@@ -68,7 +70,8 @@ def read_properties(path: Path) -> LastSession | None:
         status = os.fstat(file.fileno())
         if not stat.S_ISREG(status.st_mode):
             raise _untrusted_file_error(path, "it is not a regular file")
-        # The file may have been replaced since its path was checked.
+        # Check the owner again on the open file, because the file may have been replaced since
+        # `lstat` (a time-of-check to time-of-use race).
         if status.st_uid not in (os.getuid(), 0):
             raise _untrusted_file_error(path, f"it belongs to user {status.st_uid}")
         if status.st_mode & 0o022:
@@ -100,7 +103,7 @@ def write_properties(path: Path, session: LastSession) -> None:
                 "# The session that `flow` connects to by "
                 f"default.\n{_ID_KEY}={session.application_id}\n{_PROPERTIES_KEY}={json.dumps(dict(session.properties))}\n"
             )
-        partial.replace(path)  # replaces a link, too, instead of writing to its target
+        partial.replace(path)  # if `path` is a symlink, this replaces it instead of following it
     except OSError as error:
         with suppress(OSError):
             partial.unlink()

@@ -273,7 +273,8 @@ class ResourceManager:
         except ClusterUnreachableError:
             raise
         except ClusterError:
-            # YARN accepts the REST request only if web authentication is enabled.
+            # YARN accepts a kill request over REST only if web authentication is enabled, so fall
+            # back to the `yarn` command.
             _kill_by_command(application_id)
 
     def _put_killed(self, application_id: str) -> None:
@@ -317,8 +318,9 @@ class ResourceManager:
                 self._urls.remove(url)
                 self._urls.insert(0, url)
                 return response
-            # Wait only if a standby can take over. A single ResourceManager that does not respond
-            # is down or has a different address.
+            # Retry only if there is a standby ResourceManager that can take over. Without high
+            # availability, no response means that the ResourceManager is down or its address is
+            # wrong.
             if len(self._urls) == 1 or waited_s >= FAILOVER_TIMEOUT_S:
                 raise self._unreachable(problems)
             if not waited_s:

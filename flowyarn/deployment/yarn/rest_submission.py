@@ -1,7 +1,8 @@
 """Application submission over the ResourceManager's REST API, without starting a JVM.
 
-This module replaces skein's driver. It uploads the files to HDFS and builds the container
-specification of skein's ApplicationMaster. The ResourceManager must authenticate REST requests.
+The skein library normally submits applications through a Java driver process. This module does that
+driver's work: it uploads the files to HDFS and builds the container specification of skein's
+ApplicationMaster. The ResourceManager must authenticate REST requests.
 """
 
 from __future__ import annotations
@@ -34,7 +35,8 @@ if TYPE_CHECKING:
 
 #: The number of concurrent file uploads.
 _UPLOAD_THREADS: Final = 8
-#: Placeholders that NodeManagers expand to the container's log directory and the path separator.
+#: Placeholders that the NodeManager expands: `_LOGS` becomes the container's log directory, and
+#: `_AND` becomes the class path separator.
 _LOGS, _AND = "<LOG_DIR>", "<CPS>"
 #: The default of `yarn.application.classpath`.
 _CLASS_PATH: Final = ",".join(
@@ -49,7 +51,9 @@ _CLASS_PATH: Final = ",".join(
 
 @dataclass(frozen=True)
 class Resource:
-    """A file for NodeManagers to download. They reject it if it has since been modified.
+    """A YARN local resource: a file that NodeManagers download for a container.
+
+    A NodeManager rejects the file if it was modified after `modified_ms`.
 
     Attributes:
         shared: Whether other applications may also use the file.
@@ -82,7 +86,7 @@ class RestSubmitter:
         self._tokens = tokens
 
     def started(self) -> None:
-        """Wait until skein's library is loaded."""
+        """Wait until a background thread has imported skein and generated the credentials."""
         self._security.result()
 
     def submit(self, request: ApplicationRequest) -> str:
@@ -98,7 +102,7 @@ class RestSubmitter:
             try:
                 self._resource_manager.submit(context)
             except ClusterError as error:
-                # Drops the URL in front of YARN's message.
+                # The error detail has the form "URL: message". Keep only YARN's message.
                 message = (error.detail or error.message).partition(": ")[2]
                 raise submission_error(message, request) from error
         except BaseException:
@@ -127,8 +131,8 @@ class RestSubmitter:
             ".skein.pem": _file(uploads.write("skein.pem", security.key_bytes)),
         }
         skein_spec = specification(request, skein.Security(*secrets.values()), file)
-        # skein's shutdown hook reports the final status only in the attempt that skein considers
-        # the last. The limit that YARN applies is set in the submission context.
+        # Make skein treat every attempt as the last, because its shutdown hook reports the final
+        # status only in the last attempt. YARN's real attempt limit is `max-app-attempts` below.
         skein_spec.max_attempts = 1
         service = skein_spec.services[TASK_MANAGER_SERVICE]
         script = uploads.write(f"{TASK_MANAGER_SERVICE}.sh", service.script.encode())
@@ -160,8 +164,9 @@ class RestSubmitter:
             "am-container-spec": {
                 "local-resources": _entries(files, _local_resource),
                 "environment": _entries(environ, str),
-                # skein deletes the directory in its arguments. An ApplicationMaster that fails
-                # after YARN has replaced it must not delete the next attempt's files.
+                # skein's ApplicationMaster deletes the directory that it is given as an argument,
+                # so pass an unused one. Otherwise, an old ApplicationMaster that fails after YARN
+                # has replaced it would delete the next attempt's files.
                 "commands": {"command": _master_command(f"{uploads.directory}/unused")},
                 **self._access(request),
             },
@@ -191,7 +196,7 @@ class Uploads:
     """The directory on the cluster's file system for an application's container files.
 
     The JobManager deletes the directory when the application ends. If the application is killed,
-    the next submission deletes it.
+    the user's next submission deletes the directory.
     """
 
     def __init__(self, directory: str) -> None:
@@ -200,7 +205,9 @@ class Uploads:
         self._files.mkdir(directory, permission=0o700)
 
     def upload(self, sources: Iterable[str]) -> dict[str, Resource]:
-        """Upload the local files and return a resource per source. Remote files stay in place.
+        """Upload the local files among `sources` and return a `Resource` for every source.
+
+        A file that is already on a remote file system is referenced by its URL and not copied.
 
         Args:
             sources: Local paths and URLs.
@@ -223,21 +230,21 @@ class Uploads:
         return self.write(f"{number}{archive_suffix}", path.read_bytes())
 
     def write(self, name: str, data: bytes) -> Resource:
-        """Write a file into the directory and return it as a resource."""
+        """Write a file into the application's upload directory and return its `Resource`."""
         url = f"{self.directory}/{name}"
         with self._files.open(url, "wb") as file:
             file.write(data)
         return _stat_resource(self._files, url)
 
     def remove(self) -> None:
-        """Delete the directory and its contents."""
+        """Delete the application's upload directory and its contents."""
         self._files.rm(self.directory, recursive=True)
 
 
 def _stat_resource(files: AbstractFileSystem, url: str, *, shared: bool = False) -> Resource:
     info = files.info(url)
     modified_ms = info.get("modification_time")
-    if modified_ms is None:  # only HDFS provides this entry
+    if modified_ms is None:  # only HDFS includes "modification_time" in `info`
         modified_ms = int(files.modified(url).timestamp() * 1000)
     return Resource(url, info["size"], modified_ms, shared)
 

@@ -1,4 +1,4 @@
-"""Attached YARN sessions: commands on standard input, and session shutdown."""
+"""Runs `yarn-session` in attached mode: reads user commands and stops the session."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _STOP_POLL_S = 0.2
 
 
 class _Interrupted(BaseException):
-    """Raised when the process receives one of the `termination_signals`."""
+    """Raised when the process receives SIGINT, SIGTERM or SIGHUP."""
 
 
 def run_attached(cluster: YarnCluster, announce: Callable[[], None]) -> int:
@@ -104,8 +104,9 @@ def _run_commands(cluster: YarnCluster) -> None:
         try:
             report = cluster.report()
         except ClusterError as error:
-            # A ResourceManager may be restarting, or a ticket may have expired; the session itself
-            # still runs.
+            # The status query can fail while the session is healthy, for example if the
+            # ResourceManager is restarting or the Kerberos ticket has expired. Warn once and keep
+            # polling.
             if not warned:
                 print_to_stderr(
                     f"{error}\nCannot get the status of {cluster.application_id}; retrying"
@@ -129,7 +130,10 @@ def _ended_within(cluster: YarnCluster, limit_s: float) -> bool:
 
 @contextlib.contextmanager
 def _interrupts() -> Iterator[None]:
-    """Make the `termination_signals` raise. A second SIGINT or SIGTERM terminates the process."""
+    """Make SIGINT, SIGTERM and SIGHUP raise `_Interrupted` inside the `with` block.
+
+    A second SIGINT or SIGTERM terminates the process.
+    """
 
     def handle(signum: int, frame: FrameType | None) -> None:
         detach_from_terminal(signum)

@@ -91,7 +91,11 @@ def shipped_files(configuration: Configuration, work: Path) -> ShippedFiles:
 
 
 def _existing(text: str, key: str) -> Path | None:
-    """Return the absolute path of a local file, which must exist, or None for a remote URL."""
+    """Return the absolute path of a local file, or None if `text` is a remote URL.
+
+    Raises:
+        ConfigurationError: If the local file does not exist.
+    """
     if "://" in text and not text.startswith("file://"):
         return None
     path = Path(text.removeprefix("file://")).expanduser().absolute()

@@ -1,11 +1,12 @@
-"""Application submission through skein's driver, a short-lived JVM on the client.
+"""Submits YARN applications with the skein library, which runs a JVM on the client.
 
-This module converts skein's exceptions to flowyarn errors. The JVM takes seconds to start, so
-`SkeinDriver.start` launches it in the background and `submit` waits for it.
+This short-lived JVM is called the driver. It takes seconds to start, so `SkeinDriver.start`
+launches it in the background and `submit` waits for it. This module also converts skein's
+exceptions to flowyarn errors.
 
-skein normally uploads its 8 MB jar with every application. It receives a stub jar of a few hundred
-bytes instead, whose manifest points to the real jar. The request references a copy of the real jar
-on the cluster's file system, which the nodes cache.
+skein normally uploads its 8 MB jar with every application. To avoid this upload, flowyarn passes
+skein a stub jar of a few hundred bytes, whose `MANIFEST.MF` points to the real jar. The submitted
+application uses a copy of the real jar on the cluster's file system, which the nodes cache.
 """
 
 from __future__ import annotations
@@ -36,16 +37,18 @@ from flowyarn_engine.entrypoint.yarn.supervisor import NO_SIGNAL_HANDLERS
 #: Options for mostly idle JVMs: less compilation, a single GC thread, and class data sharing.
 _LIGHTWEIGHT_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -Xshare:auto"
 _JAVA_OPTIONS = f"{_LIGHTWEIGHT_OPTIONS} -Xmx256m"
-#: JVM options for the ApplicationMaster, appended to the user's. The template of skein's web UI
-#: needs access to java.util. Java 8 reads only the second variable.
+#: JVM options for the ApplicationMaster, by environment variable. They are appended to the user's
+#: options. `--add-opens` is needed because the template of skein's web UI accesses java.util. Java
+#: 8 ignores JDK_JAVA_OPTIONS and reads only JAVA_TOOL_OPTIONS.
 _MASTER_JAVA_OPTIONS = {
     "JDK_JAVA_OPTIONS": f"{_LIGHTWEIGHT_OPTIONS} --add-opens=java.base/java.util=ALL-UNNAMED",
     "JAVA_TOOL_OPTIONS": NO_SIGNAL_HANDLERS,
 }
-#: How long to wait for the driver to exit after closing its pipe, in seconds. The driver does not
-#: exit if a forked process also holds the pipe open.
+#: How long to wait for skein's driver JVM to exit after its standard input is closed, in seconds.
+#: The JVM is then killed. It does not exit by itself if a forked process still holds that pipe
+#: open.
 CLOSE_TIMEOUT_S = 5.0
-#: The number of lines of the driver's log that an error shows.
+#: The number of lines from the end of the skein driver's log to include in an error message.
 _LOG_LINES = 5
 
 TASK_MANAGER_SERVICE = "taskmanager"
@@ -59,18 +62,21 @@ _MANIFEST_LINE_BYTES = 70
 
 @dataclass(frozen=True, kw_only=True)
 class ApplicationRequest:
-    """An application to submit.
+    """The description of a YARN application to submit.
 
     Attributes:
         files: The local path or URL of each file, by its name in the JobManager's container.
         task_manager_files: The same mapping for TaskManager containers.
         master_script, task_manager_script: The shell scripts that the containers run.
         environ: The environment variables of all containers.
-        master_environ, task_manager_environ: The user's additional variables.
-        validity_interval_ms: How long a failed attempt counts. Only REST can set it.
+        master_environ, task_manager_environ: The user's additional environment variables.
+        validity_interval_ms: How long a failed attempt counts toward `max_attempts`. It applies
+            only to submissions through YARN's REST API.
         view_acl, modify_acl: The ACLs. If both are None, every user has access.
-        special: Submission context fields that skein cannot set, by their names in YARN's REST API.
-        archives: The names of the files to unpack, regardless of their source's suffix.
+        special: Fields of YARN's submission context that skein cannot set, by their names in YARN's
+            REST API.
+        archives: The names of the files that YARN unpacks, even if their path or URL has no archive
+            suffix.
     """
 
     name: str
@@ -118,8 +124,9 @@ class SkeinDriver:
             kerberos: Whether the JVM must authenticate with Kerberos.
         """
         if os.environ.get("LC_ALL") in ("C", "POSIX"):
-            # Otherwise Java cannot find files with non-ASCII names. If LC_ALL is not set, Python
-            # has already changed LC_CTYPE for the same reason.
+            # In the C or POSIX locale, Java cannot find files with non-ASCII names, so switch to
+            # UTF-8. An unset LC_ALL needs no fix, because Python then sets LC_CTYPE to UTF-8
+            # itself.
             os.environ["LC_ALL"] = "C.UTF-8"
         driver = cls(kerberos)
         threading.Thread(target=driver._start, name="flowyarn-skein", daemon=True).start()
@@ -135,8 +142,9 @@ class SkeinDriver:
 
                 class Client(skein.Client):  # type: ignore[misc]
                     def __del__(self) -> None:
-                        """Skip skein's finalizer, which fails if startup failed. `_end` closes the
-                        client.
+                        """Disable skein's finalizer, which raises if the JVM did not start.
+
+                        The client is closed explicitly by `_end` instead.
                         """
 
                 java_options = os.environ.get("SKEIN_DRIVER_JAVA_OPTIONS", _JAVA_OPTIONS)
@@ -150,7 +158,8 @@ class SkeinDriver:
                     java_options=java_options,
                 )
             self._client.set_result(client)
-        # `started` reports the exception to the thread that needs the driver.
+        # Store any exception in the future, so that `started()` reports it in the thread that waits
+        # for the JVM.
         except BaseException as error:
             self._client.set_exception(error)
 
@@ -168,8 +177,8 @@ class SkeinDriver:
         def start(command: list[str], *, env: Mapping[str, str], **kwargs: Any) -> Any:
             return subprocess.Popen(command, env={**env, "KRB5CCNAME": f"FILE:{path}"}, **kwargs)
 
-        # skein has no argument for the environment of the JVM, so its `subprocess` module is
-        # replaced.
+        # The JVM needs KRB5CCNAME, but skein has no argument for environment variables. Monkeypatch
+        # the `Popen` that skein uses.
         core.subprocess = SimpleNamespace(**{**vars(subprocess), "Popen": start})
         conf = os.environ.get("KRB5_CONFIG")
         return f" -Djava.security.krb5.conf={conf}" if conf else ""
@@ -319,12 +328,16 @@ def _informative_line(text: str) -> str:
 
 
 def _file(request: ApplicationRequest) -> Callable[[str, str], Any]:
-    """Return a `file` callback for `specification` that leaves uploading to skein."""
+    """Return a function that creates a `skein.File` from a file's name and source.
+
+    The function is the `file` argument of `specification`. skein uploads local files itself.
+    """
     import skein
 
     def file(name: str, source: str) -> Any:
         resource_type = "ARCHIVE" if name in request.archives else "FILE"
-        # Files that are on HDFS already are shared by all applications of this user on a node.
+        # Files that are already on HDFS get YARN's PRIVATE visibility. A node then shares its
+        # cached copy among all applications of this user.
         shared = "://" in source and not source.startswith("file:")
         return skein.File(
             source, type=resource_type, visibility="PRIVATE" if shared else "APPLICATION"

@@ -50,9 +50,12 @@ def reason(
 def task_managers_reason(
     registered: int, report: ApplicationReport, queue: Queue | None, spec: ClusterSpecification
 ) -> str:
-    """Return a one-line explanation of why TaskManagers are missing. See `queue_limit_reason`."""
+    """Return a one-line status message for a client that waits for TaskManagers.
+
+    See `queue_limit_reason` for the case that the YARN queue is too small for the cluster.
+    """
     text = f"{registered} of {spec.minimum_task_managers} TaskManagers have registered"
-    starting = report.containers - 1 - registered  # the JobManager has a container, too
+    starting = report.containers - 1 - registered  # subtract 1 for the JobManager's container
     if starting > 0:
         text += f", {starting} starting (a new node fetches the files first)"
     requested_mib = spec.task_manager_mib
@@ -65,7 +68,9 @@ def task_managers_reason(
 def queue_limit_reason(
     registered: int, report: ApplicationReport, queue: Queue | None, spec: ClusterSpecification
 ) -> str:
-    """Return why the queue can never fit the missing TaskManagers, or "" if more may start.
+    """Return a message if the YARN queue is too small for all requested TaskManagers.
+
+    Return "" if more TaskManagers may still start.
 
     Args:
         registered: The number of registered TaskManagers.
@@ -77,7 +82,7 @@ def queue_limit_reason(
     if queue is None or not queue.limit_mib or requested_mib <= queue.limit_mib:
         return ""
     if queue.free_mib >= spec.task_manager_mib or report.containers != registered + 1:
-        return ""  # some containers are still starting (one belongs to the JobManager)
+        return ""  # more TaskManagers may still start; the + 1 is the JobManager's container
     return (
         f"the cluster needs {requested_mib} MiB, but queue {queue.name} has {queue.limit_mib} MiB "
         "at "

@@ -38,7 +38,8 @@ from flowyarn_engine.rpc.certificates import pinned_context
 
 #: The YARN tag of every flowyarn application.
 APPLICATION_TAG = "flowyarn"
-#: Timeout for connecting to a JobManager before checking its status with YARN, in seconds.
+#: Timeout for a test connection to the JobManager, in seconds. If the connection fails, the client
+#: asks YARN whether the application has ended.
 _PROBE_S = 2.0
 
 
@@ -59,7 +60,8 @@ def check_application_id(text: str) -> str:
 class ApplicationGoneError(ClusterError):
     """The application has ended, or YARN has no application with that ID."""
 
-    #: Instructions for resuming the application's lost jobs, if it has any.
+    #: A hint on how to resume the checkpointed jobs that were still running when the application
+    #: ended, or "" if there are none.
     recovery = ""
 
 
@@ -103,7 +105,7 @@ class YarnCluster:
         return self.resource_manager.application(self.application_id)
 
     def running(self) -> ApplicationReport:
-        """Return the application's report, provided that it is running or pending.
+        """Check that the application is running or pending, and return its YARN report.
 
         Raises:
             ApplicationGoneError: If the application has ended or does not exist.
@@ -115,7 +117,11 @@ class YarnCluster:
         return report
 
     def gone_error(self, report: ApplicationReport | None) -> ApplicationGoneError:
-        """Return the error for an ended or unknown application, listing its lost jobs."""
+        """Return the error for an application that has ended or is unknown to YARN.
+
+        The error lists the jobs that were still running when the application ended and that can be
+        resumed from a checkpoint.
+        """
         if report is None:
             message = f"YARN has no record of {self.application_id}"
             details = [f"ResourceManager: {self.resource_manager.url}"]
@@ -128,7 +134,7 @@ class YarnCluster:
                 "-m yarn-cluster`"
             )
         recovery = ""
-        with suppress(FlowyarnError):  # report the application's status even if this fails
+        with suppress(FlowyarnError):  # still build the error if the job records are unreadable
             if lost := lost_jobs(JobRecords(self.base).read(), self.application_id.__eq__):
                 details += ["These jobs were lost with it, and have checkpoints:"]
                 details += [f"  {job}" for job in lost]
@@ -150,8 +156,9 @@ class YarnCluster:
         """
         address = self.directory.read_address()
         if address is not None:
-            # A killed application leaves a stale address. Query YARN only if connecting fails, so
-            # that commands work while the ResourceManager is down.
+            # The stored address is stale if the application was killed. If the JobManager accepts
+            # no connection, ask YARN, and raise if the application has ended. YARN is not asked
+            # first, so that commands work while the ResourceManager is down.
             if not _accepts_connections(address.rest):
                 self.running()
             return address
@@ -194,7 +201,10 @@ class YarnCluster:
         return RestClient(address.rest, proofs=[verification], timeout_s=timeout_s)
 
     def result(self, job_id: str) -> JobResult | None:
-        """Return a job's stored result, or None. Results outlive the application."""
+        """Return a job's stored result, or None if there is none.
+
+        The result remains available after the YARN application has ended.
+        """
         return self.directory.read_result(job_id)
 
     def stop(self) -> None:
@@ -222,7 +232,10 @@ def _accepts_connections(url: str) -> bool:
 
 
 def failed_calls_of_ended(configuration: Mapping[str, str], job_id: str) -> bytes | None:
-    """Return the stored failed calls of a job whose application has ended, or None.
+    """Return a job's archive of failed calls after its application has ended, or None.
+
+    A failed call is the recorded arguments of a user function that raised. `flow debug` reads the
+    archive.
 
     Args:
         configuration: The client's configuration.
@@ -233,7 +246,10 @@ def failed_calls_of_ended(configuration: Mapping[str, str], job_id: str) -> byte
 
 
 def staging_directory(configuration: Mapping[str, str]) -> str | None:
-    """Return `flowyarn_directory`, or None if this machine has no Hadoop configuration."""
+    """Return the URL of this user's `.flowyarn/` directory on the cluster.
+
+    Return None if this machine has no Hadoop configuration.
+    """
     try:
         hadoop = HadoopConfiguration.load(configuration=configuration)
     except ConfigurationError:

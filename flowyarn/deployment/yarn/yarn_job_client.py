@@ -1,4 +1,8 @@
-"""Job client for YARN, where jobs can outlive a JobManager and results an application."""
+"""The job client for YARN.
+
+The client follows its job across JobManager restarts. It can also read the job's result after the
+YARN application has ended.
+"""
 
 from __future__ import annotations
 
@@ -63,8 +67,8 @@ class YarnJobClient(RestJobClient):
         try:
             return super()._wait_for_result()
         except (ClusterError, JobNotFoundError) as error:
-            # The application has ended together with its job. The job's result is stored next to
-            # the application's directory.
+            # The application may have shut down when its job ended, so the JobManager no longer
+            # responds. Read the job's stored result from the cluster's file system instead.
             result = self._cluster.result(str(self._job_id))
             if result is None:
                 raise self._explained(error) from error
@@ -102,7 +106,10 @@ class YarnJobClient(RestJobClient):
             self._rest.url = address.rest
 
     def _explained(self, error: FlowyarnError) -> FlowyarnError:
-        """Return a more specific error based on the application's status, or else `error`."""
+        """Return an "application has ended" or other YARN error that explains `error`.
+
+        Return `error` itself if the application is still running or YARN is unreachable.
+        """
         try:
             self._cluster.running()
         except ClusterUnreachableError:

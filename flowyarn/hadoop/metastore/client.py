@@ -56,11 +56,13 @@ _RESPONSE_TIMEOUT_S: Final = 600
 _CONNECT_TIMEOUT_S: Final = 10
 
 _READ_BYTES: Final = 1 << 16
-#: The client capability for insert-only tables. It makes the server return such tables, so that
-#: flowyarn's error can explain why they are not supported.
+#: The ID of the client capability for insert-only tables. flowyarn declares it although it does not
+#: support such tables. The server then returns them, so flowyarn can raise an error that explains
+#: the problem.
 _INSERT_ONLY: Final = 2
 _ALL: Final = -1
-#: A server that requires Kerberos closes the connection of an unauthenticated client.
+#: The hint for a closed connection when Kerberos is not configured. A server that requires Kerberos
+#: closes the connection of an unauthenticated client.
 _KERBEROS_HINT: Final = (
     "if the Metastore requires Kerberos, set hive.metastore.sasl.enabled in hive-site.xml"
 )
@@ -143,7 +145,10 @@ def _value(site: Mapping[str, str], key: str) -> str:
 
 
 def _core_site(directory: str | None) -> dict[str, str]:
-    """Return the Hadoop settings. The `core-site.xml` next to `hive-site.xml` takes precedence."""
+    """Return the merged properties of the `core-site.xml` files.
+
+    The file in the Hive configuration directory overrides the file in HADOOP_CONF_DIR.
+    """
     site: dict[str, str] = {}
     for conf_dir in (
         os.environ.get("HADOOP_CONF_DIR"),
@@ -213,10 +218,11 @@ class _Socket:
 class Metastore:
     """A thread-safe Metastore client.
 
-    The client connects on first use and reconnects after a lost connection. An idempotent call is
-    then retried once, on the first reachable server if there are several. The client authenticates
-    with the keytab if it has one, and otherwise with the container's delegation token or the user's
-    Kerberos ticket.
+    The client connects on first use, to the first reachable server. If the connection is lost, the
+    client reconnects and retries an idempotent call once.
+
+    With Kerberos, the client authenticates with the first available credential: `keytab`, the YARN
+    container's delegation token, or the user's Kerberos ticket.
 
     Raises:
         ClusterUnreachableError: From any call, if no server responds.
@@ -311,9 +317,10 @@ class Metastore:
         self.invoke("create_database", (_DATABASE, database), changes=True, exists=1)
 
     def drop_database(self, name: str, cascade: bool = False) -> None:
-        """Drop a database, and with `cascade` its contents, without deleting any file.
+        """Drop a database without deleting any files. With `cascade`, also drop its contents.
 
-        Its directory may hold the files of external tables and of tables that were renamed.
+        The files are retained because the database's directory may contain the data of external
+        tables and of renamed tables.
 
         Raises:
             NoSuchObjectError: If the database does not exist.
@@ -374,7 +381,7 @@ class Metastore:
                 return thrift.call(self._ensure_channel(), call, *arguments, result=result)
             except thrift.RemoteError as error:
                 declared = {absent: NoSuchObjectError, exists: AlreadyExistsError}
-                declared.pop(0, None)  # 0 marks an undeclared exception
+                declared.pop(0, None)  # 0 is not a field ID; it means "not specified"
                 error_class = declared.get(error.number, MetastoreError)
                 reason = (
                     str(error).removeprefix("java.lang.RuntimeException: ") or "no reason given"
@@ -417,10 +424,12 @@ class Metastore:
                 self._connection.settimeout(_RESPONSE_TIMEOUT_S)
                 self._channel = self._authenticate(_Socket(self._connection), host)
                 return self._channel
-            except SaslRejectedError:  # every server would reject it; `invoke` closes the socket
+            # skip the other servers, which would also reject the login; `invoke` closes the socket
+            except SaslRejectedError:
                 raise
             except OSError as error:
-                # A proxy in front of a dead server accepts the connection, and then closes it.
+                # Try the next server, even if the error occurred after connecting. A proxy in front
+                # of a dead server accepts the connection and then closes it.
                 failures.append(f"{address}: {error}")
                 if self._connection is not None and not self.settings.principal:
                     hint = _KERBEROS_HINT
@@ -433,7 +442,11 @@ class Metastore:
         )
 
     def _authenticate(self, channel: thrift.Channel, host: str) -> thrift.Channel:
-        """Identify the user for whom the server creates directories, and return the channel."""
+        """Log in to the server and return the channel to use for further calls.
+
+        With Kerberos, this performs a SASL handshake. Otherwise it only sends the name of the user
+        for whom the server creates directories.
+        """
         if not self.settings.principal:
             groups: list[str] = []
             arguments = (TEXT, user()), (list_of(TEXT), groups)

@@ -30,7 +30,8 @@ logger = logging.getLogger(__name__)
 #: Thrift enum values for an exclusive, table-level lock outside a transaction.
 _EXCLUSIVE, _TABLE_LEVEL, _NO_TRANSACTION = 3, 2, 6
 _ACQUIRED, _WAITING = 1, 2
-#: The agent name in locks. It identifies the locks left by dead flowyarn processes.
+#: The agent name that flowyarn sends with its lock requests. flowyarn uses it to recognize locks
+#: that its own dead processes left behind.
 _AGENT: Final = "flowyarn"
 _HEARTBEAT_S: Final = 3.0
 #: The time without a heartbeat after which a lock's owner is considered dead. The Metastore itself
@@ -116,7 +117,8 @@ class TableLock:
         """Return the other locks on the table, and release the locks of dead processes."""
         argument = struct_of(TableName), TableName(self._database, self._name)
         locks: Locks = self._metastore.invoke("show_locks", argument, result=struct_of(Locks))
-        # Use the latest heartbeat as the Metastore's current time. This process has just sent one.
+        # Estimate the Metastore's current time from the newest heartbeat of any lock. That
+        # heartbeat is recent, because this process has just sent one for its own lock.
         now_ms = max([lock.heartbeat_ms or 0 for lock in locks.locks], default=0)
         others = [lock for lock in locks.locks if lock.lock_id != self._lock_id]
         for lock in others:

@@ -15,7 +15,8 @@ from typing import Any, Final, NamedTuple, Protocol, Self, cast
 from thrift.protocol.TBinaryProtocol import TBinaryProtocol
 from thrift.Thrift import TApplicationException, TException, TMessageType, TType
 
-#: A longer string or list indicates that the peer is not a Metastore.
+#: The maximum length of a string or list in a response. A larger length indicates that the peer is
+#: not a Metastore.
 _SIZE_MAX: Final = 1 << 30
 
 
@@ -55,7 +56,10 @@ class Channel(Protocol):
 
 
 class _Transport:
-    """A Thrift transport that buffers a request, and retains the response as it is read."""
+    """A Thrift transport that buffers one request and its response in memory.
+
+    Response bytes remain available after they are read, so `Struct.read` can copy unknown fields.
+    """
 
     def __init__(self, receive: Callable[[], bytes]) -> None:
         self._receive = receive
@@ -192,7 +196,7 @@ def call(channel: Channel, name: str, *arguments: tuple[Codec, Any], result: Cod
         result: The codec of the result, or None for a void method.
 
     Raises:
-        RefusedError: If the server responds with an exception.
+        RemoteError: If the server responds with an exception.
         UnknownMethodError: If the server does not implement the method.
         ThriftError: If the response is malformed.
         OSError: If the connection is lost.

@@ -126,7 +126,7 @@ class NewPartitions(Struct):
 
 @dataclass
 class Environment(Struct):
-    """Additional properties of a change (Hive's `EnvironmentContext`)."""
+    """Extra properties for an alter-table request (Hive's `EnvironmentContext`)."""
 
     properties: dict[str, str] | None = numbered(1, STRING_MAP)
 

@@ -1,4 +1,6 @@
-"""Bindings for MIT Kerberos. hdfs-native loads the same library, so no package is needed.
+"""ctypes bindings for the GSS-API library of MIT Kerberos.
+
+The HDFS client (hdfs-native) loads the same library, so these bindings add no dependency.
 
 This module must import only the standard library, because scripts/hadoop uses it before flowyarn is
 installed.
@@ -25,8 +27,8 @@ _INITIATE: Final = 1
 #: The bit offset of the routine error in a major status code.
 _ERROR_SHIFT: Final = 16
 _CREDENTIALS_EXPIRED: Final = 11
-#: The types of status codes for `gss_display_status`: those of GSS-API, and those of the mechanism
-#: (Kerberos).
+#: The status code types for `gss_display_status`. `_GSS_CODE` selects a generic GSS-API code, and
+#: `_MECHANISM_CODE` selects a Kerberos code.
 _GSS_CODE, _MECHANISM_CODE = 1, 2
 #: Kerberos' error code for an expired ticket (KRB5KRB_AP_ERR_TKT_EXPIRED).
 _TICKET_EXPIRED: Final = -1765328352
@@ -46,10 +48,10 @@ class GssError(OSError):
 
 @dataclass(frozen=True)
 class Keytab:
-    """A keytab to log in with instead of the ticket of the process.
+    """A keytab for Kerberos login, used instead of the process's existing ticket.
 
     Attributes:
-        principal: The principal whose key is used. If empty, the first principal is used.
+        principal: The principal whose key is used. If empty, the keytab's first principal is used.
         cache: The path of the ticket cache. MIT Kerberos refreshes tickets before they expire.
     """
 
@@ -265,7 +267,11 @@ def _key_values(**values: str) -> _KeyValueSet:
 
 
 def _call(name: str, minor: c_uint32, *arguments: Any) -> int:
-    """Call `gss_<name>` and return 0, or 1 if the context is not yet established."""
+    """Call the GSS-API function `gss_<name>`, and raise `GssError` if it fails.
+
+    Return 0 if the operation is complete, or 1 if the security context needs another handshake
+    step.
+    """
     major: int = getattr(_library(), f"gss_{name}")(byref(minor), *arguments) & 0xFFFFFFFF
     if major in (0, _CONTINUE_NEEDED):
         return major

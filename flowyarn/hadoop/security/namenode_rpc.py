@@ -33,7 +33,8 @@ _GREETING: Final = b"hrpc\x09\x00\xdf"
 _PROTOCOL: Final = "org.apache.hadoop.hdfs.protocol.ClientProtocol"
 #: Reserved call IDs for frames that are not calls.
 _SASL_ID, _CONTEXT_ID = -33, -3
-#: No expected response is longer. A larger length indicates a server with another protocol.
+#: The maximum size of a response frame. A larger size indicates that the server does not use Hadoop
+#: RPC.
 _FRAME_BYTES_MAX: Final = 1 << 20
 
 
@@ -162,7 +163,8 @@ def _check_principal(advertised: str, host: str, site: Mapping[str, str]) -> Non
     """
     key = "dfs.namenode.kerberos.principal"
     names = {host.lower(), socket.getfqdn(host).lower()}
-    # The keys for a principal pattern and for federated nameservices have a suffix.
+    # Also accept keys with a suffix. Hadoop uses them for a principal pattern and for the
+    # principals of federated nameservices.
     patterns = [
         value.partition("@")[0].replace("_HOST", name)
         for setting, value in site.items()

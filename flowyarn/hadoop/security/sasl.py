@@ -1,8 +1,8 @@
 """SASL authentication with Hadoop's Thrift servers, using a Kerberos ticket or delegation token.
 
-Both sides send `status, length, data` until each has authenticated the other, and `length, data`
-from then on. The client selects the strongest protection that the server offers, and rejects a
-server that offers less than `hadoop.rpc.protection` requires.
+During the handshake, each frame consists of a status, a length and data. After both sides have
+authenticated each other, frames omit the status. The client selects the strongest protection that
+the server offers, and rejects a server that offers less than `hadoop.rpc.protection` requires.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ _PROTECTIONS: Final = {
     "integrity": _INTEGRITY,
     "privacy": _CONFIDENTIALITY,
 }
-#: The limits of a handshake. A Kerberos token with many groups has tens of kilobytes.
+#: `_HANDSHAKE_BYTES_MAX` limits the size of one handshake message. A Kerberos token with many
+#: groups has tens of kilobytes. `HANDSHAKE_STEPS_MAX` limits the number of handshake rounds.
 _HANDSHAKE_BYTES_MAX: Final = 1 << 20
 HANDSHAKE_STEPS_MAX: Final = 8
 
@@ -44,7 +45,8 @@ _DIRECTIONS: Final = (b"client-to-server", b"server-to-client")
 
 #: The maximum size of a wrapped message that either side accepts (Java's default).
 _MESSAGE_BYTES_MAX: Final = 65_536
-#: The size of outgoing chunks, which leaves room for the wrapping overhead.
+#: The maximum payload of one protected outgoing message. It is below `_MESSAGE_BYTES_MAX` to leave
+#: room for the bytes that signing and encryption add.
 _PIECE_BYTES: Final = 60_000
 
 
@@ -86,7 +88,10 @@ class Mechanism(ABC):
         return self.layer != _PLAIN
 
     def _select_layer(self, offered: int, protection: str) -> None:
-        """Select the strongest of the offered layers, which are a bit mask."""
+        """Select the strongest SASL security layer in the bit mask `offered`.
+
+        Raise `SaslRejectedError` if that layer is weaker than `protection`.
+        """
         self.layer = next((layer for layer in _LAYERS.values() if offered & layer), 0)
         if self.layer < _PROTECTIONS[protection]:
             raise SaslRejectedError(
@@ -155,7 +160,11 @@ class GssapiMechanism(Mechanism):
 
 
 class DigestMd5Mechanism(Mechanism):
-    """Hadoop's DIGEST-MD5 (RFC 2831), with the token's base64 identifier and password as login."""
+    """Hadoop's DIGEST-MD5 mechanism (RFC 2831), which logs in with a delegation token.
+
+    The user name is the token's identifier, and the password is the token's password. Both are
+    base64-encoded.
+    """
 
     name = b"DIGEST-MD5"
 
@@ -204,7 +213,8 @@ class DigestMd5Mechanism(Mechanism):
                 )
             )
 
-        # The server's proof differs from the client's only in the method (RFC 2831, 2.1.3).
+        # Compute the digest that the server must return to authenticate itself. It is computed like
+        # the client's digest, but with an empty method name (RFC 2831, 2.1.3).
         self._server_proof = digest(b"")
         self._set_keys(_md5(login))
         parts = {
@@ -274,7 +284,7 @@ class SaslChannel:
         mechanism: The authentication mechanism.
 
     Raises:
-        SaslRefusedError: If either side fails to authenticate, or the protection is too weak.
+        SaslRejectedError: If either side fails to authenticate, or the protection is too weak.
         GssError: If there is no ticket for the server.
     """
 
@@ -314,7 +324,11 @@ class SaslChannel:
         return data
 
     def send(self, data: bytes) -> None:
-        """Send a message. A protected message is split into chunks that fit the server's buffer."""
+        """Send a message.
+
+        If signing or encryption is enabled, the message is split into frames that fit the server's
+        buffer.
+        """
         if not self._mechanism.wraps:
             self._inner.send(struct.pack(">I", len(data)) + data)
             return

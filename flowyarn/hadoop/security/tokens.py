@@ -19,7 +19,8 @@ from typing import Final
 
 #: The environment variable from which Hadoop and hdfs-native read the token file's path.
 FILE_VARIABLE: Final = "HADOOP_TOKEN_FILE_LOCATION"
-#: The environment variable set in containers whose JobManager has a keytab and sends new tokens.
+#: The environment variable that tells a container that its delegation tokens are refreshed. It is
+#: set if the JobManager has a keytab and can therefore obtain and distribute new tokens.
 RENEWED_VARIABLE: Final = "FLOW_HADOOP_TOKENS_RENEWED"
 HDFS_KIND, RESOURCE_MANAGER_KIND = "HDFS_DELEGATION_TOKEN", "RM_DELEGATION_TOKEN"
 
@@ -127,7 +128,10 @@ class Credentials:
 
 
 def container_credentials() -> Credentials:
-    """Return the container's credentials, which are empty if the file is missing or invalid."""
+    """Return the delegation tokens from this YARN container's token file.
+
+    The result is empty if the file is missing or invalid.
+    """
     try:
         return Credentials.from_bytes(Path(os.environ[FILE_VARIABLE]).read_bytes())
     except (KeyError, OSError, ValueError):

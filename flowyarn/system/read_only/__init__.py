@@ -1,10 +1,10 @@
-"""Read-only mode, in which inspecting commands run a program without changing external systems.
+"""Read-only mode, which runs a user's program without changing external systems.
 
-The mode has three parts:
+Commands that only inspect a program, such as `flow debug`, use this mode. It has three parts:
 
-* Catalogs record changes in memory (`flowyarn.table.catalog_overlay`).
+* Catalogs record changes only in memory (`flowyarn.table.catalog_overlay`).
 * Connectors, catalogs and sources must declare `side_effect_free` (`require_declaration`).
-* User code cannot connect, start processes or destroy files (`guard`).
+* User code cannot open connections, start processes or destroy files (`guard`).
 
 The mode prevents accidents. It is not a sandbox for hostile code.
 """
@@ -25,9 +25,10 @@ from flowyarn.system.standard_streams import print_to_stderr
 if TYPE_CHECKING:
     from flowyarn.system.read_only.guard import Guard
 
-#: The environment variable that enables the mode. Its value is a JSON list of allowed targets.
+#: The environment variable that enables read-only mode. Its value is a JSON list of the hosts,
+#: programs, paths and plugins that are exempt.
 READ_ONLY_VARIABLE: Final = "FLOWYARN_READ_ONLY"
-#: The target that allows everything except catalog changes.
+#: The `--allow` value that lifts all restrictions of read-only mode, except on catalog changes.
 EVERYTHING: Final = "*"
 
 _guard: Guard | None = None
@@ -51,12 +52,12 @@ def enter_read_only_mode(allowed: Sequence[str]) -> None:
 
 
 def read_only_environment(allowed: Sequence[str]) -> dict[str, str]:
-    """Return the environment variables that request read-only mode from a child process."""
+    """Return the environment variables that put a child process into read-only mode."""
     return {READ_ONLY_VARIABLE: json.dumps(list(allowed))}
 
 
 def with_absolute_paths(allowed: Sequence[str]) -> tuple[str, ...]:
-    """Return the targets, and the absolute path of each one that names a file or directory."""
+    """Return the `--allow` values, plus the absolute paths of those that exist on disk."""
     return (*allowed, *[os.path.abspath(target) for target in allowed if os.path.exists(target)])
 
 
@@ -82,22 +83,33 @@ def is_read_only() -> bool:
 
 
 def is_process_read_only() -> bool:
-    """Return whether the whole process is in read-only mode, unlike a session during EXPLAIN."""
+    """Return whether the whole process is in read-only mode.
+
+    Unlike `is_read_only`, this ignores the temporary `read_only_scope` that EXPLAIN uses.
+    """
     return _guard is not None
 
 
 def is_allowed(target: str) -> bool:
-    """Return whether `--allow` has named the target."""
+    """Return whether `--allow` exempts a host, program, path or plugin from read-only mode."""
     return _guard is not None and _guard.allows(target)
 
 
 def blocked_effects() -> dict[str, str]:
-    """Return the description and the target of each blocked effect, even if it was caught."""
+    """Return the side effects that read-only mode has blocked.
+
+    The dict maps each description to the affected host, program or path. It includes side effects
+    whose `ReadOnlyError` the program caught.
+    """
     return {} if _guard is None else dict(_guard.blocked)
 
 
 def warn_about_blocked_effects(reported_error: BaseException | None = None) -> None:
-    """Print the blocked effects that the program caught, except for the error `reported_error`."""
+    """Print a warning for each side effect that read-only mode has blocked.
+
+    The program may have caught these errors without reporting them. The side effect that caused
+    `reported_error` is skipped.
+    """
     effects = {
         text: target
         for text, target in blocked_effects().items()
@@ -109,7 +121,7 @@ def warn_about_blocked_effects(reported_error: BaseException | None = None) -> N
 
 
 def allow_hint(targets: Sequence[str]) -> str:
-    """Return the hint for blocked effects on these targets."""
+    """Return an error hint that shows how to permit these targets with `--allow`."""
     options = " ".join(f"--allow {shlex.quote(target)}" for target in dict.fromkeys(targets))
     return (
         f"this command runs the program in read-only mode; pass {options}, or skip this action "
@@ -138,10 +150,10 @@ def require_declaration(component: object, kind: str, name: str) -> None:
 
 
 def reject_write(action: str) -> None:
-    """Stop a write by one of flowyarn's own clients in read-only mode.
+    """Raise an error in read-only mode. flowyarn's own clients call this before a write.
 
     Raises:
-        ReadOnlyError: If the mode is on.
+        ReadOnlyError: If read-only mode is active, unless `--allow '*'` was passed.
     """
     if is_read_only() and not is_allowed(EVERYTHING):
         raise ReadOnlyError(f"cannot {action} in read-only mode")

@@ -1,8 +1,9 @@
-"""Attribution of an effect to user code or to flowyarn, by the call stack.
+"""Determines from the call stack whether user code or flowyarn caused a side effect.
 
-The innermost flowyarn frame decides. Frames of the standard library and of installed packages are
-neutral, because both sides use them. A thread without a flowyarn frame inherits the attribution of
-the code that started it, and everything else counts as user code.
+Read-only mode blocks only the side effects of user code. The stack is inspected up to the innermost
+flowyarn frame, which decides the result. Frames of the standard library and of installed packages
+are ignored, because both user code and flowyarn call them. A thread without a flowyarn frame is
+attributed to the code that started it. Everything else counts as user code.
 """
 
 from __future__ import annotations
@@ -18,8 +19,8 @@ from types import FrameType
 from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
-#: Modules that call user code and have no effects of their own. An installed package that they
-#: call is user code.
+#: flowyarn modules that call user code and have no side effects of their own. If one of them calls
+#: an installed package, read-only mode treats that package as user code.
 _USER_CODE_CALLERS: Final = (
     "flowyarn.cep",
     "flowyarn.datastream",
@@ -32,8 +33,9 @@ _USER_CODE_CALLERS: Final = (
     "flowyarn_engine.network.partitioner",
     "flowyarn_engine.operators",
 )
-#: Modules that call only those operations of connectors, catalogs and sources that were declared
-#: free of side effects. The code that they call may connect wherever it is defined.
+#: flowyarn modules that call only operations of connectors, catalogs and sources that are declared
+#: free of side effects. Read-only mode lets the called code open connections, even if the user
+#: wrote it.
 _DECLARED_CALLERS: Final = (
     "flowyarn.connectors.hybrid_source",
     "flowyarn.io.source_reader",
@@ -55,12 +57,12 @@ _LIBRARY_PREFIXES: Final = ("<", os.path.dirname(os.__file__), sysconfig.get_pat
 
 
 class Caller(NamedTuple):
-    """The user code that is responsible for an effect.
+    """The user code that caused a side effect, such as a connection or a file write.
 
     Attributes:
         description: The function, such as `notify()`.
         location: The file and line.
-        is_library_import: Whether a library causes the effect while it is being imported.
+        is_library_import: Whether a library causes the side effect while it is being imported.
     """
 
     description: str
@@ -70,12 +72,17 @@ class Caller(NamedTuple):
 
 _UNKNOWN: Final = Caller("a thread", "no Python caller")
 _thread_origins: WeakKeyDictionary[threading.Thread, Caller | None] = WeakKeyDictionary()
-#: The origin of a coroutine that another thread has handed to an event loop, as a 1-tuple.
+#: The user code that submitted the current coroutine from another thread, or None if flowyarn
+#: submitted it. The value is wrapped in a 1-tuple.
 _coroutine_origin: ContextVar[tuple[Caller | None]] = ContextVar("coroutine_origin")
 
 
 def track_shared_event_loops() -> None:
-    """Attribute a coroutine to the code that submits it. fsspec runs all of them on one thread."""
+    """Attribute a coroutine's side effects to the code that submitted the coroutine.
+
+    This patches `asyncio.run_coroutine_threadsafe`. The thread alone does not identify the caller,
+    because fsspec runs the coroutines of all callers on one event loop thread.
+    """
     submit = asyncio.run_coroutine_threadsafe
 
     @functools.wraps(submit)
@@ -85,18 +92,18 @@ def track_shared_event_loops() -> None:
         return context.run(submit, *arguments, **keywords)
 
     asyncio.run_coroutine_threadsafe = submit_with_origin
-    # No user code has run yet.
+    # Attribute the existing background threads to flowyarn, because no user code has run yet.
     _thread_origins.update(dict.fromkeys(set(threading.enumerate()) - {threading.main_thread()}))
 
 
 def record_thread_start(thread: threading.Thread, frame: FrameType) -> None:
-    """Attribute a new thread to the code that starts it."""
+    """Record whether user code or flowyarn starts a thread, to attribute its side effects."""
     caller = user_caller(frame)
     _thread_origins[thread] = caller and caller._replace(is_library_import=False)
 
 
 def user_caller(frame: FrameType | None) -> Caller | None:
-    """Return the user code that is responsible for a frame, or None if flowyarn is."""
+    """Return the user code that led to `frame`, or None if flowyarn itself is responsible."""
     user_frame = outermost = None
     is_import = False
     while frame is not None:

@@ -1,6 +1,7 @@
-"""Checks for clients that work in native code, where Python raises no audit event.
+"""Read-only mode checks for client libraries such as psycopg, confluent-kafka and sqlite3.
 
-Each client is patched when it is imported, so the mode does not load libraries that go unused.
+These libraries do their I/O in native code, which raises no Python audit events. Each library is
+patched when it is imported, so read-only mode does not load unused libraries.
 """
 
 from __future__ import annotations
@@ -21,7 +22,10 @@ if TYPE_CHECKING:
 
 
 def install(guard: Guard) -> None:
-    """Patch the clients that are imported already, and the others when they are imported."""
+    """Add read-only checks to client libraries such as psycopg and confluent-kafka.
+
+    Libraries that are already imported are patched now, and the others when they are imported.
+    """
     for name, patch in _PATCHES.items():
         if name in sys.modules:
             patch(sys.modules[name], guard)
@@ -57,7 +61,7 @@ class _PatchingLoader:
 
 
 def _checked(function: Callable[..., Any], check: Callable[..., None]) -> Callable[..., Any]:
-    """Return a function that passes its arguments to `check` first."""
+    """Wrap `function` so that `check` is called first, with the same arguments."""
 
     @functools.wraps(function)
     def wrapper(*arguments: Any, **keywords: Any) -> Any:
@@ -101,8 +105,9 @@ def _patch_kafka(module: Any, guard: Guard) -> None:
 
         return type(client.__name__, (client,), {"__init__": init, "__module__": home})
 
-    # The package derives its other clients from these classes after it has imported this module.
-    # If the package is complete already, its own references are replaced too.
+    # confluent_kafka derives its other clients from the classes in its `cimpl` module, so patching
+    # `cimpl` during the import covers them. If confluent_kafka is already fully imported, also
+    # replace the classes that it re-exports.
     package = sys.modules["confluent_kafka"]
     for name in ("Producer", "Consumer", "_AdminClientImpl"):
         is_exported = hasattr(package, name)
@@ -152,7 +157,8 @@ class _SqliteAuthorizer:
     def __call__(self, action: int, first: Any, second: Any, schema: Any, _: Any) -> int:
         sqlite = self._sqlite
         if action == sqlite.SQLITE_ATTACH:
-            # SQLite does not pass a file name that is a parameter.
+            # If the file name in ATTACH is a bound parameter, SQLite passes None. Treat the unknown
+            # database as protected, under the name "sqlite".
             path = "sqlite" if first is None else self._protected_path(first)
             self._attached = self._attached or path
             return int(sqlite.SQLITE_OK)
@@ -167,7 +173,8 @@ class _SqliteAuthorizer:
             return int(sqlite.SQLITE_IGNORE if is_skipped else sqlite.SQLITE_OK)
         try:
             self._guard.check("write to", path)
-        except ReadOnlyError:  # SQLite would discard the exception, and raises its own
+        # SQLite discards exceptions from an authorizer; DENY makes it raise its own error
+        except ReadOnlyError:
             return int(sqlite.SQLITE_DENY)
         return int(sqlite.SQLITE_OK)
 
@@ -179,7 +186,10 @@ class _SqliteAuthorizer:
 
 
 def _patch_multiprocessing(module: Any, guard: Guard) -> None:
-    """Block processes that start a new interpreter. Forked ones inherit the mode."""
+    """Block the spawn and forkserver start methods, which start a new interpreter.
+
+    The fork method is allowed, because a forked process inherits read-only mode.
+    """
 
     def check(*_: Any) -> None:
         guard.check("start a process with", "multiprocessing")

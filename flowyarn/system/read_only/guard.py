@@ -18,19 +18,21 @@ from flowyarn.system.read_only.attribution import (
     user_caller,
 )
 
-#: The number of distinct blocked effects that are reported.
+#: The maximum number of distinct blocked side effects to record and report.
 _BLOCKED_MAX: Final = 10
 _WRITE_FLAGS: Final = os.O_WRONLY | os.O_RDWR
 
 
 class Guard:
-    """Blocks connections, new processes, and the destruction of files that existed before.
+    """Enforces read-only mode by blocking the side effects of user code.
+
+    User code cannot open connections, start processes, or destroy files that already existed.
 
     Args:
         allowed: The hosts, programs and paths that are exempt.
 
     Attributes:
-        blocked: The description and the target of each blocked effect.
+        blocked: Maps the description of each blocked side effect to its host, program or path.
     """
 
     def __init__(self, allowed: Sequence[str]) -> None:
@@ -71,7 +73,7 @@ class Guard:
         sys.addaudithook(hook)
 
     def allows(self, target: str) -> bool:
-        """Return whether a target is exempt."""
+        """Return whether `--allow` exempts a host, program or path from read-only mode."""
         return target in self._allowed or EVERYTHING in self._allowed
 
     def check_host(self, host: str) -> None:
@@ -80,13 +82,13 @@ class Guard:
             self.check("connect to", host)
 
     def check(self, action: str, target: str, *, permits_imports: bool = False) -> None:
-        """Block an action if user code performs it.
+        """Raise `ReadOnlyError` if user code performs an action on a target that is not exempt.
 
         Args:
-            action: The verb for the message.
-            target: The name that `--allow` takes.
-            permits_imports: Whether libraries may do this while they are imported, for example to
-                locate a shared library or to update a cache.
+            action: The verb for the error message, such as "connect to".
+            target: The affected host, program or path, as it would be passed to `--allow`.
+            permits_imports: Whether libraries may perform the action while they are being imported,
+                for example to locate a shared library or to update a cache.
 
         Raises:
             ReadOnlyError: If the action is blocked.
@@ -110,13 +112,16 @@ class Guard:
         return False
 
     def record_new(self, path: str) -> None:
-        """Make a path writable if it is about to be created."""
+        """Allow user code to modify `path` if it does not exist yet. Call this before creating
+        it.
+        """
         if not os.path.lexists(path):
             self._writable.add(path)
 
     def _is_address(self, address: str) -> bool:
         for host in self._allowed:
-            with suppress(OSError, UnicodeError):  # the target is a program or a path
+            # the `--allow` value is a program or path, not a host
+            with suppress(OSError, UnicodeError):
                 if address in {entry[4][0] for entry in socket.getaddrinfo(host, None)}:
                     return True
         return False
@@ -124,7 +129,8 @@ class Guard:
     # Each handler takes the arguments of its audit event.
 
     def _on_lookup(self, host: str | bytes | None, *_: object) -> None:
-        # Blocking the lookup lets the error name the host instead of its address.
+        # Block the DNS lookup rather than the later connection, so that the error shows the host
+        # name instead of an IP address.
         if host and os.fsdecode(host) != socket.gethostname():
             self.check_host(os.fsdecode(host))
 
@@ -146,7 +152,7 @@ class Guard:
             return
         path = os.path.realpath(os.fsdecode(file))
         self.record_new(path)
-        # Appending destroys nothing, and log files need it.
+        # Allow appending, because it destroys no data and logging needs it.
         is_safe = flags & (os.O_APPEND | os.O_EXCL) and not flags & os.O_TRUNC
         if not is_safe and not os.path.isdir(path) and not os.fsdecode(file).startswith("/dev/std"):
             self._check_file("overwrite", path)
@@ -172,7 +178,10 @@ class Guard:
 
 
 def _absolute(path: Any, directory: int | None) -> str:
-    """Return the absolute path of a directory entry, without following a link at its end."""
+    """Return the absolute form of `path`, without following a symlink in its last component.
+
+    `directory` is the file descriptor of the base directory for a relative path, if any.
+    """
     name = os.fsdecode(path)
     if directory is not None and directory >= 0:
         name = os.path.join(f"/proc/self/fd/{directory}", name)

@@ -1,5 +1,6 @@
-"""`flow apply`: reconciles a cluster with the jobs declared in a directory.
+"""`flow apply`: starts, upgrades and stops a cluster's jobs to match a `jobs.yaml` file.
 
-`manifest` reads the directory, `discovery` finds its jobs on the cluster, and `versions` detects
-changed jobs. `plan` decides on the changes without side effects, and `upgrades` executes them.
+The `manifest` module reads that file. `discovery` finds the declared jobs on the cluster, and
+`versions` detects which of them have changed. `plan` decides on the changes without side effects,
+and `upgrades` executes them.
 """

@@ -1,4 +1,4 @@
-"""Tagging and discovery of the jobs on a cluster that belong to a manifest."""
+"""Tagging of the jobs that `flow apply` submits, so that it can find them again later."""
 
 from __future__ import annotations
 
@@ -25,11 +25,13 @@ if TYPE_CHECKING:
 
 
 def discover_jobs(rest: RestClient, directory_name: str) -> Iterator[ObservedJob]:
-    """Yield the manifest's jobs on a cluster, including terminated jobs.
+    """Yield the cluster's jobs that `flow apply` started from one `jobs.yaml` manifest.
+
+    Terminated jobs are included.
 
     Args:
         rest: The cluster's REST client.
-        directory_name: The manifest name that the jobs are tagged with.
+        directory_name: The name of the manifest. Each job is tagged with it on submission.
     """
     for job in rest.get("/jobs/overview")["jobs"]:
         applied = job.get("applied")
@@ -40,8 +42,8 @@ def discover_jobs(rest: RestClient, directory_name: str) -> Iterator[ObservedJob
             checkpoints = rest.get(f"/jobs/{job['jid']}/checkpoints")
             state_path = latest_snapshot_path(status, checkpoints["latest"])
             if status is not JobStatus.FINISHED and not checkpoints["counts"]["completed"]:
-                # Without a completed checkpoint, the state that the job started from is still the
-                # latest.
+                # The job never completed a checkpoint, so its latest state is still the savepoint
+                # or checkpoint that it was restored from.
                 state_path = state_path or applied.get("begins_from")
         version = Version(**applied["version"])
         yield ObservedJob(
@@ -52,10 +54,10 @@ def discover_jobs(rest: RestClient, directory_name: str) -> Iterator[ObservedJob
 def recorded_jobs(
     session: YarnCluster, manifest: str, specs: Iterable[JobSpec]
 ) -> Iterator[ObservedJob]:
-    """Yield the last job that other YARN applications have run for each of these entries.
+    """For each job declared in `specs`, yield its last run if that was in another YARN application.
 
     Raises:
-        ClusterError: If an entry's job is still running in another application.
+        ClusterError: If one of the jobs is still running in another application.
     """
     from flowyarn.hadoop.job_records import JobRecords, current, latest_state
 
@@ -84,13 +86,13 @@ def recorded_jobs(
 
 
 def tag_job(graph: JobGraph, directory_name: str, spec: JobSpec, version: Version) -> None:
-    """Tag a job graph with its manifest entry and version."""
+    """Tag a job graph with the name of its `jobs.yaml` manifest, its job name and its version."""
     tag = {"directory": directory_name, "name": spec.name, "version": asdict(version)}
     graph.configuration[APPLIED] = json.dumps(tag)
 
 
 def describe(changes: list[Change]) -> list[str]:
-    """Format the plan as a table with one line per job."""
+    """Format the changes that `flow apply` plans as a table with one line per job."""
     rows = [("JOB", "ACTION", "WHY")]
     for change in changes:
         reason = change.reason

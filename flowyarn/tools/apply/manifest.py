@@ -12,7 +12,8 @@ from flowyarn.errors import ConfigurationError
 
 #: The name of the file that describes a directory of jobs.
 MANIFEST: Final = "jobs.yaml"
-#: The maximum nesting depth of an option key.
+#: The maximum nesting depth of configuration options in `jobs.yaml`. The limit stops recursive YAML
+#: anchors.
 _NESTING_MAX: Final = 16
 
 SAVEPOINT, STATELESS = "savepoint", "stateless"
@@ -20,12 +21,12 @@ RUNNING, SUSPENDED = "running", "suspended"
 
 
 class JobSpec(Struct, frozen=True, kw_only=True):
-    """One entry of `jobs`.
+    """The declaration of one job, from the `jobs` mapping of a `jobs.yaml` manifest.
 
     Attributes:
-        name: The entry's key, which identifies the job.
-        program: The program as for `flow run`, relative to the directory. Empty if `py_module` is
-            set.
+        name: The job's key in the mapping, which identifies the job.
+        program: The program as for `flow run`, relative to the manifest's directory. Empty if
+            `py_module` is set.
         args: The program's arguments.
         entry_class: Same as `flow run -c`.
         py_module, py_files, py_archives, py_requirements: Same as `-pym`, `-pyfs`, `-pyarch` and
@@ -56,7 +57,7 @@ class JobSpec(Struct, frozen=True, kw_only=True):
 
 
 class Manifest(Struct, frozen=True):
-    """The jobs declared in a directory.
+    """The contents of a `jobs.yaml` file, which declares the jobs that `flow apply` manages.
 
     Attributes:
         directory: The base directory for relative paths.
@@ -130,7 +131,7 @@ class _Reader:
         return values
 
     def job(self, name: str, key: Any, node: Any, common: Mapping[str, str]) -> JobSpec:
-        """Parse an entry of `jobs`, which is either a mapping or just the program."""
+        """Parse one job declaration, which is either a YAML mapping or just the program's path."""
         if _is_scalar(node):
             return JobSpec(name=name, program=self.text(node), configuration=common)
         values = self.fields(node, _JOB)

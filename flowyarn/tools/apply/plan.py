@@ -1,4 +1,7 @@
-"""Planning of the changes that reconcile a cluster with a manifest, without side effects."""
+"""Planning of the actions that make a cluster's jobs match a `jobs.yaml` manifest.
+
+Planning has no side effects.
+"""
 
 from __future__ import annotations
 
@@ -14,19 +17,19 @@ from flowyarn.tools.apply.versions import Version
 
 
 class DesiredJob(Struct, frozen=True):
-    """A job as declared in the manifest."""
+    """A job as declared in the `jobs.yaml` manifest, with the version that should run."""
 
     spec: JobSpec
     version: Version
 
 
 class ObservedJob(Struct, frozen=True):
-    """A running or terminated job that belongs to a manifest entry.
+    """A running or terminated job that `flow apply` started from a `jobs.yaml` manifest.
 
     Attributes:
         state_path: For a terminated job, the path of its final savepoint or last checkpoint. None
             if no state was retained.
-        is_lost: Whether the job ended because its YARN application did.
+        is_lost: Whether the job ended because its YARN application ended.
     """
 
     name: str
@@ -66,9 +69,9 @@ class Change(Struct, frozen=True):
 def decide(
     desired: Iterable[DesiredJob], observed: Sequence[ObservedJob], *, prune: bool = False
 ) -> list[Change]:
-    """Return the changes that lead from the observed jobs to the desired jobs.
+    """Return the changes that make the cluster's jobs match the `jobs.yaml` manifest.
 
-    The manifest's jobs are listed first, in manifest order.
+    The changes for the manifest's jobs are listed first, in manifest order.
 
     Args:
         desired: The jobs in the manifest.
@@ -77,7 +80,7 @@ def decide(
         prune: Whether to stop jobs that are no longer in the manifest.
 
     Raises:
-        ClusterError: If more than one job is running for an entry.
+        ClusterError: If more than one job is running for the same name in the manifest.
     """
     changes = []
     names = set()
@@ -111,11 +114,11 @@ def _running(jobs: Sequence[ObservedJob]) -> ObservedJob | None:
 
 
 def _change(desired: DesiredJob, running: ObservedJob | None, last: ObservedJob | None) -> Change:
-    """Plan the change for one manifest entry.
+    """Decide whether to keep, start, upgrade or stop one job declared in `jobs.yaml`.
 
     Args:
-        running: The entry's running job, if any.
-        last: The entry's most recently started job, if any.
+        running: The job that is currently running under the declared name, if any.
+        last: The job that was most recently started under the declared name, if any.
     """
     spec = desired.spec
     if spec.state == SUSPENDED:

@@ -31,7 +31,8 @@ from flowyarn_engine.graph.job_file import APPLIED, read_job
 if TYPE_CHECKING:
     pass
 
-#: The running time after which a checkpoint is triggered for a new job that has none, in seconds.
+#: The time in seconds that `flow apply` lets a new job run before it triggers the job's first
+#: checkpoint. A completed checkpoint shows that the job works.
 RUNS_BEFORE_CHECKPOINT_S: Final = 3.0
 
 
@@ -59,7 +60,8 @@ class Upgrades:
         self._sleep = sleep
 
     def start(self, name: str, new: Submission, restore_path: str | None) -> None:
-        """Start a job and wait until it is ready.
+        """Start a job and wait until it is ready, which normally means its first completed
+        checkpoint.
 
         Args:
             name: The job's name in messages.
@@ -97,7 +99,8 @@ class Upgrades:
             self._report, f"{name}: waiting for the job to stop; it will then be restarted"
         )
         with graceful_termination():  # CI systems and schedulers stop commands with SIGTERM
-            # A stop cannot be undone, and the old version needs the resulting savepoint to resume.
+            # Postpone interrupts until the old job has stopped. The stop cannot be undone, and a
+            # rollback to the old version needs the savepoint path that the stop returns.
             with postponed_interrupts(on_interrupt) as interrupted:
                 savepoint = self.stop(name, old_id, stateless=stateless)
             try:
@@ -141,8 +144,8 @@ class Upgrades:
         job.graph.job_id = random_id()
         job.graph.savepoint_path = absolute(restore_path) if restore_path else ""
         if applied := job.graph.configuration.get(APPLIED):
-            # Record the restore path for `discover_jobs`, in case the job never completes a
-            # checkpoint.
+            # Record the restore path in the job's tag. If the job ends without completing a
+            # checkpoint, `discover_jobs` reports this path as its latest state.
             tag = {**json.loads(applied), "begins_from": job.graph.savepoint_path or None}
             job.graph.configuration[APPLIED] = json.dumps(tag)
         self._rest.submit(job.graph.SerializeToString(), job.blobs)
@@ -197,6 +200,7 @@ class Upgrades:
         """Trigger a checkpoint if checkpointing is enabled, and return whether it is enabled."""
         if self._rest.get(f"{path}/checkpoints/config")["interval"] == NO_INTERVAL_MS:
             return False
-        with suppress(ClusterError):  # if the job has just failed, report its own error instead
+        # if the job has just failed, the caller reports that failure instead
+        with suppress(ClusterError):
             begin(self._rest, f"{path}/checkpoints", {})
         return True

@@ -1,8 +1,8 @@
-"""Job versions: digests of a job's program, options and environment.
+"""Job versions, which `flow apply` compares to detect that a job has changed.
 
-Pickled functions differ from run to run, so they cannot identify a version. The digests cover their
-inputs instead: the files of the program and its modules, the arguments and options, and the files
-shipped with the job.
+A version consists of digests of the job's program, options and environment. Pickled functions
+differ from run to run, so they are not hashed. The digests instead cover the files of the program
+and its modules, the arguments and options, and the files shipped with the job.
 """
 
 from __future__ import annotations
@@ -25,24 +25,24 @@ _DIGITS = 16
 
 
 class Version(Struct, frozen=True):
-    """Digests of the parts of a job."""
+    """Digests of a job's program, options and environment, used to detect a changed job."""
 
     program: str
     options: str
     environment: str
 
     def changed_since(self, other: Version) -> tuple[str, ...]:
-        """Return the names of the parts that differ from `other`."""
+        """Return the names of the digests, such as "program", that differ from those in `other`."""
         previous = asdict(other)
         return tuple(name for name, digest in asdict(self).items() if previous[name] != digest)
 
 
 def version_of(spec: JobSpec, directory: Path, graph: JobGraph) -> Version:
-    """Compute the version of a built job.
+    """Compute the digests that `flow apply` compares to detect that a job has changed.
 
     Args:
-        spec: The job's manifest entry.
-        directory: The base directory for the entry's relative paths.
+        spec: The job's declaration in the `jobs.yaml` manifest.
+        directory: The base directory for the relative paths in `spec`.
         graph: The job graph that the program built.
     """
     program = directory / spec.program

@@ -1,4 +1,7 @@
-"""Retrieval of the failed calls and the program of a job specified on the command line."""
+"""Retrieval of a job's program and failed calls for `flow debug`.
+
+A failed call is the recorded arguments of a user function that raised.
+"""
 
 from __future__ import annotations
 
@@ -11,8 +14,9 @@ from flowyarn.tools.options import ClusterOptions, YarnOptions
 
 
 def is_path(job: str) -> bool:
-    """Return whether `job` is a directory path rather than a name, which may also contain a
-    slash.
+    """Return whether the JOB argument of `flow debug` is a directory or URL, not a job name.
+
+    A slash alone is not enough, because job names may contain slashes.
     """
     return "://" in job or ("/" in job and Path(job).is_dir())
 
@@ -27,9 +31,11 @@ def directory_of(
 ) -> Path:
     """Copy a job's failed calls, dead-letter records and program into `temporary`.
 
+    A failed call is the recorded arguments of a user function that raised.
+
     Args:
-        job: Its ID or name, or a directory of its checkpoints or dead-letter records. By default,
-            the job that failed last.
+        job: The job's ID or name, or the directory of its checkpoints or dead-letter records. None
+            selects the job that failed most recently.
 
     Returns:
         The directory of the copy.
@@ -63,10 +69,12 @@ def _fetch(job: str | None, cluster: ClusterOptions, yarn: YarnOptions, temporar
 
 
 def _fetch_remote(job: str, cluster: ClusterOptions, yarn: YarnOptions, directory: Path) -> Path:
-    """Copy a job's failed calls and program into a directory, from its cluster or from storage.
+    """Download a job's program and its recorded user function failures into `directory`.
+
+    The cluster is tried first, then HDFS and the dead-letter directories.
 
     Raises:
-        FlowyarnError: If neither has them.
+        FlowyarnError: If the files are not found in any of these places.
     """
     from flowyarn.client.failed_calls import fetch, unpack
     from flowyarn.tools.targets import LOCAL, cluster_client, find_target
@@ -87,7 +95,10 @@ def _fetch_remote(job: str, cluster: ClusterOptions, yarn: YarnOptions, director
 
 
 def _from_storage(job: str, cluster: ClusterOptions) -> bytes | None:
-    """Return a zip archive of a job's files from HDFS or a dead-letter directory, or None."""
+    """Return a zip archive of a job's program and recorded function failures, or None.
+
+    The files are looked up on HDFS and in the dead-letter directories.
+    """
     from flowyarn.common.configuration import Configuration
     from flowyarn.deployment.yarn.yarn_cluster import failed_calls_of_ended, staging_directory
     from flowyarn.tools.targets import find_target

@@ -1,4 +1,4 @@
-"""Post-mortem debugging: replays a failed call and opens pdb at the point of failure."""
+"""Post-mortem debugging: reruns a user function call that raised and opens pdb on the error."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ from flowyarn_engine.taskmanager.failures.error_report import (
     users_call,
 )
 
-#: The environment variable with the port on which to wait for an editor instead of opening pdb.
+#: The environment variable that holds a debugpy port. If it is set, `flow debug` waits for an
+#: editor to attach on that port instead of opening pdb.
 LISTEN_VARIABLE: Final = "FLOWYARN_DEBUG_LISTEN"
 
 
@@ -41,14 +42,14 @@ class _UserFramePdb(Pdb):
 def call_and_debug(
     call: FailedCallReplay | SingleRecordRun, interactive: bool = True
 ) -> tuple[bool, Any]:
-    """Replay a call and print its result, or open pdb if it fails.
+    """Rerun a user function call and print its result, or open pdb if it raises.
 
     Args:
-        call: The call to replay.
+        call: The call to run.
         interactive: Whether to open pdb on failure. If false, the traceback is printed.
 
     Returns:
-        Whether the call succeeded, and its result converted to literals.
+        Whether the call succeeded, and its result encoded as Python literals.
     """
     try:
         with call:

@@ -1,7 +1,9 @@
-"""The child process of `flow debug`, which replays a failed call with the deployed program.
+"""The child process in which `flow debug` reruns a user function call that raised.
 
-The call is read from a file. To use the current version of a program, the child process of `flow
-run` is started instead, and `ProgramRun` calls `debug_call` once the program has defined its job.
+The recorded call is read from a file and runs against the program as it was deployed.
+
+To debug the current version of the program, `flow debug` starts the child process of `flow run`
+instead of this one. There, `ProgramRun` calls `debug_call` once the program has defined its job.
 """
 
 from __future__ import annotations
@@ -29,24 +31,26 @@ from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 if TYPE_CHECKING:
     from flowyarn.datastream.executor import Pipeline
 
-#: The environment variable that passes the failed call's file to the child of `flow run`.
+#: The environment variable with the path of the recorded function call to debug. `flow debug` sets
+#: it when it starts the child process of `flow run`.
 CALL_VARIABLE = "FLOWYARN_FAILED_CALL"
-#: The environment variable that is set to replay the call without a debugger.
+#: If this environment variable is set, the recorded function call is rerun without a debugger.
 ALONE_VARIABLE = "FLOWYARN_CALL_ALONE"
-#: The environment variable that is set if the call comes from the job, not from a case file.
+#: This environment variable is set if the recorded function call was fetched from the job, so its
+#: classes may be imported. It is not set for a `--case` file, which is untrusted.
 TRUSTED_VARIABLE = "FLOWYARN_CALL_TRUSTED"
-#: The suffix appended to the name of a call's file to name its result file.
+#: The result of a rerun function call is written to the path of the call's file plus this suffix.
 RESULT_SUFFIX = ".result"
 
 
 def debug_call(
     path: Path, graph: JobGraph, blob: Callable[[str], bytes], files: Mapping[str, str]
 ) -> bool:
-    """Replay the call stored in a file against a job and return whether it succeeded.
+    """Rerun the user function call that is stored in a file, and return whether it succeeded.
 
     Args:
-        path: A file with a failed call or a `SingleRecordRequest`. The result is written next to
-            it.
+        path: A file with either a failed call (the recorded arguments of a function that raised) or
+            a `SingleRecordRequest`. The result is written next to this file.
         graph, blob, files: See `create_replay`.
 
     Raises:
@@ -56,7 +60,7 @@ def debug_call(
     call: FailedCallReplay | SingleRecordRun
     if (
         "error" in fields
-    ):  # every failed call has this key, so an untrusted case is never a `SingleRecordRequest`
+    ):  # every `FailedCall` has this key, so an untrusted `--case` file is never run as a request
         may_import = TRUSTED_VARIABLE in os.environ
         call = create_replay(FailedCall(fields), graph, blob, files, may_import=may_import)
     else:
@@ -68,7 +72,9 @@ def debug_call(
 
 
 def debug_pipeline(path: Path, pipeline: Pipeline) -> bool:
-    """Run `debug_call` on a pipeline that the program has just defined, without running the job.
+    """Build the job that the program has just defined and pass it to `debug_call`.
+
+    The job itself is not run.
 
     Raises:
         FlowyarnError: If the job cannot be built or `debug_call` raises.
@@ -79,7 +85,10 @@ def debug_pipeline(path: Path, pipeline: Pipeline) -> bool:
 
 
 def main() -> int:
-    """Replay the call in `argv[1]` with the program in `argv[2]` and return the exit code."""
+    """Rerun a recorded function call and return the exit code.
+
+    `argv[1]` is the file with the call. `argv[2]` is the directory of the deployed program.
+    """
     path, directory = map(Path, sys.argv[1:])
     enter_read_only_mode_if_requested()
     with tempfile.TemporaryDirectory(prefix="flowyarn-debug-") as work_dir:

@@ -1,4 +1,4 @@
-"""Generation of a readable, editable regression test from a failed call."""
+"""Generation of a readable, editable regression test from a user function call that raised."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from pathlib import Path
 
 from flowyarn.records.failed_call import FailedCall
 
-# Values from the call appear only as literals, because a case file is not trusted.
+# The template of the generated test. Recorded values are inserted only as Python literals, never as
+# code, because they may be from an untrusted `--case` file.
 _TEST = '''"""A regression test for a record on which a function has failed."""
 
 from pathlib import Path

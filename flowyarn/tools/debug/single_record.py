@@ -48,10 +48,11 @@ from flowyarn_engine.state.timers import EVENT_TIMERS, PROCESSING_TIMERS
 from flowyarn_engine.taskmanager.failures.error_report import users_call
 from flowyarn_engine.taskmanager.snapshot.state_reader import read_state
 
-#: Options that are ignored here, because the directories belong to the cluster and failures must be
-#: raised.
+#: Job options that are ignored when the operator runs locally. `ROCKSDB_LOCAL_DIR` and `TMP_DIRS`
+#: are directories on the cluster's machines. `FAILED_RECORDS` would dead-letter a failing record
+#: instead of raising the error.
 _IGNORED_OPTIONS: Final = (options.ROCKSDB_LOCAL_DIR, options.TMP_DIRS, options.FAILED_RECORDS)
-#: The clock advance that fires all processing-time windows, in milliseconds.
+#: Advancing the clock by this many milliseconds (a century) fires all processing-time windows.
 _CENTURY_MS: Final = 100 * 365 * 24 * 3600 * 1000
 
 
@@ -78,8 +79,9 @@ class SingleRecordRequest(Struct, frozen=True, kw_only=True):
 
 
 class SingleRecordRun:
-    """An operator prepared for one record, as a context manager that opens and closes its
-    functions.
+    """A local run of one operator on one record, for `flow debug --operator`.
+
+    Use it as a context manager, which opens and closes the operator's functions.
 
     Args:
         request: The record, the operator and the state to use.
@@ -125,7 +127,9 @@ class SingleRecordRun:
         )
 
     def _find_key(self) -> Any:
-        """Return the specified key, or else the record's key. Return None for a non-keyed input."""
+        """Return the key from `--key`, or else the record's key. Return None for a non-keyed
+        input.
+        """
         text, index = self._request.key, self._request.input_index
         if not self._keyed:
             if text is not None:
@@ -141,8 +145,8 @@ class SingleRecordRun:
                     hint="add the key field to the record, or specify the key with --key",
                 ) from error
         else:
-            # The shell strips the quotes from `--key '7'`, so use the record's key to detect a
-            # string.
+            # The shell strips the quotes from `--key '7'`, so the value would be parsed as a
+            # number. If it equals the record's own string key, use that string instead.
             if text is None or text == key:
                 return key
         declared = self._blob.key_types[index] if self._blob.key_types else None
@@ -152,7 +156,12 @@ class SingleRecordRun:
     def _read(
         self, vertex: JobVertex, operator: OperatorDescriptor
     ) -> tuple[int, int, list[Piece] | None, int | None]:
-        """Return the key group, the number of key groups, the group's state and the watermark."""
+        """Read the state for the record's key from the savepoint or checkpoint.
+
+        Returns:
+            The key's key group, the number of key groups, the serialized state of that key group,
+            and the operator's watermark.
+        """
         narrow = partial(self._narrow, operator.id)
         path, description = stable_snapshot(
             self._request.savepoint, Path(self._request.copy), narrow
@@ -160,7 +169,8 @@ class SingleRecordRun:
         print(printable(f"Using state from {description}:"))
         directory, content = find_savepoint(path)
         group, groups = self._group(operator.id, content)
-        # Use one subtask per key group, so that no state of other groups is restored.
+        # Set the parallelism to the number of key groups. Each subtask then owns one key group, so
+        # only the state of the record's key group is restored.
         local_graph = JobGraph(allow_non_restored_state=True)
         local_vertex = local_graph.vertices.add(
             id=vertex.id, parallelism=groups, max_parallelism=groups, max_parallelism_set=True
@@ -177,7 +187,7 @@ class SingleRecordRun:
         return group, groups, pieces, restore.watermark if is_timed else None
 
     def _group(self, operator_id: str, content: CheckpointMetadata) -> tuple[int, int]:
-        """Return the key group of the key and the number of key groups in a checkpoint."""
+        """Return the record's key group and the operator's number of key groups in a checkpoint."""
         max_parallelisms = (
             operator.max_parallelism for operator in content.operators if operator.id == operator_id
         )
@@ -185,7 +195,7 @@ class SingleRecordRun:
         return key_group(self._key, groups) if self._keyed else 0, groups
 
     def _narrow(self, operator_id: str, content: CheckpointMetadata) -> None:
-        """Remove the state of other operators and groups from a checkpoint's metadata."""
+        """Reduce checkpoint metadata to the state of one operator and the record's key group."""
         group, _ = self._group(operator_id, content)
         for operator in content.operators:
             for subtask in operator.subtasks:
@@ -245,10 +255,10 @@ class SingleRecordRun:
         return harness.records[before:]
 
     def _fire_windows(self) -> list[Any]:
-        """Return the output of the record's windows, assuming that no further record arrives.
+        """Fire the record's windows as if no further record arrived, and return their output.
 
-        All windows of the key group fire, so results that also appear without the record are
-        removed.
+        This fires all windows of the key group, including unrelated ones. To exclude those, a
+        second copy of the operator fires without the record, and its results are subtracted.
         """
         task = self._harness.task
         other = self._harness.subtask(task.subtask_index, task.parallelism)
@@ -288,8 +298,9 @@ class SingleRecordRun:
         return text
 
     def _backend(self) -> Any:
-        """Return the keyed state backend set to the key, or None for non-keyed and window
-        operators.
+        """Return the keyed state backend, with its current key set to the record's key.
+
+        Return None for non-keyed operators and window operators.
         """
         if not self._keyed or self._has_windows:
             return None

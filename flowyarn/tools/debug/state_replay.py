@@ -1,4 +1,8 @@
-"""Debugging against a job's state: `flow debug` with a user-supplied record or a replay."""
+"""The modes of `flow debug` that use a job's checkpointed state.
+
+`--operator` runs one operator on a record that the user supplies. `--replay` reprocesses the job's
+input with sinks disabled.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,8 @@ from flowyarn.tools.targets import cluster_client
 from flowyarn_engine.entrypoint.job_state import job_directory, last_checkpoint, stable_snapshot
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
-#: Configuration for a replay. In the second attempt, the key's state is as it was before the call.
+#: The job options for `flow debug --replay`. The job restarts once after a failure. The second
+#: attempt captures the failing function call, with the key's state as it was before that call.
 _REPLAY: Final = {
     "restart-strategy.type": "fixed-delay",
     "restart-strategy.fixed-delay.attempts": "1",
@@ -72,15 +77,16 @@ class DebuggedJob:
         if not self._status.is_terminal_state():
             self.program = fetch_program(rest, job_id, temporary / "job")
             return
-        with suppress(ClusterError):  # a terminated job's program is retained if a function failed
+        # a terminated job's program exists only if a user function raised
+        with suppress(ClusterError):
             self.program = fetch(rest, job_id, temporary / "job")
 
     def own_record(self, since: str | None, **fields: Any) -> str:
-        """Return the fields of a `SingleRecordRequest` as a dict literal.
+        """Return the source code of a dict with the fields of a `SingleRecordRequest`.
 
         Args:
             since: The savepoint or checkpoint to read state from. None selects the job's latest.
-            fields: The fields other than `savepoint` and `copy`.
+            fields: The request's fields other than `savepoint` and `copy`, which this method adds.
 
         Raises:
             FlowyarnError: If the job has no state.
@@ -95,17 +101,20 @@ class DebuggedJob:
         return repr({**fields, "savepoint": absolute(path), "copy": str(self._temporary / "state")})
 
     def replay(self, version: Version, since: str | None, allowed: tuple[str, ...]) -> Path | None:
-        """Replay the input with sinks disabled, up to its current end or until a function fails.
+        """Reprocess the job's input with sinks disabled, to reproduce a user function's failure.
+
+        The replay ends at the current end of the input, or when a function raises.
 
         Args:
             since: The savepoint or checkpoint to start from. None selects the job's latest.
             allowed: The hosts and programs that user functions may access.
 
         Returns:
-            The directory that contains the failed calls, or None if the replay succeeded.
+            The directory with the recorded function calls that raised, or None if the replay
+            succeeded.
 
         Raises:
-            ProgramError: If the replay failed for a reason other than a failed call.
+            ProgramError: If the replay failed without recording such a call.
         """
         path = since or self._latest_state_path(trigger_checkpoint=False)
         savepoint, origin = "", "the beginning (the job has no checkpoint)"
@@ -133,8 +142,8 @@ class DebuggedJob:
         """Return the path of the job's latest state, falling back to its initial savepoint.
 
         Args:
-            trigger_checkpoint: Whether to trigger a checkpoint if the job is running and has no
-                periodic checkpoints or has not completed any yet.
+            trigger_checkpoint: Whether to trigger a checkpoint if a running job has no recent one.
+                That is the case if periodic checkpoints are disabled or none has completed yet.
         """
         if self._job is not None and is_path(self._job):
             return self._job
@@ -153,5 +162,6 @@ class DebuggedJob:
                 run_operation(self._rest, checkpoints, {})
                 latest = self._rest.get(checkpoints)["latest"]
         last = latest_snapshot_path(self._status, {**latest, "savepoint": None})
-        # Return the job's directory, because the checkpoint may be deleted before it is read.
+        # Return the parent directory of the job's checkpoints rather than the latest checkpoint.
+        # The running job may delete that checkpoint before it is read.
         return job_directory(last) if last else graph.savepoint_path

@@ -1,1 +1,4 @@
-"""`flow rehearse`: runs a program with its sinks disabled and compares the output."""
+"""`flow rehearse`: compares the output of a job's old and new versions in dry runs.
+
+Each version runs with its sinks disabled.
+"""

@@ -1,8 +1,8 @@
 """Comparison of the output of a job's old and new versions.
 
-Each row is a literal on its own line (`flowyarn.records.literals`). The old version runs twice.
-Rows that appear in only one of those runs, such as rows that contain the current time, are treated
-as noise and excluded from the comparison.
+The output has one row per line, encoded as a Python literal (`flowyarn.records.literals`). The old
+version runs twice to detect nondeterministic rows, such as rows that contain the current time. A
+row that appears in only one of the two runs counts as noise and is excluded from the comparison.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from typing import Any, Final
 
 from flowyarn.records.literals import format_literals, read_literals
 
-#: Maximum number of differences to show, and of rows per difference.
+#: `SHOWN_MAX` is the maximum number of differences to print per sink. `ROWS_SHOWN_MAX` is the
+#: maximum number of removed or added rows to print per key.
 SHOWN_MAX: Final = 10
 ROWS_SHOWN_MAX: Final = 3
 
@@ -51,7 +52,7 @@ class Differences:
         self.added = self._grouped(new - ever, noisy)
 
     def __bool__(self) -> bool:
-        """Return whether there are differences other than noise."""
+        """Return whether the versions differ in their output, ignoring nondeterministic rows."""
         return bool(self.removed or self.added)
 
     def _grouped(self, rows: Counter[str], noisy: set[_Key]) -> dict[_Key, list[str]]:
@@ -105,7 +106,8 @@ class Differences:
             old, new = self.removed.get(key, []), self.added.get(key, [])
             if self._by:
                 named = [pair for pair in zip(self._by, key, strict=True) if pair[1] is not None]
-                if named:  # a sink's rows may lack key fields that other sinks have
+                # `--key` applies to all sinks, but this sink's rows may lack those fields
+                if named:
                     labels = (
                         f"{name} {format_literals(read_literals(value))}" for name, value in named
                     )

@@ -1,7 +1,7 @@
-"""Rewriting of a job graph for a rehearsal.
+"""Rewriting of a job graph for a rehearsal (a dry run with sinks disabled).
 
 The rewritten job runs from a savepoint to the current end of the input. Its sinks are replaced with
-sinks that write each row to a file as a literal on its own line. User functions are blocked from
+file sinks that write one row per line, as a Python literal. User functions are blocked from
 accessing external systems (`taskmanager/task/rehearsal.py`).
 """
 
@@ -40,35 +40,37 @@ from flowyarn_engine.graph.job_graph import BuiltJob
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph, JobVertex, OperatorDescriptor
 from flowyarn_engine.graph.rehearsal import REHEARSED, RehearsalConfig
 
-#: Options to remove. With them, the rehearsal would leave data behind or `flow apply` would mistake
-#: it for the real job.
+#: Options that are removed from the job for a rehearsal (a dry run). The checkpoint, savepoint and
+#: recovery options would leave files behind. The `APPLIED` tag would make `flow apply` mistake the
+#: dry run for the real job.
 _EXCLUDED_OPTIONS: Final = (
     *(options.CHECKPOINT_INTERVAL.key, options.CHECKPOINT_DIR.key, options.SAVEPOINT_DIR.key),
     *(options.RECOVERY_PATH.key, APPLIED),
 )
 #: Options that refer to directories on the cluster's machines.
 _CLUSTER_PATH_OPTIONS: Final = (options.ROCKSDB_LOCAL_DIR.key, options.TMP_DIRS.key)
-#: The operator kind of the replacement sinks. No savepoint contains state for this kind.
+#: The operator kind of the file sinks that replace a job's real sinks in a dry run. No savepoint
+#: contains state for this kind.
 _KIND: Final = "RehearsedSink"
-#: Operator kinds whose records leave the job. Includes `_KIND`, so that a failed rehearsal can be
-#: replayed.
+#: The kinds of all sink operators, which a dry run replaces with file sinks. `_KIND` is included so
+#: that the job of a failed dry run can itself be rewritten and replayed.
 _SINKS: Final = frozenset(
     spec_class.__name__
     for spec_class in (SinkSpec, LegacySinkSpec, PrintSpec, CollectSpec, DiscardSpec)
 ) | {_KIND}
-#: The uid of a query's sink. It contains the table name, whereas the sink is named after its
-#: connector.
+#: The pattern of the uid of a SQL query's sink operator. The table name is extracted from the uid,
+#: because the operator's name identifies only the connector.
 _TABLE_SINK_UID: Final = re.compile(r"Sink-(.+)-[0-9a-f]{16}-\d+")
 
 
 class RehearsedJob:
-    """Rewriter that turns a real job into a rehearsal job.
+    """A rewriter that turns a real job into a rehearsal (a dry run with sinks disabled).
 
     Args:
-        rehearsal: The specification of the run.
+        rehearsal: The settings of the dry run.
         graph: The graph of the real job, which is modified in place.
         load_blob: A function that returns one of the job's blobs by digest.
-        ends: The end positions of the input. See `Source.bounded_replay`.
+        ends: The input positions at which the sources stop. See `Source.bounded_replay`.
     """
 
     def __init__(
@@ -85,9 +87,9 @@ class RehearsedJob:
         self._names: Counter[str] = Counter()
 
     def job(self) -> BuiltJob:
-        """Build the rehearsal job.
+        """Build the dry-run job, which has bounded sources and file sinks.
 
-        On a cluster, the job keeps its parallelism. Otherwise, it uses one slot in this process.
+        A job for a cluster keeps its parallelism. A local job runs in one slot in this process.
 
         Raises:
             ProgramError: If a source cannot be replayed.
@@ -95,7 +97,8 @@ class RehearsedJob:
         """
         graph, spec = self._graph, self._rehearsal
         graph.job_id = random_id()
-        # Commands look up jobs by name and must not confuse this job with the real job.
+        # Rename the dry-run job, so that commands that look up jobs by name do not confuse it with
+        # the real job.
         graph.name = f"{graph.name} (rehearsal: {spec.name})"
         for key in _EXCLUDED_OPTIONS:
             graph.configuration.pop(key, None)
@@ -122,7 +125,8 @@ class RehearsedJob:
 
     def _fit_into_this_process(self) -> None:
         graph = self._graph
-        # The process already runs in the job's environment.
+        # This process already runs with the job's Python files, requirements and interpreter, so
+        # they need not be set up again.
         for name in ("python_files", "requirements", "python_executable"):
             graph.environment.ClearField(name)
         for key in _CLUSTER_PATH_OPTIONS:
@@ -160,7 +164,9 @@ class RehearsedJob:
 
 
 class Rows(Sink):
-    """A sink that writes each record as a literal on its own line (`flowyarn.records.literals`).
+    """A file sink that writes one record per line, as a Python literal.
+
+    See `flowyarn.records.literals` for the format.
 
     Args:
         path: The file of the first subtask, which is overwritten. The other subtasks append their

@@ -1,7 +1,8 @@
-"""The child process that rehearses one version of a job (`flow rehearse`, `--replay`).
+"""The child process that rehearses (dry-runs) one version of a job.
 
-The process rewrites the job (`graph_rewrite.py`), which requires the program's classes. It then
-runs the job embedded or writes it to a file for submission to a cluster.
+`flow rehearse` and `flow debug --replay` start this process. It replaces the job's sinks
+(`graph_rewrite.py`), which requires importing the program's classes. It then either runs the job
+itself or writes it to a file for submission to a cluster.
 """
 
 from __future__ import annotations
@@ -30,10 +31,10 @@ if TYPE_CHECKING:
 
 
 def rehearse_pipeline(pipeline: Pipeline) -> None:
-    """Rehearse the pipeline that a program has just defined.
+    """Dry-run the job that a program has just defined, with its sinks disabled.
 
     Raises:
-        FlowyarnError: If the job cannot be rehearsed or fails.
+        FlowyarnError: If the job does not support a dry run, or fails.
     """
     built = build_job(pipeline, embedded=True)
     _rehearse(RehearsalSpec.from_environment(), built.graph, built.blobs.__getitem__)
@@ -61,10 +62,10 @@ def _rehearse(spec: RehearsalSpec, graph: JobGraph, load_blob: Callable[[str], b
 
 
 def main() -> int:
-    """Rehearse the deployed program in the directory `sys.argv[1]` and return the exit code."""
+    """Dry-run the deployed program in the directory `sys.argv[1]` and return the exit code."""
     spec = (
         RehearsalSpec.from_environment()
-    )  # the program's environment variables will replace those of this process
+    )  # read this first, because `program.enter` replaces the environment variables
     enter_read_only_mode(spec.allowed)
     with tempfile.TemporaryDirectory(prefix="flowyarn-rehearsal-") as work_dir:
         try:

@@ -1,4 +1,4 @@
-"""The report that `flow rehearse` prints after all runs have finished."""
+"""The report of `flow rehearse`, which compares dry runs of a job's old and new versions."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from flowyarn.tools.rehearse.runner import RehearsalResult
 from flowyarn.tools.rehearse.spec import ROWS_SUFFIX
 from flowyarn_engine.entrypoint.job_state import open_windows
 
-#: The names of the runs, in order. The old version runs twice to distinguish noise from changes.
+#: The names of the three runs of `flow rehearse`, in order. The old version runs twice ("old" and
+#: "again"), so that nondeterministic output is not reported as a change.
 RUNS: Final = ("old", "again", "new")
 
 
@@ -41,7 +42,10 @@ def _size(size_bytes: float) -> str:
 
 
 def show_rows(directory: Path, by: Sequence[str]) -> bool:
-    """Print the differences for each sink and return whether there are any.
+    """Print how each sink's output differs between the old and new versions of the job.
+
+    Returns:
+        Whether there are any differences.
 
     Raises:
         UsageError: If there are differences and a field in `by` is not found in any row.
@@ -65,7 +69,11 @@ def show_rows(directory: Path, by: Sequence[str]) -> bool:
 
 
 def show_open_windows(savepoint: str) -> None:
-    """Print the savepoint's open windows, whose results may understate the differences."""
+    """Print the windows that were already open when the savepoint was taken.
+
+    These windows contain records that the job's old version processed. Their results may therefore
+    understate the differences between the old and new versions.
+    """
     if lines := list(open_windows(savepoint)):
         click.echo(
             "\nThese windows were already open and contain records processed by the old version:"

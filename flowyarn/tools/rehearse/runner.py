@@ -1,6 +1,7 @@
-"""Execution of rehearsals for `flow rehearse` and `flow debug`, locally or on a cluster.
+"""Execution of rehearsals (dry runs with sinks disabled), locally or on a cluster.
 
-Each rehearsal job is built by a child process (`flowyarn/tools/rehearse/process.py`).
+`flow rehearse` and `flow debug` use this module. A child process builds the job for each run
+(`flowyarn/tools/rehearse/process.py`).
 """
 
 from __future__ import annotations
@@ -40,12 +41,14 @@ from flowyarn_engine.entrypoint.job_state import SharedDirectory
 from flowyarn_engine.graph.job_file import read_job
 from flowyarn_engine.graph.rehearsal import NOTES_SUFFIX, REHEARSAL_VARIABLE, RehearsalReport
 
-#: The current version of a program, or the directory of a deployed version.
+#: The version of a job to run: either the command-line options for the current program, or the
+#: directory with a copy of the deployed program.
 Version = ProgramOptions | Path
 
 #: The file in a run's directory that receives the output of the child process.
 _LOG_FILE: Final = "log"
-#: Interval in seconds for polling what a job on the cluster is waiting for.
+#: The interval in seconds between checks of whether a submitted job is waiting for resources, such
+#: as slots.
 _POLL_INTERVAL_S: Final = 3.0
 #: Timeout in seconds for canceling a job on the cluster after Ctrl-C.
 _CANCEL_S: Final = 30.0
@@ -53,11 +56,11 @@ _CANCEL_S: Final = 30.0
 
 @dataclass(frozen=True)
 class RehearsalResult:
-    """The result of one rehearsal run.
+    """The result of one rehearsal (a dry run of a job with sinks disabled).
 
     Attributes:
         failure: The error output, or None if the run succeeded.
-        notes: The reports of the subtasks.
+        notes: One report per subtask, with its resource usage and errors.
     """
 
     failure: str | None
@@ -80,13 +83,15 @@ class RehearsalResult:
 
 @dataclass(frozen=True, kw_only=True)
 class RehearsalRunner:
-    """Rehearses versions of a job, all from the same state and on the same input.
+    """A runner for rehearsals (dry runs with sinks disabled) of several versions of a job.
+
+    All versions start from the same state and read the same input.
 
     Attributes:
         cluster, yarn: The options from the command line.
         savepoint, allowed, options, run_dir: See `RehearsalSpec`.
-        shared: A directory that both this machine and the cluster can access. If set, the
-            rehearsals run on the cluster. If empty, they run embedded.
+        shared: A directory that both this machine and the cluster can access. If set, the jobs run
+            on the cluster. If empty, they run in a local child process.
     """
 
     cluster: ClusterOptions
@@ -98,7 +103,7 @@ class RehearsalRunner:
     shared: str = ""
 
     def run(self, version: Version, directory: Path) -> RehearsalResult:
-        """Rehearse one version.
+        """Dry-run one version of the job, writing the output of its sinks to files.
 
         Args:
             directory: The directory to create, which receives one file of rows per sink. The
@@ -129,7 +134,9 @@ class RehearsalRunner:
         return RehearsalResult(failure, reports)
 
     def _in_child(self, version: Version, spec: RehearsalSpec, directory: Path) -> str | None:
-        """Run the rehearsal's child process. Return its output if it fails, otherwise None."""
+        """Run the child process that builds the dry-run job. Return its output on failure, else
+        None.
+        """
         # A fixed hash seed keeps the iteration order of sets the same in all runs.
         variables = {
             REHEARSAL_SPEC_VARIABLE: msgspec.json.encode(spec).decode(),
@@ -170,7 +177,10 @@ class RehearsalRunner:
         return failure
 
     def _submit(self, name: str, job_file: Path) -> str | None:
-        """Run a job to completion and return its error, if any. The job ends with this process."""
+        """Submit a job, wait for it to end, and return its error message, if any.
+
+        The cluster cancels the job if this client process exits first.
+        """
         graph, blobs = read_job(job_file)
         rest = cluster_client(self.cluster, self.yarn)
         rest.submit(graph.SerializeToString(), blobs)
@@ -184,8 +194,8 @@ class RehearsalRunner:
         except JobFailedError as error:
             return str(error)
         except KeyboardInterrupt:
-            # Wait for the job to terminate, because its tasks write reports to the directory until
-            # then.
+            # Wait for the canceled job to terminate. Until then, its tasks may still write report
+            # files to the directory shared with the cluster.
             with suppress(FlowyarnError, TimeoutError):
                 job.cancel().result(_CANCEL_S)
                 end.result(_CANCEL_S)
@@ -204,7 +214,8 @@ def _wait(job: RestJobClient, end: CompletableFuture[JobExecutionResult]) -> Non
         with suppress(TimeoutError):
             end.result(_POLL_INTERVAL_S)
             return
-        with suppress(ClusterUnreachableError):  # `end` fails if the JobManager stays unreachable
+        # if the JobManager stays unreachable, `end.result` raises
+        with suppress(ClusterUnreachableError):
             waiting = job.progress().waiting
             if waiting and waiting != last_message:
                 click.echo(printable(f"  {waiting}"))
@@ -212,17 +223,21 @@ def _wait(job: RestJobClient, end: CompletableFuture[JobExecutionResult]) -> Non
 
 
 def _collect_reports(directory: Path) -> list[RehearsalReport]:
-    """Read the reports of a run's subtasks and delete their files."""
+    """Read and delete the report files that the subtasks of a dry run wrote to `directory`."""
     reports = []
     for path in directory.glob(f"*{NOTES_SUFFIX}"):
-        with suppress(msgspec.DecodeError):  # a subtask of a failed job may have been killed
+        # a subtask that was killed may leave an incomplete file
+        with suppress(msgspec.DecodeError):
             reports.append(msgspec.json.decode(path.read_bytes(), type=RehearsalReport))
         path.unlink()
     return reports
 
 
 def _raise_if_blocked(notes: Sequence[RehearsalReport]) -> None:
-    """Report blocked access attempts, even if the user function caught the error.
+    """Raise if a user function tried to access an external system during the dry run.
+
+    The subtasks report each blocked attempt, so it is detected even if the function caught the
+    error.
 
     Raises:
         ProgramError: If any access was blocked.
@@ -235,7 +250,7 @@ def _raise_if_blocked(notes: Sequence[RehearsalReport]) -> None:
 
 
 def _join_rows(directory: Path) -> None:
-    """Append the rows of each sink's other subtasks to the file of its first subtask."""
+    """Merge the output files of each sink's subtasks into the file of its first subtask."""
     for part in sorted(directory.glob(f"*{ROWS_SUFFIX}.*")):
         with open(part, "rb") as rows, open(part.with_suffix(""), "ab") as file:
             shutil.copyfileobj(rows, file)

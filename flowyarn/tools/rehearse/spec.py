@@ -1,4 +1,4 @@
-"""The specification that a command passes to the rehearsal's child process (`process.py`)."""
+"""The settings that a command passes to the child process of a dry run (`process.py`)."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ ROWS_SUFFIX: Final = ".rows"
 
 
 class RehearsalSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """The specification of one rehearsal run of one version.
+    """The settings of one rehearsal (a dry run of one job version with sinks disabled).
 
     Attributes:
         name: The name of the run, which is included in the job name.
-        directory: The path or URL where tasks write rows and reports.
-        ends_file: The file with the end positions of the input. The first run writes it, and all
-            runs share it.
+        directory: The path or URL where tasks write their output rows and reports.
+        ends_file: The file with the input positions at which the sources stop. The first run writes
+            it, and later runs reuse it, so that all runs read the same input.
         savepoint: The savepoint to restore from. If empty, the job starts without state.
         allowed: The hosts and programs that user functions may access.
         options: Additional configuration options for the job.
         job_file: The file to write the job to for submission to a cluster. If empty, the child
             process runs the job.
-        run_dir: The run directory that stores failed calls. If empty, the user's run directory is
-            used.
+        run_dir: The directory (`FLOW_RUN_DIR`) in which the job records user function calls that
+            raise. If empty, the user's run directory is used.
     """
 
     name: str
@@ -41,5 +41,5 @@ class RehearsalSpec(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def from_environment(cls) -> RehearsalSpec:
-        """Return the specification from this process's environment."""
+        """Return the `RehearsalSpec` that the parent process passed in an environment variable."""
         return msgspec.json.decode(os.environ[REHEARSAL_SPEC_VARIABLE], type=cls)

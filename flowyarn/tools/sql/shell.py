@@ -107,7 +107,10 @@ class Shell:
         self._show(node, result)
 
     def _show_jobs(self) -> TableResult:
-        """Return the result of SHOW JOBS. An embedded shell lists only the jobs that it started."""
+        """Return the result of SHOW JOBS.
+
+        If jobs run in the shell's own process, only the jobs that this shell started are listed.
+        """
         if self._is_embedded:
             rows = [(str(job.get_job_id()), "", _state(job).name, "") for job in self._jobs]
             return TableResult.of_strings(JOB_COLUMNS, rows)
@@ -221,7 +224,10 @@ def _state(job: JobClient) -> JobStatus:
 
 
 def _lines(is_terminal: bool) -> Iterator[str]:
-    """Yield input lines. Ctrl-C yields a NUL character, which discards the current statement."""
+    """Yield the lines that the user enters.
+
+    On Ctrl-C, yield a NUL character, which signals the caller to discard the unfinished statement.
+    """
     if not is_terminal:
         yield from sys.stdin
         return

@@ -61,12 +61,14 @@ Election = Callable[[], AbstractAsyncContextManager[Leadership]]
 
 logger = logging.getLogger("flowyarn_engine.entrypoint.kubernetes.job_manager")
 
-#: Number of attempts to reach the API server at startup, and the delay between them in seconds.
+#: `CONNECT_ATTEMPTS` is the number of attempts to reach the Kubernetes API server at startup.
+#: `RETRY_S` is the delay between attempts, in seconds.
 CONNECT_ATTEMPTS: Final = 30
 RETRY_S: Final = 2.0
 #: Seconds to wait for Kubernetes to report this pod as ready.
 POD_READY_TIMEOUT_S: Final = 15
-#: Seconds between attempts to delete the Deployment, until this pod receives SIGTERM.
+#: Seconds between attempts to delete the cluster's Deployment at shutdown. The attempts continue
+#: until this pod receives SIGTERM.
 DELETE_S: Final = 10.0
 #: Maximum length of a Kubernetes event message.
 _MESSAGE_CHARS_MAX: Final = 1024
@@ -94,14 +96,16 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
 
 
 class _Cluster:
-    """The `Framework` implementation for Kubernetes. The constructor blocks.
+    """The JobManager's integration with Kubernetes, implementing the `Framework` protocol.
+
+    The constructor makes blocking calls to the Kubernetes API.
 
     Args:
         configuration: The configuration shipped by the client.
         pod: The pod of this process.
 
     Raises:
-        ClusterError: If Kubernetes rejects a request or the Deployment no longer exists.
+        ClusterError: If Kubernetes rejects a request or the cluster's Deployment no longer exists.
     """
 
     def __init__(self, configuration: Configuration, pod: KubernetesPod) -> None:
@@ -114,7 +118,8 @@ class _Cluster:
         self._pod = pod
         self._selector = selector_of(self.id, "taskmanager")
         self._outcome: Outcome | None = None
-        #: The file with the URL of a program that is too large to ship with the configuration.
+        #: The file that contains the URL of the user's packaged program. It exists only if the
+        #: program is too large to ship with the configuration.
         self._program_url_file = pod.configuration / PROGRAM_URL_FILE
         self._configuration = configuration
         self.election: Election | None = None
@@ -154,7 +159,8 @@ class _Cluster:
         return self.api.get("deployment", self.id)
 
     async def run(self, job_manager: JobManager) -> None:
-        # The program connects to localhost and uses that address to find the Unix socket.
+        # In application mode, the user's program runs in this pod. It derives the path of the REST
+        # server's Unix socket from this localhost URL.
         self._outcome = await self._mode.run(
             job_manager, f"http://localhost:{REST_PORT}", _discard_result
         )
@@ -175,8 +181,9 @@ class _Cluster:
         time.sleep(1)
 
     async def end(self) -> None:
-        """Delete the cluster and wait for SIGTERM, because exiting earlier would restart the
-        pod.
+        """Delete the cluster's Deployment and wait for Kubernetes to send SIGTERM.
+
+        If this process exited earlier, Kubernetes would restart the pod.
         """
         cancel_exit_deadline()
         killed = asyncio.Event()
@@ -218,7 +225,11 @@ class _Cluster:
             logger.warning("Cannot publish the application's outcome: %s", error)
 
     def _number(self) -> int:
-        """Delete leftover TaskManager pods and derive this JobManager's number from their names."""
+        """Delete the TaskManager pods of earlier JobManagers and return a new sequence number.
+
+        Each pod's name contains the sequence number of the JobManager that started it. The result
+        is one more than the highest of those numbers.
+        """
         numbers = [0]
         for pod in self.api.list("pod", self._selector):
             name = pod["metadata"]["name"]

@@ -1,8 +1,10 @@
 """JobManager leader election with a Kubernetes Lease.
 
 The leader holds and renews the Lease. A standby takes over after it has seen the Lease unchanged
-for the lease duration, measured by its own clock. As with ZooKeeper (leader_election.py), the Lease
-only elects the leader, and the job directory provides the fencing.
+for the lease duration, measured by its own clock.
+
+As with ZooKeeper (leader_election.py), the Lease only elects the leader. The job store
+(jobmanager/storage/job_store.py) provides fencing by rejecting writes from a deposed leader.
 """
 
 from __future__ import annotations

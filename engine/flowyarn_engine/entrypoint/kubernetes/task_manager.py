@@ -12,7 +12,10 @@ from flowyarn_engine.entrypoint.process import run_process
 
 
 async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
-    """Run a TaskManager until `stop` is set, or its JobManager stops it or is lost."""
+    """Run a TaskManager until `stop` is set or the JobManager shuts it down.
+
+    The TaskManager also stops if it loses its JobManager.
+    """
     pod = KubernetesPod.current()
     pod_configuration = task_manager.requested_by_job_manager(
         configuration, host=pod.ip, directory=pod.directory, secret=pod.copy_secret()

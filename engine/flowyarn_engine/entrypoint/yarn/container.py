@@ -101,9 +101,11 @@ class YarnContainer:
         return site
 
     def _name_tokens(self) -> None:
-        """Make the container's delegation tokens available to hdfs-native under all NameNode names.
+        """Add host name aliases to the container's HDFS delegation tokens.
 
-        The tokens are written to a copy, because skein uses YARN's original token file.
+        Hadoop identifies a token by the NameNode's IP address, but the hdfs-native client looks it
+        up by host name. The result is written to a new file, because skein (the library that runs
+        the YARN application) uses the original token file.
         """
         credentials = container_credentials()
         if not credentials.tokens:

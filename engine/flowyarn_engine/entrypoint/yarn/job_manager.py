@@ -2,15 +2,16 @@
 
 In addition to the usual JobManager duties, it requests TaskManagers (`jobmanager.drivers`),
 publishes its address on HDFS, and ends the application. It runs a session, a single job, or the
-user's program (`modes`).
+user's program (`modes`). It controls the application through skein, a library that provides the
+ApplicationMaster.
 
 The process can end in three ways:
 
 - It ends the application through skein, with a final status, and deletes the application's files.
 - It crashes. The supervisor starts another JobManager, which adopts the TaskManagers and recovers
   the jobs.
-- YARN ends the attempt. The files remain for the next attempt. If there is no next attempt, the
-  user's next submission deletes them.
+- YARN ends the application attempt. The files remain for the next attempt. If there is no next
+  attempt, the user's next submission deletes them.
 """
 
 from __future__ import annotations
@@ -93,7 +94,8 @@ END_GRACE_S = 2.0
 ADDRESS_KEY = "flow.jobmanager"
 #: The file that stores the RPC port for the next JobManager in the same container.
 _PORT_FILE = "rpc-port"
-#: Interval between checks of the leases on shared archives, in seconds.
+#: Seconds between checks of the leases on shared archives. A lease marks an uploaded archive as in
+#: use, so that cleanup does not delete it.
 _LEASE_CHECK_S = 3600.0
 
 
@@ -107,7 +109,7 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
             outcome = await _Attempt(configuration, container, yarn, stop, tokens).run()
     except FlowyarnError as error:
         if _is_successor(container):
-            raise  # failing the application could lose jobs; the supervisor retries
+            raise  # let the supervisor retry; failing the application could lose jobs
         logger.exception("The JobManager failed with a fatal error")
         outcome = Outcome("FAILED", str(error))
     if outcome is not None:
@@ -128,7 +130,10 @@ def _is_successor(container: YarnContainer) -> bool:
 
 
 def _remove_files(container: YarnContainer) -> None:
-    """Delete the uploaded files, then the directory through which clients locate them."""
+    """Delete the application's uploaded files, and then its application directory.
+
+    Clients use the application directory to locate the uploaded files, so it is deleted last.
+    """
     try:
         specification = Specification.read(container.directory)
         for base in (specification.staging_url, specification.base_url):
@@ -147,14 +152,17 @@ def _logs(container: YarnContainer) -> dict[str, str]:
 
 
 def _end_with_master(stop: asyncio.Event) -> None:
-    """Set `stop` when skein's ApplicationMaster, which holds the other end of stdin, exits.
+    """Set `stop` as soon as the YARN ApplicationMaster (skein's JVM) exits.
 
-    YARN detects the exit later, and then deletes the container's files while it terminates the
-    processes. Jobs that are still running would fail permanently because of the missing files.
+    The ApplicationMaster holds the other end of this process's stdin, so its exit is visible
+    immediately. YARN detects the exit later, and then deletes the container's files while it
+    terminates the processes. Jobs that were still running at that point would fail permanently
+    because of the missing files.
     """
     loop, stdin = asyncio.get_running_loop(), sys.stdin.fileno()
 
-    # Skein never writes to this pipe, so it is readable only when skein has ended.
+    # The ApplicationMaster (skein) never writes to this process's stdin, so stdin becomes readable
+    # only at EOF, when skein has exited.
     def ended() -> None:
         loop.remove_reader(stdin)
         stop.set()
@@ -195,7 +203,11 @@ class _Attempt:
         self._files = asyncio.ensure_future(asyncio.to_thread(self._open_directory))
 
     async def run(self) -> Outcome | None:
-        """Run the attempt and return the application's outcome, or None to leave that to YARN."""
+        """Run the JobManager for this YARN attempt and return the application's outcome.
+
+        Return None if only the attempt has ended. YARN then decides whether to start another
+        attempt.
+        """
         if _is_successor(self._container):
             directory = await self._files
             result_id = self._mode.job_id or self._container.application_id
@@ -220,7 +232,8 @@ class _Attempt:
         """Start the servers and the JobManager, run the deployment mode, and shut down."""
         container, configuration = self._container, self._configuration
         persistence = await self._take_over()
-        # The epoch of the job store counts the JobManagers of all attempts.
+        # `persistence.epoch` increases with each JobManager that takes over the job store, across
+        # all YARN attempts.
         epoch = f"{persistence.epoch}-{secrets.token_hex(8)}"
         control = ControlServer(
             secret=self._secret,
@@ -324,7 +337,8 @@ class _Attempt:
         ports = configuration.get(options.YARN_MASTER_PORT)
         if configuration.contains(options.HA_PORT):
             ports = [configuration.get(options.HA_PORT)]
-        # TaskManagers keep reconnecting to the port of the JobManager that requested them.
+        # Try the previous JobManager's port first, because its TaskManagers keep reconnecting to
+        # that port.
         previous = (
             [int(text) for text in port_file.read_text().split()] if port_file.exists() else []
         )
@@ -354,7 +368,10 @@ class _Attempt:
         return await take_over(url, is_awaited, registry)
 
     async def _renew_leases(self, job_manager: JobManager) -> None:
-        """Periodically renew the leases on the archives that new containers and slots need."""
+        """Periodically mark the shared archives as in use, so that cleanup does not delete them.
+
+        New containers and slots still need these archives.
+        """
         while True:
             await asyncio.sleep(_LEASE_CHECK_S)
             for url in {*self._specification.archives, *job_manager.stored_archives()}:
@@ -409,8 +426,8 @@ class _Attempt:
                     job_manager.abandon()  # another attempt has taken over, or will
                     return None
                 if announced in done:
-                    # Propagate any error, because clients cannot find the cluster without a
-                    # published address.
+                    # Raise any error from publishing the JobManager's address, because clients
+                    # cannot find the cluster without it.
                     announced.result()
                     waiting.discard(announced)
                 if work in done:
@@ -423,7 +440,11 @@ class _Attempt:
                 future.cancel()
 
     async def _store_outcome(self, outcome: Outcome) -> Outcome:
-        """Persist an unsuccessful program outcome for a later attempt, in case YARN misses it."""
+        """Return the outcome, after storing it on HDFS if the user's program did not succeed.
+
+        If YARN misses the outcome and starts another attempt, that attempt reads the stored
+        outcome.
+        """
         if outcome.status != "SUCCEEDED" and not self._mode.job_id:
             name, application_id = self._specification.name, self._container.application_id
             result = result_of_program(outcome, application_id, name)
@@ -449,8 +470,8 @@ class _Attempt:
 
     async def _announce(self, address: JobManagerAddress, proxied_port: int) -> None:
         """Publish the JobManager's address on HDFS, to skein's clients, and to YARN's proxies."""
-        # The target has no trailing slash, so that the two forms of skein's address can be
-        # distinguished.
+        # Omit the trailing slash from the proxy target. The server can then tell whether the
+        # browser's URL ends with a slash, and redirect the browser if it does not.
         target = f"http://127.0.0.1:{proxied_port}/{self._prefix}"
         proxy = await self._yarn.add_page(SKEIN_ROUTE, target, "flowyarn")
         address = replace(address, proxy=f"{proxy}/")
@@ -495,7 +516,8 @@ def main() -> int:
     """Run the JobManager process and return its exit code."""
     container = YarnContainer.current()
     container.set_up_process("jobmanager")
-    # The local copies of failed calls are deleted with the container. Clients read them from HDFS.
+    # Store failed calls (the recorded arguments of user functions that raised) in the container's
+    # directory. YARN deletes these local copies with the container, so clients read them from HDFS.
     os.environ[FAILED_CALLS_VARIABLE] = str(container.directory / "failed-calls")
     return run_process("jobmanager", serve)
 

@@ -24,10 +24,12 @@ from flowyarn.system.clock import SystemClock
 
 logger = logging.getLogger(__name__)
 
-#: Minimum and maximum delay between renewals, in seconds. With Hive's default renewal interval of a
-#: day, many renewals can fail while the Metastore is unavailable.
+#: `PAUSE_MIN_S` and `PAUSE_MAX_S` bound the delay between token renewals, in seconds. The maximum
+#: is far below Hive's default renewal interval of a day, so the token survives many failed renewals
+#: during a Metastore outage.
 PAUSE_MIN_S, PAUSE_MAX_S = 1.0, 3600.0
-#: The fraction of a token's remaining lifetime after which it is renewed, capped by `PAUSE_MAX_S`.
+#: The fraction of a token's remaining lifetime to wait before renewing it. The wait is at most
+#: `PAUSE_MAX_S`.
 RENEWAL_SHARE: Final = 0.25
 
 
@@ -51,7 +53,7 @@ async def keep_metastore_token(
             if distribute is not None:
                 token = await asyncio.to_thread(new_token, metastore, user)
                 distribute([token])
-            # Only a renewal reports the token's expiration time.
+            # Renew even a new token, because only a renewal reports its expiration time.
             return await asyncio.to_thread(renew_token, metastore, token)
 
     while True:

@@ -1,9 +1,11 @@
-"""The process that skein's ApplicationMaster starts. It runs the JobManager and restarts it.
+"""The supervisor process, which runs the JobManager on YARN and restarts it after a crash.
 
-A restart in place costs no YARN attempt, and the TaskManager containers keep running.
+The supervisor is started by the ApplicationMaster, a JVM provided by the skein library. Restarting
+the JobManager in the same container does not use up a YARN application attempt, and the TaskManager
+containers keep running.
 
-skein's JVM treats every attempt as the last one, so it ends the application when this process
-exits. To end only the attempt, the supervisor kills the JVM, which skips its shutdown hook.
+skein treats every attempt as the last one, so it ends the whole application when the supervisor
+exits. To end only the attempt, the supervisor kills the JVM, which then skips its shutdown hook.
 
 The module imports only the standard library: it must stay small, and must work when the JobManager
 cannot be imported.
@@ -29,7 +31,8 @@ from typing import Final
 RESTARTS_VARIABLE: Final = "FLOW_JOBMANAGER_RESTARTS"
 #: The environment variable with the process ID of skein's JVM.
 JVM_VARIABLE: Final = "FLOW_SKEIN_PID"
-#: The JVM option that makes SIGTERM end skein without its shutdown hook.
+#: The JVM option that makes SIGTERM end the ApplicationMaster (skein) without running its shutdown
+#: hook. The hook would end the whole application instead of only the attempt.
 NO_SIGNAL_HANDLERS: Final = "-Xrs"
 #: Pass this as the first argument to end the application when the JobManager crashes.
 NO_RESTART_FLAG: Final = "--no-restart"
@@ -49,7 +52,7 @@ _PR_SET_CHILD_SUBREAPER: Final = 36
 
 
 class GiveUp(enum.Enum):
-    """The scope to terminate after a crash loop."""
+    """Whether to end only the YARN attempt or the whole application after repeated crashes."""
 
     ATTEMPT = "attempt"
     APPLICATION = "application"
@@ -64,15 +67,19 @@ class CrashPolicy:
         self._was_stable = False
 
     def crashed(self, uptime_s: float) -> float | GiveUp:
-        """Record a crash and return the restart delay in seconds, or the scope to give up."""
+        """Record a JobManager crash and return the delay before the restart, in seconds.
+
+        After too many consecutive crashes, return a `GiveUp` value instead. It specifies whether to
+        end the YARN attempt or the whole application.
+        """
         if uptime_s >= STABLE_S:
             self._crashes, self._was_stable = 0, True
         self._crashes += 1
         if self._crashes <= len(self._backoff_s):
             return self._backoff_s[self._crashes - 1]
-        # If the JobManager was stable on this node before, the node may be at fault. An attempt
-        # that was never stable ends the application, which bounds the loop regardless of how YARN
-        # counts attempts.
+        # If a JobManager ran stably on this node before, the node may be at fault, so end only the
+        # YARN attempt. Otherwise, end the application. This prevents an endless crash loop,
+        # regardless of how YARN counts attempts.
         return GiveUp.ATTEMPT if self._was_stable and self._backoff_s else GiveUp.APPLICATION
 
 
@@ -84,22 +91,30 @@ def write_outcome(directory: Path, status: str, diagnostics: str) -> None:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run Python with these arguments until the attempt or the application ends."""
+    """Run the JobManager, restarting it after crashes, until the attempt or application ends.
+
+    Args:
+        arguments: The Python interpreter arguments that start the JobManager. They may include
+            `NO_RESTART_FLAG`.
+    """
     policy = CrashPolicy(() if NO_RESTART_FLAG in arguments else BACKOFF_S)
     command = [sys.executable, "-P", *(word for word in arguments if word != NO_RESTART_FLAG)]
     outcome = Path(_OUTCOME_FILE)
     jvm = int(os.environ.pop(JVM_VARIABLE))
-    # The JobManager stays in this process group, because YARN signals the container's group.
+    # Do not give the JobManager its own process group, because YARN sends signals to the
+    # container's group.
     libc = ctypes.CDLL(None)
     libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-    libc.prctl(_PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)  # skein signals only the parent shell
-    # JVMs that user code starts need their signal handlers.
+    # get SIGTERM when the parent shell dies; skein signals only that shell
+    libc.prctl(_PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)
+    # Remove -Xrs, which is meant only for skein's JVM. JVMs that user code starts need their signal
+    # handlers.
     java_options = os.environ.pop("JAVA_TOOL_OPTIONS", "").removesuffix(NO_SIGNAL_HANDLERS).strip()
     if java_options:
         os.environ["JAVA_TOOL_OPTIONS"] = java_options
 
     def terminate(*_: object) -> None:
-        if not outcome.exists():  # YARN or a failure of skein ends this attempt
+        if not outcome.exists():  # no final status yet, so end only this YARN attempt
             _kill(jvm)
         _kill_descendants()
         os._exit(0)
@@ -111,11 +126,12 @@ def main(arguments: Sequence[str]) -> int:
         code = _run(command, {**os.environ, RESTARTS_VARIABLE: str(restarts)})
         uptime_s = time.monotonic() - started_s
         if outcome.exists():
-            if code != 0:  # it may have died before it could notify skein
+            if code != 0:  # the JobManager may have died before reporting its outcome
                 _shut_down(*json.loads(outcome.read_text()))
             select.select([0], [], [], _SHUTDOWN_TIMEOUT_S)
             return 0
-        # skein holds the other end of standard input and never writes to it.
+        # The ApplicationMaster (skein) holds the other end of stdin and never writes to it. If
+        # stdin is readable, skein has exited.
         if select.select([0], [], [], 0)[0]:
             return 0
         _log(f"The JobManager {_describe(code)} after {uptime_s:.1f} s")
@@ -130,7 +146,7 @@ def main(arguments: Sequence[str]) -> int:
         return 1
     times = f" {restarts + 1} times in a row" if restarts else ""
     diagnostics = f"the JobManager crashed{times}; it {_describe(code)}"
-    with suppress(OSError):  # a full disk may be the cause
+    with suppress(OSError):  # the JobManager may have crashed because the disk is full
         write_outcome(Path(), "FAILED", diagnostics)
     _shut_down("FAILED", diagnostics)
     return 1
@@ -161,7 +177,8 @@ def _kill(pid: int) -> None:
 
 
 def _kill_descendants() -> None:
-    # The children of a killed process become children of this subreaper.
+    # Repeat until no children remain. This process is a subreaper, so it inherits the children of
+    # each process that it kills.
     while children := _children():
         for pid in children:
             _kill(pid)

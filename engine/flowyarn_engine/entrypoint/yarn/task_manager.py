@@ -14,7 +14,10 @@ from flowyarn_engine.entrypoint.yarn.container import YarnContainer
 
 
 async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
-    """Run a TaskManager until `stop` is set or its JobManager shuts it down or is lost."""
+    """Run a TaskManager until `stop` is set or the JobManager shuts it down.
+
+    The TaskManager also stops if it loses its JobManager.
+    """
     container_configuration = in_container(configuration, YarnContainer.current())
     await task_manager.serve(container_configuration, stop, near=False)
 

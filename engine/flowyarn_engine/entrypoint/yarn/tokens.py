@@ -39,7 +39,8 @@ logger = logging.getLogger(__name__)
 
 #: The fraction of a token's lifetime after which it is replaced, as in Flink.
 RENEWAL_SHARE: Final = 0.75
-#: Minimum and maximum delay between retries, in seconds. A NameNode may be failing over.
+#: `RETRY_MIN_S` and `RETRY_MAX_S` bound the delay between attempts to obtain tokens, in seconds. A
+#: request can fail temporarily during a NameNode failover.
 RETRY_MIN_S, RETRY_MAX_S = 2.0, 60.0
 
 
@@ -207,7 +208,11 @@ class DelegationTokenManager:
                 pause_s = min(max(RETRY_MIN_S, pause_s / 10), RETRY_MAX_S)
 
     def wrap_acceptor(self, accept: Acceptor) -> Acceptor:
-        """Wrap `accept` so that each TaskManager receives the tokens first, and later updates."""
+        """Wrap the connection handler `accept` so that it sends tokens to each TaskManager.
+
+        A TaskManager receives the current delegation tokens as its first message, and new tokens
+        whenever they are replaced.
+        """
 
         async def accepted(link: TaskManagerLink) -> None:
             self._links.add(link)

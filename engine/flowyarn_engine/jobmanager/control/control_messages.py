@@ -1,6 +1,6 @@
-"""The events, commands and settings of the control plane.
+"""The events, commands and settings of the control plane (the JobManager's state machine).
 
-`at_ms` is the time of an event in milliseconds since the epoch. It never decreases.
+An event's `at_ms` is its Unix time in milliseconds. It never decreases from one event to the next.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ class Begin(Struct, frozen=True):
 
 
 class SubmitJob(Struct, frozen=True):
-    """A job was submitted by a client, with its blobs stored, or recovered after a failover."""
+    """A client submitted a job, or a job was recovered after a JobManager failover.
+
+    The job's blobs have already been stored.
+    """
 
     graph: graph_pb.JobGraph
     at_ms: int
@@ -59,8 +62,9 @@ class RequestSavepoint(Struct, frozen=True):
 
 
 class ExpectSlots(Struct, frozen=True):
-    """A running job is about to request `slots` more slots, which should be provisioned in
-    advance.
+    """A running job is about to be rescaled and will request `slots` more slots.
+
+    The control plane starts TaskManagers for these slots in advance.
     """
 
     job_id: str
@@ -69,14 +73,14 @@ class ExpectSlots(Struct, frozen=True):
 
 
 class ClientAlive(Struct, frozen=True):
-    """A heartbeat arrived from the client of a job that must not outlive that client."""
+    """A heartbeat arrived from a job's client. Applies to jobs that stop if the client exits."""
 
     job_id: str
     at_ms: int
 
 
 class Received(Struct, frozen=True):
-    """A TaskManager sent a message. The I/O shell assigns the connection numbers."""
+    """A TaskManager sent a message on the connection that the JobManager numbered `connection`."""
 
     connection: int
     message: pb.ToJobManager
@@ -105,13 +109,13 @@ class CoordinatorSent(Struct, frozen=True):
 
 
 class ChunkFetched(Struct, frozen=True):
-    """The client fetched a chunk from a collect sink, so the subtask may send the next chunk."""
+    """The client fetched a batch of results, so the collect sink's subtask may send the next."""
 
     event: pb.OperatorEvent
 
 
 class CoordinatorNotification(Struct, frozen=True):
-    """A job's coordinators sent a message about their startup or a checkpoint."""
+    """A job's operator coordinators sent a message about their startup or a checkpoint."""
 
     job_id: str
     message: pb.FromSlot
@@ -127,7 +131,7 @@ class StorageResult(Struct, frozen=True):
 
 
 class CoordinatorsEnded(Struct, frozen=True):
-    """A job's coordinator process exited."""
+    """The process that runs a job's operator coordinators exited."""
 
     job_id: str
     reason: pb.Failure | None
@@ -178,7 +182,7 @@ class Disconnect(Struct, frozen=True):
 
 
 class TaskManagerLost(Struct, frozen=True):
-    """A TaskManager has left the cluster, possibly after announcing its own shutdown."""
+    """A TaskManager has left the cluster. `expected` is true if it announced its shutdown."""
 
     resource_id: str
     reason: pb.Failure

@@ -1,11 +1,11 @@
 """The JobManager's logic without I/O: Dispatcher, ResourceManager, JobMasters and heartbeats.
 
-All decisions are made in `handle`, which takes events and returns commands in order. The I/O shell
-(job_manager.py) posts the events and executes the commands, and `tests/sim` does the same in
-virtual time. Commands from one component to another are delivered internally, so only commands with
-external effects are returned.
+All decisions are made in `handle`, which takes an event and returns commands in execution order. In
+production, job_manager.py posts the events and executes the commands. The simulation in `tests/sim`
+does the same in virtual time. Commands from one component to another are delivered internally, so
+only commands with external effects are returned.
 
-An event's `at_ms` is in milliseconds since the epoch and never decreases.
+An event's `at_ms` is its Unix time in milliseconds. It never decreases from one event to the next.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ __all__ = [
 
 #: The key of the heartbeat timer, which runs for the lifetime of the JobManager.
 HEARTBEAT_TIMER: TimerKey = ("heartbeat", "")
-#: The first key element of the timers that detect the loss of a job's client.
+#: The timer that detects the loss of a job's client has the key (CLIENT_TIMER, job ID).
 CLIENT_TIMER = "client"
 
 
@@ -125,8 +125,9 @@ class ControlPlane:
         self._connection_of: dict[str, int] = {}
         self._resource_on: dict[int, str] = {}
         self._at_ms = 0
-        #: Whether the number of slots may have changed, which requires a call to `Workers.settle`.
-        #: Initially true, so that the configured minimum is requested.
+        #: Whether the number of slots may have changed. If so, `Workers.settle` must be called to
+        #: request missing TaskManagers or cancel surplus requests. Initially true, so that the
+        #: configured minimum number of TaskManagers is requested.
         self._slots_changed = True
         self._out: list[Command] = []
         self._inner: deque[
@@ -224,7 +225,7 @@ class ControlPlane:
     def _received(self, event: Received) -> None:
         message = event.message
         if message.epoch != self.epoch:
-            return  # the message was meant for another leader
+            return  # fencing: the message was meant for another JobManager
         resource_id = self._resource_on.get(event.connection)
         field = message.WhichOneof("message")
         if field == "register" and resource_id is None:
@@ -295,9 +296,10 @@ class ControlPlane:
         self._out.append(Disconnect(connection, reason))
 
     def _duplicate_id_reason(self, info: pb.TaskManagerInfo) -> str:
-        """Return a rejection reason if another live process uses the same ID, or "" otherwise.
+        """Return the reason to reject a TaskManager whose ID another live process already uses.
 
-        Two TaskManagers with the same ID would otherwise evict each other indefinitely.
+        The result is "" if there is no conflict. Without this check, two TaskManagers with the same
+        ID would replace each other's registration indefinitely.
         """
         registered = self.resources.task_managers[info.resource_id].info
         if (registered.host, registered.pid) == (info.host, info.pid):
@@ -359,7 +361,8 @@ class ControlPlane:
             self._out.append(ClientLost(subject))
             lost = failure("ClientLost", "the client's heartbeat timed out")
             master = self.dispatcher.job(subject)
-            # A query has no state to resume from, so cancel it instead of suspending it.
+            # A query (a job that only sends records to its client) has no state to resume from, so
+            # cancel it instead of suspending it.
             if master is not None and is_query(master.graph):
                 self._to_job(subject, jobs.Cancel(event.at_ms))
             else:
@@ -391,7 +394,7 @@ class ControlPlane:
                 self._out.append(Send(connection, pb.ToTaskManager(heartbeat=request)))
 
     def _await_client(self, job_id: str) -> None:
-        """Restart the client heartbeat timer of a job that must not outlive its client."""
+        """Restart a job's client heartbeat timeout, if the job must stop when its client exits."""
         master = self.dispatcher.job(job_id)
         if master is None or master.status.is_terminal_state():
             return
@@ -422,7 +425,10 @@ class ControlPlane:
         | dispatching.DispatcherCommand
         | working.WorkerCommand,
     ) -> None:
-        """Route a command to its target component, or queue it for the caller."""
+        """Deliver a command to the control plane component that handles it.
+
+        Commands with external effects are queued and later returned by `handle`.
+        """
         at_ms = self._at_ms
         match command:
             case dispatching.Accept():

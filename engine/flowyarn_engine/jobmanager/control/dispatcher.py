@@ -70,7 +70,10 @@ DispatcherCommand = Accept | RejectJob | DiscardJob
 
 
 class Dispatcher:
-    """The registry of all jobs. Its owner adds a JobMaster for each `Accept` command.
+    """The registry of all running and recently ended jobs.
+
+    The Dispatcher does not create JobMasters. For each `Accept` command, the control plane creates
+    a JobMaster and passes it to `add`.
 
     Args:
         ended_jobs_max: The maximum number of ended jobs to retain (jobstore.max-capacity).
@@ -104,10 +107,10 @@ class Dispatcher:
         return commands
 
     def _is_last_applied(self, job_id: str) -> bool:
-        """Return whether a job is the most recent job of its `flow apply` entry.
+        """Return whether a job is the latest that `flow apply` started for its jobs.yaml entry.
 
-        The next `flow apply` needs that job to resume from its state or to see that it has
-        finished.
+        Such a job must not be evicted. The next `flow apply` needs the job to resume from its state
+        or to see that it has finished.
         """
         entry = _entry(self._masters[job_id].graph)
         if entry is None:
@@ -142,7 +145,7 @@ class Dispatcher:
         return iter(list(self._masters.values()))
 
     def check(self, graph: graph_pb.JobGraph) -> None:
-        """Validate a job before any work is done for it.
+        """Check that a submitted job would be accepted, before its files are stored.
 
         Raises:
             ClusterError: If the job would be rejected.
@@ -152,7 +155,7 @@ class Dispatcher:
             raise ClusterError(decision.reason.message)
 
     def _duplicate_entry_error(self, graph: graph_pb.JobGraph) -> str | None:
-        """Return an error message if a job is already running for the same `flow apply` entry."""
+        """Return an error message if `flow apply` already runs a job for this jobs.yaml entry."""
         entry = _entry(graph)
         for master in self._masters.values() if entry else ():
             if not master.status.is_terminal_state() and _entry(master.graph) == entry:
@@ -182,7 +185,10 @@ def _start_ms(master: JobMaster) -> int:
 
 
 def _entry(graph: graph_pb.JobGraph) -> tuple[str, str] | None:
-    """Return the directory and entry name of a job started by `flow apply`, or None."""
+    """Return the directory and jobs.yaml entry name from which `flow apply` started a job.
+
+    The result is None if the job was not started by `flow apply`.
+    """
     applied = graph.configuration.get(APPLIED, "")
     if not applied:
         return None

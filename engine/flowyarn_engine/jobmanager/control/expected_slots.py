@@ -35,11 +35,11 @@ class ExpectedSlots:
 
     @contextlib.asynccontextmanager
     async def wait_for(self, job_id: str, parallelism: int) -> AsyncIterator[None]:
-        """Wait for the slots that a job needs at `parallelism`, and keep them available in the
-        block.
+        """Wait for the slots that a job needs to rescale to `parallelism`.
 
-        This does not wait if the cluster cannot start enough TaskManagers. In that case, the job
-        itself reports any missing slots.
+        The slots are kept available until the `async with` block exits. If the cluster cannot start
+        enough TaskManagers, the block is entered without waiting, and the job itself reports any
+        missing slots.
 
         Raises:
             ClusterError: If the slots do not become available in time.

@@ -1,4 +1,8 @@
-"""Generation of the state diagram page from the transition tables, for `scripts/generate`."""
+"""Generates docs/internals/states.md, the state diagrams of jobs, executions and slots.
+
+The diagrams are derived from the JobManager's state transition tables. `scripts/generate` runs this
+module.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from flowyarn_engine.jobmanager.resourcemanager.resource_manager import ALLOCATI
 
 S = TypeVar("S", bound=Enum)
 
-#: The path of the generated page, relative to the repository root.
+#: The path of the generated state diagram documentation, relative to the repository root.
 PAGE: Final = Path("docs/internals/states.md")
 
 _HEAD: Final = """\
@@ -25,7 +29,10 @@ The code rejects any transition that is not shown here (`states.move`, `enter`).
 
 
 def diagram(moves: Mapping[S, Set[S]]) -> str:
-    """Render a transition table as a Mermaid diagram whose initial state is the first key."""
+    """Render a state transition table as a Mermaid diagram.
+
+    The first key of `moves` is the initial state.
+    """
     order = list(moves)
     lines = ["stateDiagram-v2", f"    [*] --> {order[0].name}"]
     for state, after in moves.items():
@@ -36,7 +43,7 @@ def diagram(moves: Mapping[S, Set[S]]) -> str:
 
 
 def page() -> str:
-    """Return the Markdown source of the page."""
+    """Return the Markdown source of docs/internals/states.md, with all state diagrams."""
     return _HEAD + "".join(
         f"\n## {title}\n\n{about}\n\n```mermaid\n{drawn}\n```\n"
         for title, about, drawn in (
@@ -68,7 +75,7 @@ def page() -> str:
 
 
 def write_page(root: Path) -> None:
-    """Write the page into the repository checkout at `root`."""
+    """Write docs/internals/states.md into the repository checkout at `root`."""
     path = root / PAGE
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(page())

@@ -1,6 +1,7 @@
 """The interfaces between the JobManager and the drivers that provision its TaskManagers.
 
-Drivers contain no policy. workers.py decides when to request, retry and release workers.
+A worker is a TaskManager that is requested from a cluster framework such as YARN or Kubernetes.
+Drivers only execute requests. workers.py decides when to request, retry and release workers.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ class WorkerListener(Protocol):
         ...
 
     def waits(self, reason: str) -> None:
-        """Report a one-line reason why requests are pending, or "" if it is no longer known."""
+        """Report in one line why container requests are pending. "" clears the previous reason."""
         ...
 
 
@@ -39,21 +40,22 @@ class WorkerDriver(Protocol):
         ...
 
     def release(self, worker_id: str) -> None:
-        """Cancel a worker's request or stop its container.
+        """Cancel the request for a worker's container, or stop the container if it exists.
 
-        A TaskManager that was asked to shut down is allowed a grace period. The listener receives
-        no further notifications about the worker.
+        A TaskManager that was asked to shut down is allowed a grace period. The `WorkerListener`
+        receives no further notifications about the worker.
         """
         ...
 
     async def explain(self, worker_id: str) -> str:
         """Return the reason why a worker's TaskManager has just disconnected.
 
-        The result is empty if the cluster framework does not report a reason within seconds. Only
-        the handling of that TaskManager's loss waits for this call.
+        The result is "" if the cluster framework (YARN or Kubernetes) does not report a reason
+        within seconds. The JobManager delays handling the loss of this TaskManager until the call
+        returns, but its other work continues.
         """
         ...
 
     async def close(self) -> None:
-        """Release the driver's resources and leave the containers to the cluster framework."""
+        """Release the driver's resources. Containers are left for YARN or Kubernetes to stop."""
         ...

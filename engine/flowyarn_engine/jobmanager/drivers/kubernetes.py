@@ -1,5 +1,6 @@
-"""The Kubernetes driver, which runs each TaskManager in its own pod and contains no policy.
+"""The Kubernetes driver, which runs each TaskManager in its own pod.
 
+The driver only executes requests. The control plane decides when to start and stop TaskManagers.
 The API client blocks, so all calls run in threads. One thread watches the pods and forwards their
 events to the JobManager's event loop.
 """
@@ -23,10 +24,11 @@ from flowyarn_engine.jobmanager.drivers.driver import WorkerListener
 
 logger = logging.getLogger(__name__)
 
-#: The time in seconds to wait for Kubernetes to report the cause of a disconnect. A node reports a
-#: container's exit after a second or two.
+#: The time in seconds to wait for Kubernetes to report why a TaskManager disconnected. A node
+#: reports a container's exit after a second or two.
 EXPLAIN_S: Final = 10.0
-#: The initial and maximum delay in seconds for retries with exponential backoff.
+#: The exponential backoff for retrying pod deletions and pod watches. The number of attempts is
+#: unlimited.
 _BACKOFF: Final = Backoff(math.inf, first_delay_s=0.5, max_delay_s=30.0)
 #: The maximum number of pod termination reasons retained for `explain`.
 _REASONS_MAX: Final = 100
@@ -48,13 +50,14 @@ class _Worker:
 
 
 class KubernetesDriver:
-    """A `WorkerDriver` for Kubernetes. A worker's ID is the name of its pod.
+    """A `WorkerDriver` that runs TaskManagers in pods. A worker's ID is the name of its pod.
 
     Args:
         api: The Kubernetes API client.
         pod: The manifest of a TaskManager pod, without a name.
         environ: Environment variables for the first container, in addition to the worker ID.
-        owner: The ownerReference of the object with which the pods are deleted.
+        owner: The ownerReference to set on each pod. Kubernetes deletes the pods when this owner is
+            deleted.
         selector: The label selector that matches the pods.
     """
 
@@ -127,10 +130,10 @@ class KubernetesDriver:
         except ClusterError as error:
             if name in self._workers:
                 await self._end(name, error.message)
-            await self._delete(name)  # the pod may exist if only the response was lost
+            await self._delete(name)  # the pod may have been created despite the error
             return
         worker = self._workers.get(name)
-        if worker is None:  # the worker was released meanwhile
+        if worker is None:  # released while its pod was being created
             await self._delete(name)
         else:
             worker.exists = True
@@ -185,7 +188,8 @@ class KubernetesDriver:
             listed = {pod["metadata"]["name"] for pod in seen["items"]}
             for name, worker in list(self._workers.items()):
                 if worker.exists and name not in listed:
-                    # The pod may have been created after the list was made.
+                    # A pod that is missing from the list may have been created after the list was
+                    # made. Query the pod before reporting it as ended.
                     self._spawn(self._check(name))
             for pod in seen["items"]:
                 await self._update_worker(pod)

@@ -15,7 +15,7 @@ logger = logging.getLogger(__name__)
 
 
 class WorkerEvents:
-    """A `WorkerListener` that posts events.
+    """A `WorkerListener` that forwards a driver's notifications to the control plane as events.
 
     Args:
         post: Posts an event to the control plane.
@@ -40,5 +40,5 @@ class WorkerEvents:
         self._post(WorkerEnded(worker_id, reason, self._now_ms()))
 
     def waits(self, reason: str) -> None:
-        """Post a `WorkersWait` event."""
+        """Post a `WorkersWait` event with the reason why container requests are pending."""
         self._post(WorkersWait(reason))

@@ -1,8 +1,10 @@
 """The YARN driver, which runs TaskManagers in containers through skein's ApplicationMaster.
 
-The driver contains no policy. Calls to skein block, so they run in order on a dedicated thread.
-Container states are polled because skein sends no notifications. The NodeManagers and the
-ResourceManager are queried through their REST APIs (yarn_rest.py).
+skein is a library for deploying applications on YARN. Calls to skein block, so they run in order on
+a dedicated thread. Container states are polled because skein sends no notifications. The
+NodeManagers and the ResourceManager are queried through their REST APIs (yarn_rest.py).
+
+The driver only executes requests. The control plane decides when to start and stop TaskManagers.
 """
 
 from __future__ import annotations
@@ -26,22 +28,22 @@ logger = logging.getLogger(__name__)
 
 #: The name of the TaskManager service in the skein specification.
 SERVICE: Final = "taskmanager"
-#: The container polling intervals in seconds: while containers are starting or stopping, and
-#: otherwise.
+#: The intervals in seconds for polling container states. POLL_BUSY_S applies while containers are
+#: starting or stopping, and POLL_QUIET_S applies otherwise.
 POLL_BUSY_S: Final = 0.25
 POLL_QUIET_S: Final = 1.0
-#: The interval in seconds at which YARN is queried for the reason why requests are pending.
+#: The interval in seconds at which YARN is asked why container requests are still pending.
 REASON_EVERY_S: Final = 2.0
 #: The time in seconds that a TaskManager has to shut down before its container is killed.
 RELEASE_GRACE_S: Final = 5.0
-#: The time to wait for YARN to report the cause of a disconnect, and the polling interval, in
-#: seconds. A busy node takes seconds to notice a container's exit. A live TaskManager registers
-#: again in the meantime.
+#: When a TaskManager disconnects, YARN is polled for the cause every EXPLAIN_PAUSE_S seconds, for
+#: at most EXPLAIN_S seconds. A busy node takes seconds to notice a container's exit. If the
+#: TaskManager is still alive, it registers again during this wait.
 EXPLAIN_S: Final = 10.0
 EXPLAIN_PAUSE_S: Final = 0.1
 
 #: The prefix of the keys in skein's key-value store that map containers to worker IDs. The store
-#: lives as long as the containers do.
+#: lives as long as the containers do, so a restarted JobManager can use it to identify them.
 _WORKER_KEY: Final = "flow.worker/"
 _LIVE: Final = ("WAITING", "REQUESTED", "RUNNING")
 _ENDED: Final = ("SUCCEEDED", "FAILED", "KILLED")
@@ -67,7 +69,7 @@ class YarnApplication:
 
     async def add_page(self, route: str, target: str, name: str) -> str:
         """Register a route with the ResourceManager's web proxy and return its proxied address."""
-        with suppress(ClusterError):  # the page exists only after a JobManager restart
+        with suppress(ClusterError):  # remove a route left by a previous JobManager, if any
             await self.call(partial(self._client.ui.remove_page, route))
         page = await self.call(partial(self._client.ui.add_page, route, target, name))
         return str(page.address)
@@ -77,7 +79,9 @@ class YarnApplication:
         await self.call(lambda: self._client.kv.__setitem__(key, value.encode()))
 
     async def end(self, status: str, diagnostics: str) -> None:
-        """Shut down the application: its containers, its staging files and finally this process.
+        """Shut down the YARN application.
+
+        This stops the containers, deletes the staging files and finally ends this process.
 
         Args:
             status: "SUCCEEDED", "FAILED" or "KILLED".
@@ -92,12 +96,16 @@ class YarnApplication:
         return name
 
     def survivors(self, can_reconnect: bool) -> dict[str, str]:
-        """Return worker ID -> container for the previous JobManager's TaskManagers. Blocks.
+        """Find the previous JobManager's TaskManagers that can be reused. This call blocks.
 
-        Containers that cannot be adopted are killed.
+        All other TaskManager containers are killed.
 
         Args:
-            can_reconnect: Whether this JobManager has the RPC port of the previous one.
+            can_reconnect: Whether this JobManager listens on the RPC port of the previous
+                JobManager. If false, no TaskManager can be reused.
+
+        Returns:
+            The skein container IDs of the reusable TaskManagers, by worker ID.
         """
         survivors = {}
         for container in self.containers():
@@ -128,7 +136,7 @@ class YarnApplication:
 
 @dataclass(eq=False)
 class _Container:
-    """A container that is not known to have ended."""
+    """A requested or running TaskManager container, tracked until YARN reports its exit."""
 
     worker_id: str
     #: The container's id in skein; empty until skein has answered.
@@ -136,8 +144,8 @@ class _Container:
     host: str = ""
     node_http: str = ""
     yarn_id: str = ""
-    #: The event loop time at which the container is killed if it is still alive, or None until the
-    #: container is released.
+    #: The deadline, in event loop time, after which a released container is killed. None if the
+    #: container has not been released.
     kill_at_s: float | None = None
 
 
@@ -167,7 +175,8 @@ class YarnDriver:
         self._memory_mib = memory_mib
         self._application_id = application_id
         self._resource_managers = resource_managers
-        # Either all web servers of YARN use HTTPS, or none.
+        # YARN uses HTTPS for all its web servers or for none, so the ResourceManagers' scheme also
+        # applies to the NodeManagers.
         self._scheme = (
             "https"
             if any(resource_manager.startswith("https:") for resource_manager in resource_managers)
@@ -185,7 +194,7 @@ class YarnDriver:
         self._spawn(self._poll_waiting_reason())
 
     def adopt(self, survivors: dict[str, str]) -> None:
-        """Watch the containers that `YarnApplication.survivors` has returned."""
+        """Take over the containers of the previous JobManager (see `YarnApplication.survivors`)."""
         for worker_id, name in survivors.items():
             self._containers[worker_id] = _Container(worker_id, name)
 
@@ -208,10 +217,11 @@ class YarnDriver:
             return ""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + EXPLAIN_S
-        # The loop also ends if skein reports the container's exit first. In that case, `_ended` has
-        # already logged the reason.
+        # Stop waiting if the background poll sees the container's exit first. In that case,
+        # `_ended` has removed the container and already logged the reason.
         while loop.time() < deadline and worker_id in self._containers:
-            # YARN's id is known as soon as skein has reported that the container runs.
+            # The NodeManager query needs the YARN container ID, which is unknown until skein
+            # reports that the container is running.
             if container.yarn_id:
                 reason = await self._exit_reason(container)
                 if reason or reason is None:
@@ -220,9 +230,10 @@ class YarnDriver:
         return ""
 
     async def _exit_reason(self, container: _Container) -> str | None:
-        """Return a container's exit reason from its NodeManager (see `yarn_rest.container_end`).
+        """Ask a container's NodeManager why the container exited.
 
-        The exit message from skein contains little detail.
+        The NodeManager is queried because skein's exit message contains little detail. See
+        `yarn_rest.container_end` for the possible results.
         """
         if not container.yarn_id:
             return None
@@ -265,7 +276,11 @@ class YarnDriver:
             await asyncio.sleep(POLL_BUSY_S if busy else POLL_QUIET_S)
 
     async def _fetch_reports(self) -> dict[str, Any]:
-        """Return skein's containers by ID, including ended containers only if needed."""
+        """Return skein's container reports by container ID.
+
+        Ended containers are fetched only if a tracked container is no longer among the live
+        containers.
+        """
         names = {container.name for container in self._containers.values() if container.name}
         reports = await self._application.call(self._application.containers)
         if names - {report.id for report in reports}:

@@ -44,7 +44,8 @@ _MEMORY = re.compile(
     r"Current usage: .*? memory used",
     re.DOTALL,
 )
-#: The output of the check in `flowyarn.deployment.yarn.environment.glibc`.
+#: Matches the message that a container prints if its node fails the glibc version check in
+#: `flowyarn.deployment.yarn.environment.glibc`.
 _GLIBC = re.compile(r"node \S+ has glibc .*")
 
 _ACCEPT_JSON: Final = {"Accept": "application/json"}
@@ -67,12 +68,13 @@ def log_in(keytab: Keytab | None) -> None:
 
 
 def container_end(node_url: str, container_id: str) -> str | None:
-    """Return the reason why a container has exited or is about to, according to its NodeManager.
+    """Ask a NodeManager why a container has exited or is about to exit.
 
     Returns:
         The reason, or None if the NodeManager refuses the connection. The result is "" if the
-        container is still running or no information is available. A busy node responds slowly, and
-        it discards a container's record once the ResourceManager knows of the exit.
+        container is still running or no information is available. Information can be missing
+        because a busy node responds too slowly. The NodeManager also discards a container's record
+        once the ResourceManager knows of the exit.
     """
     try:
         response = _request_json(f"{node_url}/ws/v1/node/containers/{container_id}")
@@ -117,7 +119,10 @@ def one_line(diagnostics: str) -> str:
 
 
 def has_ended(resource_managers: list[str], application_id: str) -> bool | None:
-    """Return whether an application has ended or is unknown, or None if YARN does not respond."""
+    """Return whether a YARN application has ended, or None if no ResourceManager responds.
+
+    An application that YARN does not know counts as ended.
+    """
     for address in resource_managers:
         try:
             report = _request_json(f"{address}/ws/v1/cluster/apps/{application_id}")["app"]

@@ -27,27 +27,29 @@ from flowyarn_engine.checkpoint.files import PRIVATE
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.graph.job_file import has_collect_sink
 
-#: The maximum state size that a task may send with its acknowledgment, regardless of the configured
-#: limit. The state must fit into one message (`rpc.frames.FRAME_BYTES_MAX`) along with other
-#: fields.
+#: The hard limit on the state that a task sends to the JobManager in a checkpoint acknowledgment,
+#: in bytes. It caps the configured limit, because the state and the other fields must fit into one
+#: RPC message (`rpc.frames.FRAME_BYTES_MAX`).
 JOBMANAGER_BYTES_MAX: Final = 32 << 20
-#: The number of tolerated failures of a BATCH job's only checkpoint, with one second between
-#: attempts. The limit is high because exceeding it means rerunning the whole job.
+#: A BATCH job takes at most one checkpoint, at the end of its input. This is the number of times
+#: that the checkpoint may fail, with one second between attempts. The limit is high because
+#: exceeding it means rerunning the whole job.
 LAST_FAILURES_MAX: Final = 60
-#: The kind of operators that write to sinks of `connectors.base`.
+#: The `kind` that identifies, in the job graph, the operators that write to a sink from
+#: `connectors.base`.
 _SINK_KIND: Final = "SinkSpec"
 #: The name of the default directory for dead-letter records.
 DEAD_LETTERS: Final = "dead-letters"
 
 
 class DefaultStorage(Struct, frozen=True):
-    """The storage locations that are used if none are configured.
+    """The default locations of checkpoints, savepoints and dead-letter records.
 
     Attributes:
         directory: A checkpoint path or URL that is accessible to the JobManager.
-        shared: Whether TaskManagers can also access the directory.
-        check_owner: Whether other users can create directories in the same location. If so, the
-            directory must be owned by the current user.
+        shared: Whether TaskManagers can also access `directory`.
+        check_owner: Whether to verify that the current user owns `directory`. This is needed where
+            other users could have created it, such as in /tmp.
         savepoints: The default savepoint directory, or "" if there is none.
         dead_letters: A durable directory for dead-letter records, or "" if the cluster has none.
     """
@@ -88,7 +90,7 @@ class JobCheckpointSettings(Struct, frozen=True):
         at_end: Whether a single checkpoint is taken at the end of the input.
         exactly_once: Whether barriers are aligned across inputs.
         directory: The job's checkpoint directory.
-        parent: The parent of `directory` if it must be private to the current user, or "".
+        parent: The parent of `directory` if that parent must be private to the current user, or "".
         shared: Whether tasks write their state to `directory`. Otherwise, they send all state to
             the JobManager.
         inline_bytes_max: The maximum size of task state that is sent to the JobManager.
@@ -98,8 +100,8 @@ class JobCheckpointSettings(Struct, frozen=True):
         savepoint: The checkpoint or savepoint to restore from, or "".
         savepoints: The default savepoint directory, or "" if there is none.
         incremental: Whether immutable state files are stored once and shared between checkpoints.
-        left_bytes_max: The maximum total size of the checkpoints that jobs leave in the parent of
-            `directory`, or None for no limit.
+        left_bytes_max: The maximum total size of the checkpoints that terminated jobs leave behind
+            in the parent of `directory`, or None for no limit.
         mode: The permissions of the job's checkpoint and savepoint directories.
     """
 
@@ -209,10 +211,13 @@ def checkpoint_settings(
 def set_dead_letter_options(
     cluster: Configuration, graph: graph_pb.JobGraph, default: DefaultStorage
 ) -> None:
-    """Write the effective dead-letter options into a job's configuration, for its tasks.
+    """Resolve the dead-letter options and store them in the job's configuration.
+
+    The job's tasks read the options from there.
 
     Raises:
-        ConfigurationError: If the job needs a directory and the cluster has no durable one.
+        ConfigurationError: If the job needs a dead-letter directory and the cluster has no durable
+            directory.
     """
     job = Configuration(dict(graph.configuration))
     if not job.get(options.FAILED_RECORDS):
@@ -234,7 +239,11 @@ def set_dead_letter_options(
 
 
 def configured_dead_letter_directory(configuration: Configuration) -> str | None:
-    """Return the directory for dead-letter records that the options specify or imply."""
+    """Return the configured directory for dead-letter records, or None if there is none.
+
+    Without an explicit setting, a subdirectory of the checkpoint directory or of the
+    high-availability storage directory is used.
+    """
     if directory := configuration.get(options.FAILED_RECORDS_DIR):
         return absolute(directory)
     parent = configuration.get(options.CHECKPOINT_DIR) or configuration.get(options.HA_STORAGE_DIR)

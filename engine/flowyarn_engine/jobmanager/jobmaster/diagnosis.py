@@ -30,21 +30,24 @@ STALL_MS: Final = 1 * _MINUTE
 #: A bottleneck is reported after it has caused backpressure for this long. Most backlogs have
 #: cleared by then.
 WAITS_MS: Final = 5 * _MINUTE
-#: The fractions of a minute at which a subtask counts as backpressured and as busy.
+#: A subtask counts as backpressured if it was backpressured for the fraction BACKPRESSURED of the
+#: last minute. It counts as busy if it was busy for the fraction BUSY of that minute.
 BACKPRESSURED: Final = 0.5
 BUSY: Final = 0.7
 #: Data counts as skewed if one subtask receives this multiple of the average number of records.
 SKEWED: Final = 1.5
-#: An error is reported after ERRORS_MIN occurrences, until ERRORS_MS after the last occurrence.
+#: A recurring error is reported once it has caused ERRORS_MIN restarts. The report is cleared
+#: ERRORS_MS after the last occurrence.
 ERRORS_MIN: Final = 3
 ERRORS_MS: Final = 10 * _MINUTE
-#: A source is reported as falling behind if its backlog has been above its minimum for BEHIND_MS
-#: and has grown by more than BEHIND_S seconds of input. Shorter peaks clear without intervention.
+#: A source is reported as falling behind if its backlog of unread records has stayed above its
+#: lowest observed size for LAG_MS. The backlog must also have grown by more than LAG_S seconds'
+#: worth of input. Shorter peaks clear without intervention.
 LAG_MS: Final = 15 * _MINUTE
 LAG_S: Final = 60
-#: The state size is sampled every SIZE_EVERY_MS. Unbounded growth is reported if SIZES consecutive
-#: samples increase, by a total factor of GROWN, to at least GROWN_BYTES. The samples span a day, so
-#: every daily window has closed once.
+#: The state size is sampled every SIZE_EVERY_MS. Unbounded growth is reported if the size increases
+#: across SIZES consecutive samples. The last sample must also be at least GROWN times the first
+#: sample, and at least GROWN_BYTES. The samples span a day, so every daily window has closed once.
 SIZE_EVERY_MS: Final = 180 * _MINUTE
 SIZES: Final = 9
 GROWN: Final = 1.5
@@ -52,29 +55,33 @@ GROWN_BYTES: Final = 64 << 20
 #: A checkpoint is reported as overdue if this many intervals plus one minute have passed since the
 #: last completed checkpoint.
 MISSED: Final = 3
-#: Late records are reported if they have been dropped over LATE_MS and amount to at least
-#: LATE_SHARE of the input in that time. A gap of LATE_PAUSE_MS resets the count.
+#: Dropped late records are reported if the drops have continued for LATE_MS. They must also amount
+#: to at least the fraction LATE_SHARE of the input in that time. The count is reset after
+#: LATE_PAUSE_MS without a drop.
 LATE_MS: Final = 1 * _MINUTE
 LATE_SHARE: Final = 0.001
 LATE_PAUSE_MS: Final = 10 * _MINUTE
-#: A slot is reported if it has used this fraction of its memory limit for MEMORY_MS.
+#: A slot is reported if its memory usage has stayed at or above the fraction MEMORY_NEAR of its
+#: limit for MEMORY_MS.
 MEMORY_NEAR: Final = 0.9
 MEMORY_MS: Final = 1 * _MINUTE
-#: A bottleneck counts as I/O-bound if its functions wait for this fraction of its busy time.
+#: A bottleneck vertex counts as I/O-bound if its user functions spend this fraction of its busy
+#: time waiting for external systems.
 MOSTLY_WAITS: Final = 0.7
-#: A call is reported as blocked after this long.
+#: A task is reported as blocked if a function call has not returned after this long.
 BLOCKED_MS: Final = 1 * _MINUTE
 #: Broken checkpoint storage and implausible watermarks are reported after this long.
 CONFIRMED_MS: Final = 30_000
-#: September 2001 in epoch seconds. Later values in seconds fall in January 1970 if they are
-#: interpreted as milliseconds.
+#: The lowest watermark that is suspected of being in seconds instead of milliseconds. As seconds,
+#: this value is in September 2001. As milliseconds, it is in January 1970.
 SECONDS_MIN: Final = 1_000_000_000
 #: A watermark is in the far future if it is this much ahead of the clock.
 FUTURE_MS: Final = 24 * 60 * _MINUTE
-#: The fraction of late records at which a stalled watermark is attributed to an outlier.
+#: If at least this fraction of the records is dropped as late, a stalled watermark is attributed to
+#: a record with a far-future timestamp.
 MOSTLY_LATE: Final = 0.5
-#: Memory is reported as growing if it has grown steadily for GROWTH_MS and will reach the limit
-#: within GROWTH_HORIZON_MS.
+#: A slot's memory usage is reported as growing if it has risen steadily for GROWTH_MS. At that
+#: rate, it must also reach the slot's limit within GROWTH_HORIZON_MS.
 GROWTH_MS: Final = 1 * _MINUTE
 GROWTH_HORIZON_MS: Final = 20 * _MINUTE
 
@@ -99,7 +106,9 @@ class Finding(Struct, frozen=True):
 
 
 class LateStats(Struct, frozen=True):
-    """Statistics on the late records that a subtask has dropped without a gap of LATE_PAUSE_MS.
+    """Statistics on a subtask's current series of dropped late records.
+
+    A series ends after LATE_PAUSE_MS without a drop.
 
     Attributes:
         dropped: The number of dropped records.
@@ -115,7 +124,10 @@ class LateStats(Struct, frozen=True):
 
 
 class MemoryStats(Struct, frozen=True):
-    """The memory usage of a slot that has been at or above MEMORY_NEAR since `since_ms`."""
+    """The memory usage of a slot that is near its memory limit.
+
+    The usage has been at or above the fraction MEMORY_NEAR of the limit since `since_ms`.
+    """
 
     used_bytes: int
     limit_bytes: int
@@ -123,7 +135,7 @@ class MemoryStats(Struct, frozen=True):
 
 
 class BlockedStats(Struct, frozen=True):
-    """A call that does not return. See `BlockedCall` in control.proto.
+    """A function call in which a task's thread is stuck. See `BlockedCall` in control.proto.
 
     Attributes:
         task: The name of the task that made the call, or "" if it is unknown.
@@ -137,7 +149,10 @@ class BlockedStats(Struct, frozen=True):
 
 
 class StorageStats(Struct, frozen=True):
-    """A checkpoint directory that could not be "read" or "written" (`access`) since `since_ms`."""
+    """A checkpoint directory that has been inaccessible since `since_ms`.
+
+    `access` names the operation that is failing, as "read" or "written".
+    """
 
     directory: str
     access: str
@@ -150,8 +165,8 @@ class SubtaskStats(Struct, frozen=True):
     Attributes:
         busy: The fraction of the last minute in which the subtask was busy.
         pressed: The fraction of the last minute in which the subtask was backpressured.
-        pressed_since_ms: The time at which `pressed` reached PRESSED, or None if it is below that
-            threshold.
+        pressed_since_ms: The time at which `pressed` reached BACKPRESSURED, or None if it is below
+            that threshold.
         records: The input records per second over the last minute.
         records_since_ms: The time at which the subtask last emitted a record, or its start time.
         watermark: The last emitted watermark, or None if there has been none.
@@ -248,16 +263,17 @@ class JobStats(Struct, frozen=True):
     """A snapshot of a job's metrics.
 
     Attributes:
-        runs_since_ms: The time since which all subtasks have been running. If None, some are not
-            running, and most rules are skipped.
+        runs_since_ms: The time since which all subtasks have been running, or None if some are not
+            running. In that case, most diagnosis rules are skipped.
         restarts: The number of restarts.
         errors: The causes of the most recent restarts, newest last.
         vertices: The vertices in topological order.
         checkpoints: The checkpointing status, or None without periodic checkpoints.
         state_bytes: The state size sampled every SIZE_EVERY_MS, newest last.
         dead_letter: The number of records that were dead-lettered because a function failed.
-        blocked: The calls that have not returned.
-        storage: None if no request to the checkpoint storage is outstanding.
+        blocked: The function calls in which tasks are stuck.
+        storage: The checkpoint storage access that the job is waiting for, or None if no request is
+            outstanding.
     """
 
     now_ms: int
@@ -279,7 +295,8 @@ def diagnose(job: JobStats) -> tuple[Finding, ...]:
     if job.runs_since_ms is None:
         return tuple(findings)
     findings += [*_memory(job)] or [*_memory_growth(job)]
-    # If a root cause is reported, its symptoms are omitted.
+    # A blocked task or failing checkpoint storage would also trigger the rules below. Report only
+    # the root cause and omit its symptoms.
     if not stalls:
         timestamps = [*_seconds(job), *_future_timestamp(job)]
         findings += timestamps or [*_event_time(job), *_late(job)]
@@ -292,7 +309,7 @@ def diagnose(job: JobStats) -> tuple[Finding, ...]:
 
 
 def _blocked(job: JobStats) -> Iterator[Finding]:
-    """Report calls that have not returned for BLOCKED_MS, once per location."""
+    """Report tasks that have been stuck in a call for BLOCKED_MS, once per code location."""
     calls = sorted(job.blocked, key=lambda call: (not call.task, -call.duration_ms))
     locations = set()
     for call in calls:
@@ -335,7 +352,10 @@ def _watermark_origins(job: JobStats, vertex: VertexStats) -> list[_Part]:
 
 
 def _seconds(job: JobStats) -> Iterator[Finding]:
-    """Report windows or timers that wait for a watermark that appears to be in seconds."""
+    """Report timestamps that appear to be in seconds instead of milliseconds.
+
+    Only watermarks that windows or timers are waiting for are checked.
+    """
     assert job.runs_since_ms is not None, "only running jobs have watermarks"
     if job.now_ms - job.runs_since_ms < CONFIRMED_MS:
         return
@@ -356,7 +376,10 @@ def _seconds(job: JobStats) -> Iterator[Finding]:
 
 
 def _future_timestamp(job: JobStats) -> Iterator[Finding]:
-    """Report a watermark that has jumped ahead of the records and stalled for CONFIRMED_MS."""
+    """Report a watermark that a far-future timestamp has pushed ahead of the other records.
+
+    The watermark must have stalled for CONFIRMED_MS while records were still being emitted.
+    """
     for vertex in job.vertices:
         late = [subtask.late for subtask in vertex.subtasks if subtask.late is not None]
         dropped = sum(stats.dropped for stats in late)
@@ -391,7 +414,8 @@ def _memory_growth(job: JobStats) -> Iterator[Finding]:
                 continue
             (since_ms, first), (last_ms, used) = samples[0], samples[-1]
             thirds = [samples[part * (len(samples) - 1) // 3][1] for part in range(4)]
-            # Require growth in every third of the period to exclude warm-ups and one-time jumps.
+            # Require growth in each third of the sampled period, so that a warm-up or a one-time
+            # jump is not reported.
             if used <= first or any(5 * (b - a) < used - first for a, b in pairwise(thirds)):
                 continue
             bytes_per_ms = (used - first) / (last_ms - since_ms)
@@ -448,13 +472,14 @@ def _dead_letter(job: JobStats) -> Iterator[Finding]:
 
 
 def _event_time(job: JobStats) -> Iterator[Finding]:
-    """Report timers or windows that wait for a watermark that has stalled for STANDS_STILL_MS.
+    """Report a source whose stalled watermark keeps timers or windows from firing.
 
-    That threshold applies if other watermarks are advancing. If they are not but the source still
-    emits records, the threshold is WAITS_MS, because historical files may be read out of order.
-    Nothing is reported if all sources are quiet, for example at night, or if the source is
-    backpressured. The finding is cleared when the watermark advances or the source no longer holds
-    it back.
+    If other watermarks are advancing, the source is reported after STALL_MS. If no other watermark
+    advances but the source still emits records, it is reported after WAITS_MS. That threshold is
+    longer because historical files may be read out of order.
+
+    Nothing is reported if the source is backpressured, or if all sources are quiet, for example at
+    night. The finding is cleared when the watermark advances or the source no longer holds it back.
     """
     by_id = {vertex.id: vertex for vertex in job.vertices}
     reported = set()
@@ -480,10 +505,10 @@ _Part = tuple[VertexStats, SubtaskStats]
 
 
 def _watermark_path(vertex: VertexStats, by_id: dict[str, VertexStats]) -> list[list[_Part]]:
-    """Return the path from a vertex to the source that holds back its watermark.
+    """Trace a vertex's watermark upstream to the source that holds it back.
 
-    Each element lists the subtasks whose watermarks are combined at that level, lowest watermark
-    first.
+    The result has one list per upstream level of the job graph. Each list contains the (vertex,
+    subtask) pairs whose watermarks are combined at that level, lowest watermark first.
     """
     path: list[list[_Part]] = []
     while parts := sorted(_parts(vertex, by_id), key=_event_time_of):
@@ -512,7 +537,11 @@ def _parts(vertex: VertexStats, by_id: dict[str, VertexStats]) -> list[_Part]:
 
 
 def _event_time_of(part: _Part) -> tuple[int, int]:
-    """Return a sort key by watermark. Among equal watermarks, the most recent sorts first."""
+    """Return a key that sorts subtasks by watermark, lowest first.
+
+    Among subtasks with equal watermarks, the subtask whose watermark changed most recently sorts
+    first.
+    """
     _, subtask = part
     return (
         NO_TIMESTAMP if subtask.watermark is None else subtask.watermark,
@@ -599,10 +628,11 @@ def _skew(vertex: VertexStats, busiest: SubtaskStats) -> tuple[str, str]:
 
 
 def _growing_lag(job: JobStats) -> Iterator[Finding]:
-    """Report a source whose backlog has been above its minimum for BEHIND_MS.
+    """Report a source that is falling behind, based on its backlog of unread records.
 
-    The excess must be more than BEHIND_S seconds of input. The finding is cleared when the backlog
-    shrinks again. A source that is catching up is always at its minimum, so it is not reported.
+    The backlog must have stayed above its lowest observed size for LAG_MS. It must exceed that size
+    by more than LAG_S seconds' worth of input. The finding is cleared when the backlog shrinks
+    again. A source that is catching up keeps reaching a new lowest size, so it is not reported.
     """
     for vertex in job.vertices:
         lagging = [
@@ -627,10 +657,11 @@ def _growing_lag(job: JobStats) -> Iterator[Finding]:
 
 
 def _late(job: JobStats) -> Iterator[Finding]:
-    """Report a vertex that has dropped LATE_SHARE of its input as late over at least LATE_MS.
+    """Report a vertex that keeps dropping late records.
 
-    The finding is cleared LATE_PAUSE_MS after the last drop, or when the fraction falls below the
-    threshold.
+    The drops must have continued for LATE_MS and amount to at least the fraction LATE_SHARE of the
+    input. The finding is cleared LATE_PAUSE_MS after the last drop, or when the fraction falls
+    below LATE_SHARE.
     """
     for vertex in job.vertices:
         late = [item.late for item in vertex.subtasks if item.late is not None]
@@ -654,9 +685,10 @@ def _late(job: JobStats) -> Iterator[Finding]:
 
 
 def _memory(job: JobStats) -> Iterator[Finding]:
-    """Report the fullest slot that has used MEMORY_NEAR of its limit for MEMORY_MS.
+    """Report the slot that is closest to its memory limit, if it has stayed near that limit.
 
-    The finding is cleared when the usage falls below the threshold.
+    The usage must have been at or above the fraction MEMORY_NEAR of the limit for MEMORY_MS. The
+    finding is cleared when the usage falls below that fraction.
     """
     near = [
         (subtask.memory, index)
@@ -678,9 +710,10 @@ def _memory(job: JobStats) -> Iterator[Finding]:
 
 
 def _state(job: JobStats) -> Iterator[Finding]:
-    """Report state that has grown with every sample for a day, by a total factor of GROWN.
+    """Report a job whose state size has grown steadily for a day.
 
-    The finding is cleared by the first sample that is not larger than its predecessor.
+    Every sample must be larger than the previous sample, and the size must have grown by a total
+    factor of at least GROWN. The finding is cleared by the first sample that shows no growth.
     """
     sizes = job.state_bytes
     if len(sizes) < SIZES or sizes[-1] < max(GROWN_BYTES, GROWN * sizes[0]):
@@ -699,9 +732,10 @@ def _state(job: JobStats) -> Iterator[Finding]:
 
 
 def _checkpoint(job: JobStats, runs_since_ms: int) -> Iterator[Finding]:
-    """Report that no checkpoint has completed for MISSED intervals plus one minute.
+    """Report that no checkpoint has completed for MISSED checkpoint intervals plus a minute.
 
-    The finding is cleared by the next completed checkpoint. A restart resets the timer.
+    The finding is cleared by the next completed checkpoint. After a job restart, the time is
+    measured from the restart.
     """
     checkpoints = job.checkpoints
     if checkpoints is None:

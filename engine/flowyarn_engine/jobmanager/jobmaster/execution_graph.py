@@ -116,7 +116,7 @@ class ExecutionJobVertex(Struct, eq=False):
         return self.job_vertex.parallelism
 
     def state(self) -> ExecutionState:
-        """Return the aggregate state of the subtasks, following Flink's rule."""
+        """Return the vertex's state, aggregated from its subtasks' states as in Flink."""
         counts = self.counts
         for state in (ExecutionState.FAILED, ExecutionState.CANCELED, ExecutionState.CANCELING):
             if counts[state]:
@@ -208,7 +208,10 @@ class ExecutionGraph:
 
     @property
     def run(self) -> str:
-        """The common ID prefix of all current attempts (see `run_prefix`)."""
+        """The ID prefix that all current attempts share, which identifies this run of the job.
+
+        The prefix increases with each restart. See `run_prefix`.
+        """
         return next(self.subtasks()).current.attempt.id[:RUN_DIGITS]
 
     def subtasks(self) -> Iterator[ExecutionVertex]:
@@ -344,7 +347,10 @@ class ExecutionGraph:
             self._by_attempt[new.attempt.id] = subtask
 
     def reshape(self, shape: Mapping[str, int], at_ms: int) -> None:
-        """Change the parallelism of vertices. All attempts must have just been reset."""
+        """Change the parallelism of vertices, as specified by vertex ID in `shape`.
+
+        Call this directly after `reset` has created new attempts for all subtasks.
+        """
         for vertex_id, parallelism in shape.items():
             vertex = self.vertices[vertex_id]
             vertex.job_vertex.parallelism = parallelism
@@ -352,7 +358,8 @@ class ExecutionGraph:
                 del self._by_attempt[subtask.current.attempt.id]
                 vertex.counts[subtask.current.state] -= 1
             del vertex.subtasks[parallelism:]
-            # Every restart creates a new attempt for all subtasks, so this number is still unused.
+            # Added subtasks get the same attempt number as the existing subtasks. Every restart
+            # gives all subtasks a new number, so no earlier attempt has used this number.
             number = vertex.subtasks[0].current.attempt.attempt_number
             for index in range(len(vertex.subtasks), parallelism):
                 execution = self._new_execution(vertex_id, index, number, at_ms)
@@ -370,7 +377,7 @@ class ExecutionGraph:
                 subtask.current.enter(state, at_ms)
 
     def record_metrics(self, metrics: pb.TaskMetrics) -> None:
-        """Store the metrics of a current attempt and ignore those of other attempts.
+        """Store a task's metrics, unless they belong to an outdated or unknown attempt.
 
         The I/O counters of a terminated attempt are not overwritten, because its final state report
         contained newer values.

@@ -42,12 +42,15 @@ _STARTED_STATES: Final = (ExecutionState.RUNNING, ExecutionState.FINISHED)
 
 
 class _AttemptHistory(Struct):
-    """An attempt's metrics at the previous sample, and the times at which they last changed.
+    """Metrics of an execution attempt from earlier samples, used to detect stalls and trends.
 
     Attributes:
-        pending, from_watermark: A source's backlog and watermark when backpressure began.
-        least_pending, least_pending_ms: A source's smallest backlog, and when it was last observed.
-        dropped, records_in: The total numbers of late records and of input records.
+        pending: A source's backlog when backpressure began.
+        from_watermark: The output watermark when backpressure began.
+        least_pending: The smallest backlog that a source has reported.
+        least_pending_ms: The time at which `least_pending` was last observed.
+        dropped: The total number of late records.
+        records_in: The total number of input records.
     """
 
     records: int
@@ -72,8 +75,9 @@ class JobHealthMonitor:
     def __init__(self) -> None:
         #: Attempt ID -> previous metrics, for current attempts only.
         self._past: dict[str, _AttemptHistory] = {}
-        #: Job ID -> `storage_successes` and the start time of the wait, while a request is
-        #: outstanding.
+        #: Job ID -> (`JobCheckpoints.storage_successes`, start time of the wait), for jobs that are
+        #: waiting for their checkpoint storage. The wait starts over when the success count
+        #: changes.
         self._storage_waits: dict[str, tuple[int, int]] = {}
 
     def examine(self, jobs: Iterable[JobMaster], now_ms: int) -> None:
@@ -200,7 +204,9 @@ def _blocked(master: JobMaster) -> Iterator[BlockedStats]:
         call = execution.blocked
         if call is None or not execution.state.alive:
             continue
-        # Long calls in engine code are normal while restoring state or sorting a batch input.
+        # Engine code normally blocks for a long time while it restores state or sorts a batch
+        # input. Report such calls only for running streaming tasks. Always report blocked user
+        # code.
         is_streaming = execution.state is ExecutionState.RUNNING and not master.graph.batch
         if call.user_frame or is_streaming:
             is_caller = call.attempt_id == execution.attempt.id
@@ -210,7 +216,7 @@ def _blocked(master: JobMaster) -> Iterator[BlockedStats]:
 
 
 def _last_minute(samples: tuple[tuple[int, int], ...]) -> tuple[tuple[int, int], ...]:
-    """Drop the samples that are not needed to cover GROWTH_MS."""
+    """Drop the memory samples that are not needed to span the last minute (`GROWTH_MS`)."""
     while len(samples) > 4 and samples[-1][0] - samples[1][0] >= diagnosis.GROWTH_MS:
         samples = samples[1:]
     return samples
@@ -239,10 +245,10 @@ def _memory(
 
 
 def _catches_up(past: _AttemptHistory, pending: float | None, now_ms: int) -> bool:
-    """Return whether the backlog has shrunk since backpressure began.
+    """Return whether a backpressured task is catching up with its input.
 
-    If the backlog is not reported, the task is catching up when its watermark advances faster than
-    the wall clock.
+    The task is catching up if its backlog has shrunk since backpressure began. A task that reports
+    no backlog is catching up if its watermark advances faster than the wall clock.
     """
     if past.pressed_since_ms is None:
         return False

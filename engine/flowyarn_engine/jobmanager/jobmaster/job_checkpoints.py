@@ -1,8 +1,11 @@
 """The JobMaster's checkpoint handling: connects the checkpoint coordinator to the job.
 
 The checkpoint coordinator (`checkpoint.coordinator`) works only with IDs and names. This module
-translates its commands into messages for tasks, operator coordinators and the checkpoint storage,
-and translates their replies into events. It also holds the state that a run is restored from.
+translates its commands into messages for tasks, operator coordinators and the checkpoint storage.
+Their replies are translated into events for the checkpoint coordinator.
+
+The module also holds the state that the current run is restored from. Each start or restart of the
+job begins a new run.
 """
 
 from __future__ import annotations
@@ -44,7 +47,8 @@ from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer
 
-#: The results of handling an event. The JobMaster handles the last three itself.
+#: A command that results from a checkpoint event. The JobMaster handles `SavepointEnded`, `EndJob`
+#: and `FailJob` itself and returns the other commands to its caller.
 Outcome = (
     UseStorage
     | ToTaskManager
@@ -59,7 +63,9 @@ Outcome = (
 
 
 class JobCheckpoints:
-    """The checkpoints of one job.
+    """Manages the checkpoints of one job and the state that the job is restored from.
+
+    Each start or restart of the job begins a new *run*.
 
     Args:
         executions: The job's execution graph, which is not modified.
@@ -69,12 +75,15 @@ class JobCheckpoints:
     Attributes:
         restored: The state that the current run was restored from, or None for a fresh start.
         history: The outcomes of the job's checkpoints.
-        storage_waits: The storage access that has not succeeded yet: "read", "written" or "" for
-            none. A failed write counts until the next write succeeds. Savepoints do not count.
+        storage_waits: The kind of checkpoint storage access that the job is waiting for: "read",
+            "written" or "" for none. After a failed write, the value stays "written" until a write
+            succeeds. Savepoint requests do not set it.
         storage_successes: A counter that increases whenever the storage is confirmed to work.
-        publishing: Whether the storage has yet to report the result of the last publication.
-        has_storage: Whether a run starts by opening the storage. With on-demand checkpoints, the
-            storage is created by the first checkpoint, so a job without any has no overhead.
+        publishing: Whether the storage was asked to write a checkpoint's metadata and has not
+            replied yet.
+        has_storage: Whether each run starts by opening the checkpoint storage. A job that takes
+            checkpoints only on request creates the storage with its first checkpoint, to avoid
+            overhead until then.
     """
 
     def __init__(
@@ -95,8 +104,9 @@ class JobCheckpoints:
         self._restore: Restore | None = None
         #: The IDs of the attempts that have processed all of their input.
         self._ended: set[str] = set()
-        #: The metadata of the checkpoint being published, whether it is a savepoint, and the
-        #: results to send to the client once it completes.
+        #: These fields describe the checkpoint that is being published (written to the storage).
+        #: `_metadata` is its metadata, and `_is_savepoint` is true for a savepoint. `_collected`
+        #: holds its collect sink results, which are sent to the client once it completes.
         self._metadata = CheckpointMetadata()
         self._is_savepoint = False
         self._collected: list[Collected] = []
@@ -124,7 +134,7 @@ class JobCheckpoints:
     # ------------------------------------------------------------------------------------- restore
 
     def begin_without_state(self, at_ms: int) -> None:
-        """Begin a run of a job that has never taken a checkpoint."""
+        """Start or restart a job that has never taken a checkpoint, without reading the storage."""
         self._begin()
         self.opened(StorageOpened(self._run, None, 1), at_ms)
 
@@ -132,16 +142,16 @@ class JobCheckpoints:
         self._run += 1
 
     def open(self) -> UseStorage:
-        """Begin a run and return the command that loads its initial state from the storage."""
+        """Begin a new run (a start or restart) and return the command that loads its state."""
         self._begin()
         return self._use(OpenStorage(self._run, first=self._run == 1 and not self._recovered))
 
     def is_current(self, run: int) -> bool:
-        """Return whether `run` is the number of the current run."""
+        """Return whether `run` is the sequence number of the job's latest start or restart."""
         return run == self._run
 
     def opened(self, event: StorageOpened, at_ms: int) -> None:
-        """Apply the initial state that the storage loaded for this run.
+        """Store the state that the checkpoint storage loaded for the job's start or restart.
 
         Raises:
             StateError: If the state is incompatible with the job.
@@ -161,7 +171,10 @@ class JobCheckpoints:
             self._restore = Restore(state.metadata, state.directory, self._executions.graph)
 
     def start_coordinators(self, specs: Iterable[pb.CoordinatorSpec]) -> pb.StartCoordinators:
-        """Return the coordinators' start message, with their restored state and committables."""
+        """Return the message that starts the operator coordinators.
+
+        The message includes their restored state and committables.
+        """
         start = pb.StartCoordinators(coordinators=specs, recover=True)
         state, restore = self.restored, self._restore
         if state is None or restore is None:
@@ -178,9 +191,9 @@ class JobCheckpoints:
     def last_coordinators(
         self, event: StorageOpened, specs: Iterable[pb.CoordinatorSpec]
     ) -> pb.StartCoordinators:
-        """Return the start message for the committing coordinators only.
+        """Return the message that starts only the coordinators of sinks that commit.
 
-        This is used when a job is terminating and has no running coordinators.
+        A terminating job that has no running coordinators uses this to commit its last checkpoint.
         """
         self._set_restored(event.state)
         return self.start_coordinators(
@@ -221,7 +234,10 @@ class JobCheckpoints:
 
     @property
     def restored_id(self) -> int:
-        """The ID of this job's checkpoint that the run was restored from, or 0 if none."""
+        """The ID of the checkpoint that the job was last restored from.
+
+        The ID is 0 if the job started without state or from outside its own checkpoint directory.
+        """
         state = self.restored
         if state is None or state.directory.rpartition("/")[0] != self.settings.directory:
             return 0
@@ -281,8 +297,9 @@ class JobCheckpoints:
         return self.handle(msg.SavepointRequested(savepoint, at_ms))
 
     def _when_all_ended(self, at_ms: int) -> list[Outcome]:
-        """End the job if all tasks have processed their input, with a final checkpoint if
-        needed.
+        """End the job once all tasks have processed their input.
+
+        A final checkpoint is taken first if the job needs one, for example to commit sink output.
         """
         if len(self._ended) < sum(
             vertex.parallelism for vertex in self._executions.vertices.values()
@@ -331,15 +348,18 @@ class JobCheckpoints:
                     outcomes += [self._use(DiscardSavepoint(savepoint.directory)), command]
                 case _:
                     outcomes.append(command)
-        # The checkpoint counts even if the job has stopped in the meantime, because the job will be
-        # restored from it.
+        # Treat a published checkpoint as complete even if the job has stopped in the meantime,
+        # because the job will be restored from it.
         if isinstance(event, msg.Published):
             self._complete_id = event.checkpoint_id
             outcomes += self._collected
         return outcomes
 
     def close_tasks(self) -> list[ToTaskManager]:
-        """Return the messages that let the tasks finish, once all of the job's work is durable."""
+        """Return the `CloseTasks` messages that allow the tasks to finish.
+
+        Call this once all of the job's work is durable.
+        """
 
         def close(attempt_ids: list[str]) -> pb.ToSlot:
             return pb.ToSlot(close_tasks=pb.CloseTasks(attempt_ids=attempt_ids))
@@ -399,7 +419,7 @@ class JobCheckpoints:
         return outcomes
 
     def commit(self) -> list[ToCoordinators]:
-        """Return the commands that commit the most recently published checkpoint."""
+        """Return the commands that make the sinks commit the latest published checkpoint."""
         if not self._committing:
             return []
         commit = pb.Commit(checkpoint_id=self._metadata.checkpoint_id, savepoint=self._is_savepoint)

@@ -1,4 +1,4 @@
-"""The JobMaster's handle on a job's coordinator process, and the job's final commits."""
+"""Control of a job's operator coordinator process, including the final sink commits."""
 
 from __future__ import annotations
 
@@ -28,13 +28,16 @@ STORAGE_MS_MAX: Final = 10_000
 
 
 class JobCoordinators:
-    """Starts and stops the coordinator process of a job.
+    """Starts and stops the process that runs a job's operator coordinators.
 
     Attributes:
         alive: Whether the process exists.
-        draining: Whether the process exits after its pending work because the job has finished.
-        cancelled: Whether the process exits after its pending work because the job will not finish.
-        keeps_checkpoints: Whether the last checkpoint is retained for a job that will not finish.
+        draining: Whether the process was asked to complete its work and exit because all tasks have
+            finished.
+        cancelled: Whether the process was asked to complete its work and exit because the job is
+            being canceled, failed or suspended.
+        keeps_checkpoints: Whether the last checkpoint is retained after the job is canceled, fails
+            or is suspended.
         unfinished: Whether the process exited before completing its final work. Uncommitted results
             then exist only in the last checkpoint.
         outlive: Whether the coordinators can keep running while a failover region restarts.
@@ -47,7 +50,7 @@ class JobCoordinators:
         self._executions = executions
 
     def start(self, message: pb.StartCoordinators) -> list[JobCommand]:
-        """Start the process, unless `message` contains no coordinators."""
+        """Start the coordinator process, unless `message` contains no coordinators."""
         self.draining = False
         if not message.coordinators:
             return []
@@ -56,15 +59,16 @@ class JobCoordinators:
         return [StartCoordinators(self._job_id, message)]
 
     def drain(self) -> list[JobCommand]:
-        """Let the process complete its work and exit, after all tasks have finished."""
+        """Ask the coordinator process to complete its work and exit, after all tasks finished."""
         if self.draining:
             return []
         self.draining = True
         return [StopCoordinators(self._job_id, drain=True)]
 
     def cancel(self) -> list[JobCommand]:
-        """Let the process complete its pending requests and exit, for a job that will not
-        finish.
+        """Ask the coordinator process to complete its pending requests and exit.
+
+        This is used when the job is being canceled, failed or suspended.
         """
         self.cancelled = True
         if not self.alive:
@@ -73,12 +77,12 @@ class JobCoordinators:
         return [StopCoordinators(self._job_id, True, cancelled=True, keeps_checkpoints=keeps)]
 
     def ended(self, succeeded: bool) -> None:
-        """Record that the process has exited."""
+        """Record that the coordinator process has exited."""
         self.alive = False
         self.unfinished = self.cancelled and not succeeded
 
     def end(self) -> list[JobCommand]:
-        """Stop the process immediately."""
+        """Stop the coordinator process immediately."""
         if not self.alive:
             return []
         self.alive = False
@@ -86,12 +90,14 @@ class JobCoordinators:
 
 
 class LastCommits:
-    """Commits the last completed checkpoint of a job that will not finish.
+    """Commits the last completed checkpoint of a job that is canceled, failed or suspended.
 
-    The commit starts after all tasks have terminated, and may have to wait for the storage to
-    report which checkpoint is complete. A job that is waiting to restart has no coordinators, so
-    new ones are started to commit the results of the previous run. Results that cannot be committed
-    remain in the last checkpoint, which the storage then retains.
+    The commit starts after all tasks have terminated. It may have to wait for the checkpoint
+    storage to report which checkpoint is complete.
+
+    A job that was waiting to restart has no operator coordinators. New coordinators are then
+    started to commit the results from before the restart. Results that cannot be committed remain
+    in the last checkpoint, which the storage then retains.
     """
 
     def __init__(
@@ -104,17 +110,17 @@ class LastCommits:
 
     @property
     def done(self) -> bool:
-        """Whether the job may terminate."""
+        """Whether the final commits are over or unnecessary, so that the job may terminate."""
         coordinators, checkpoints = self._coordinators, self._checkpoints
         if checkpoints is None or not checkpoints.has_storage:
             return True
         return coordinators.cancelled and not coordinators.alive
 
     def begin(self, has_run: bool) -> list[JobCommand]:
-        """Start the final commits after all tasks have terminated. Safe to call repeatedly.
+        """Start the final commits after all tasks have terminated. This method is idempotent.
 
         Args:
-            has_run: Whether previous runs may have left uncommitted results.
+            has_run: Whether the job's tasks may have run and left uncommitted results.
         """
         checkpoints, alive = self._checkpoints, self._coordinators.alive
         if self.done or checkpoints is None or self._coordinators.cancelled or self._waits:
@@ -126,7 +132,10 @@ class LastCommits:
         return [timer] if alive else [timer, checkpoints.open()]
 
     def handle_storage_result(self, response: StorageResponse) -> list[JobCommand]:
-        """Handle a storage result for the run that has ended."""
+        """Handle a checkpoint storage response that arrives while the job is terminating.
+
+        If the response reports a completed checkpoint, return the commands that commit it.
+        """
         checkpoints = self._checkpoints
         if checkpoints is None or checkpoints.publishing or not self._coordinators.alive:
             return []
@@ -136,7 +145,10 @@ class LastCommits:
     def opened(
         self, response: StorageOpened | StorageRejected, specs: Iterable[pb.CoordinatorSpec]
     ) -> list[JobCommand]:
-        """Handle the result of loading the previous run's state from the storage."""
+        """Start coordinators to commit the checkpoint that the storage has loaded.
+
+        If the storage could not load the checkpoint, the final commits are marked as unfinished.
+        """
         commands: list[JobCommand] = []
         if self._checkpoints is None or not self._waits:
             return commands
@@ -149,10 +161,10 @@ class LastCommits:
         return [*commands, *self._coordinators.cancel()]
 
     def give_up(self) -> list[JobCommand]:
-        """Stop waiting for the storage after the timeout.
+        """Stop waiting for the checkpoint storage after `STORAGE_MS_MAX` has elapsed.
 
-        The coordinators are stopped immediately, because they might otherwise discard the results
-        of a completed checkpoint.
+        The job does not know whether its last checkpoint completed. The coordinators are stopped
+        immediately, because they might otherwise discard the results of a completed checkpoint.
         """
         if not self._waits:
             return []

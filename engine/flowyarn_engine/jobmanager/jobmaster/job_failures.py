@@ -14,8 +14,8 @@ from flowyarn_engine.jobmanager.jobmaster.execution_graph import ExecutionVertex
 from flowyarn_engine.jobmanager.jobmaster.job_messages import FailureRecord
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: The error classes of tasks that lost the connection to another task. Unless user code is
-#: involved, the root cause is another failure.
+#: The error classes reported by a task that lost its connection to another task. Such an error is
+#: treated as a consequence of another failure, unless its traceback contains user code.
 SECONDARY = frozenset({"ClusterError"})
 
 
@@ -52,7 +52,11 @@ class JobFailures:
         del self.restart_causes[: -self._max_entries]
 
     def explain(self, record: FailureRecord, status: JobStatus) -> None:
-        """Make a primary failure the root cause if the current root cause is secondary."""
+        """Make `record` the root cause if it explains the current root cause.
+
+        This applies if the current root cause is only a lost connection between tasks (`SECONDARY`)
+        and `record` is a different kind of failure.
+        """
         root = self.root
         if status not in (JobStatus.FAILING, JobStatus.RESTARTING) or root is None:
             return
@@ -64,7 +68,10 @@ class JobFailures:
                 self.add(record, status)
 
     def interrupted(self, subtask: ExecutionVertex, where: pb.Failure) -> None:
-        """Add a task's stack trace to the root cause if the task blocked the failed checkpoint."""
+        """Show in the root cause where a task was stuck when a checkpoint failed.
+
+        The stack trace in `where` is added only if `subtask` had not acknowledged that checkpoint.
+        """
         root = self.root
         if subtask.current.attempt.id in self.late and root and not root.failure.traceback:
             # Drop the last line, which names the exception that interrupted the task.

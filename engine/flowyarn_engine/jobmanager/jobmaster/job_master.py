@@ -5,19 +5,20 @@ uses no clock or I/O. Its contract is:
 
 - The caller must execute the commands from `handle` in order, before handling the next event.
 - A job terminates exactly once, as FINISHED, FAILED, CANCELED or SUSPENDED, with `JobEnded` last.
-- A job fails with its first primary failure, not with a resulting lost connection
-  (job_failures.py).
+- A job fails with the original error, not with a resulting lost connection (job_failures.py).
 - Messages from terminated attempts are ignored.
 
-Every failure restarts the job if the restart strategy (failover.py) allows it. The coordinators are
-stopped immediately and the tasks are canceled. After a delay, new coordinators start, followed by
-all tasks. They run in new processes, so nothing from the previous attempt survives. If a job
-consists of independent pipelines, only the affected failover regions (`region_of`) restart in this
-way. The other regions keep running, and so do the coordinators if they support it.
+Every failure restarts the job if the restart strategy (restart_strategy.py) allows it. The operator
+coordinators are stopped immediately and the tasks are canceled. After a delay, new coordinators
+start, followed by all tasks. They run in new processes, so nothing from the previous attempt
+survives.
 
-A job with checkpoints begins each run by loading its state from the storage. It then starts its
-coordinators and deploys tasks only after they are ready (job_checkpoints.py). A job without a
-checkpoint interval does the same once a checkpoint or savepoint has been requested.
+If a job has several failover regions (`region_of`), only the affected regions restart. The other
+regions keep running, and so do the coordinators if they support it.
+
+A job with checkpoints loads its state from the checkpoint storage at every start and restart. It
+then starts its coordinators and deploys tasks only after they are ready (job_checkpoints.py). A job
+without a checkpoint interval does the same once a checkpoint or savepoint has been requested.
 """
 
 from __future__ import annotations
@@ -90,7 +91,7 @@ from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey, failur
 DEPLOYMENT_TIMER = "deployment"
 #: The key prefix of the restart delay timer.
 RESTART_TIMER = "restart"
-#: The hint for a job that fails although its restart strategy allows a restart.
+#: The error hint for a job that is not restarted because its client is already fetching results.
 NO_RESTART_HINT = (
     "the job was not restarted because its client has begun to fetch its results and would "
     "receive duplicates; write the results to a sink instead"
@@ -100,8 +101,8 @@ REPEATED_FAILURE_HINT: Final = "the failure recurred after each restart, so the 
 #: The error message and hint for a job that cannot resume because results for its client were lost.
 LOST_RESULTS: Final = "results in transit to the client were lost with the JobManager"
 LOST_RESULTS_HINT: Final = "resubmit the job, or write its results to a sink"
-#: The states of a job that will not finish, while its tasks terminate and its last results are
-#: committed.
+#: The statuses of a job that is being failed, canceled or suspended. In these statuses, its tasks
+#: terminate and its last results are committed.
 _ENDING: Final = (JobStatus.FAILING, JobStatus.CANCELLING)
 
 
@@ -177,7 +178,8 @@ class JobMaster:
         self._collected = False
         self._bind_executions(self.executions)
         self._rescaling = Rescaling(graph)
-        #: Whether the storage and the coordinators are ready, so that tasks need only their slots.
+        #: Whether the job's state is loaded and its operator coordinators are ready. Tasks are then
+        #: deployed as soon as all slots are available.
         self._ready = False
         self._commands: list[JobCommand] = []
 
@@ -294,7 +296,9 @@ class JobMaster:
             return
         reason = self._recovery_failure()
         if self.checkpoints is not None and self.checkpoints.settings.at_end:
-            # A batch job that has published its final checkpoint only has to commit it.
+            # Defer the failure until the checkpoint storage has been read. If this batch job
+            # already completed its final checkpoint, it only has to commit it and need not be
+            # rerun.
             self._fails_without_checkpoint = reason
         elif reason is not None:
             self._fail(record_of(reason, at_ms, None))
@@ -304,15 +308,16 @@ class JobMaster:
         self._run(at_ms)
 
     def _recovery_failure(self) -> pb.Failure | None:
-        """Return a failure if the restart strategy forbids rerunning a recovered job, else None.
+        """Check whether the restart strategy allows rerunning a job after a JobManager failover.
 
-        The strategy applies only to jobs without periodic checkpoints.
+        Return the failure that ends the job, or None if the job may run. The strategy is consulted
+        only for jobs without periodic checkpoints.
         """
         has_interval = self.checkpoints and self.checkpoints.settings.schedule.interval_ms > 0
         if self.recovered is None or not self.recovered.is_failure or has_interval:
             return None
-        # The strategy is new, so replay the earlier failures. The last one is the loss of the
-        # JobManager.
+        # This JobManager's restart strategy has not seen the job's earlier failures, so replay
+        # them. The last failure is the loss of the previous JobManager.
         causes = [c for c in self.failures.restart_causes if c.failure.error_class != RESCALING]
         decision = [self._strategy.handle(TaskFailed(cause.at_ms)) for cause in causes][-1]
         if not isinstance(decision, RestartLimitReached):
@@ -325,7 +330,7 @@ class JobMaster:
         )
 
     def _run(self, at_ms: int, region: list[ExecutionVertex] | None = None) -> None:
-        """Begin a run: load the initial state, start the coordinators and schedule the tasks.
+        """Start or restart the job: load its state, start coordinators and schedule tasks.
 
         Args:
             at_ms: The current time.
@@ -392,7 +397,7 @@ class JobMaster:
         self._settle(at_ms)
 
     def _settle(self, at_ms: int) -> None:
-        """Terminate or restart the job if its tasks have reached the required states."""
+        """Complete a pending termination or restart once the affected tasks have ended."""
         status = self.status
         if status is JobStatus.RUNNING and self.executions.all_in(ExecutionState.FINISHED):
             if self._coordinators.alive:
@@ -473,9 +478,10 @@ class JobMaster:
         self._settle(event.at_ms)
 
     def _resume_slot(self, resource_id: str, allocation_id: str) -> None:
-        """Allow a slot to resume after its process was paused.
+        """Confirm to a slot whose process was paused for too long that it may continue.
 
-        A slot that is already considered lost receives no reply, and its TaskManager terminates it.
+        The slot asks for this confirmation because the job may have declared it lost during the
+        pause. A lost slot receives no reply, and its TaskManager terminates it.
         """
         if self._slots.owns(allocation_id):
             resume_process = pb.ForSlot(
@@ -538,8 +544,8 @@ class JobMaster:
             not self._restarts_regions
             or self._operator_events.collects
             or (coordinators.alive and not coordinators.outlive)
-            # With checkpointing, all tasks finish together after the final checkpoint, so the whole
-            # job was about to finish.
+            # With checkpointing, tasks finish only after the final checkpoint, all together. A
+            # finished task means that the whole job was about to finish, so restart all of it.
             or (finished and checkpoints is not None and checkpoints.settings.enabled)
         ):
             return None
@@ -570,7 +576,8 @@ class JobMaster:
 
     def _restart(self, at_ms: int) -> None:
         region = self._region
-        # Coordinators still count subtasks that had finished before the restart.
+        # Report every restarting subtask to the operator coordinators as failed. This includes
+        # finished subtasks, whose old attempts the coordinators still track.
         for subtask in region or ():
             self._commands += self._operator_events.notify_failed(subtask)
         restarting = self.executions.subtasks() if region is None else region
@@ -603,8 +610,8 @@ class JobMaster:
         settings = self.checkpoints.settings if self.checkpoints is not None else None
         checkpointed = settings is not None and settings.enabled and not settings.on_demand
         if event.reason is not None and coordinators.draining and not checkpointed:
-            # All tasks have finished and their results are visible, so a restart would duplicate
-            # them.
+            # The coordinators failed after all tasks had finished. The job's results are already
+            # visible, so fail the job instead of restarting it and duplicating them.
             self._fail(record_of(event.reason, event.at_ms, None))
         elif event.reason is not None:
             self._failed(record_of(event.reason, event.at_ms, None))
@@ -640,7 +647,7 @@ class JobMaster:
             self._opened(checkpoints, response, event.at_ms)
 
     def _opened(self, checkpoints: JobCheckpoints, response: StorageOpened, at_ms: int) -> None:
-        """Continue starting a run after the storage has loaded its initial state."""
+        """Continue starting the job after the checkpoint storage has loaded its state."""
         try:
             checkpoints.opened(response, at_ms)
         except StateError as error:
@@ -714,9 +721,10 @@ class JobMaster:
         return self.status is JobStatus.RUNNING and not self._slots.complete
 
     def _change_parallelism(self, request: Savepoint, at_ms: int) -> None:
-        """Restart the tasks with the new parallelism.
+        """Restart the tasks with the parallelism from a rescaling request.
 
-        Either no task is running, or all tasks are paused after a completed checkpoint.
+        Call this only if no task is running, or if all tasks are paused after a completed
+        checkpoint.
         """
         message = request.reason or f"parallelism {request.parallelism} was requested"
         reason = failure(RESCALING, message)

@@ -29,9 +29,9 @@ class Cancel(Struct, frozen=True):
 
 
 class Suspend(Struct, frozen=True):
-    """Suspend the job because its cluster, program or client is terminating.
+    """A request to suspend the job because its cluster, program or client is terminating.
 
-    Unlike a cancellation, a suspension was not requested by the user.
+    Unlike a cancellation, a suspension is not requested by the user.
     """
 
     reason: pb.Failure
@@ -120,8 +120,9 @@ class CoordinatorEvent(Struct, frozen=True):
 
 
 class CoordinatorsEnded(Struct, frozen=True):
-    """The coordinator process has exited, either on request (`reason` is None) or with a
-    failure.
+    """The process that runs the job's operator coordinators has exited.
+
+    `reason` is the failure that ended the process, or None if the process exited on request.
     """
 
     reason: pb.Failure | None
@@ -129,7 +130,10 @@ class CoordinatorsEnded(Struct, frozen=True):
 
 
 class DeploymentDue(Struct, frozen=True):
-    """The JobManager has handled other events, so the next batch of tasks can be deployed."""
+    """The deployment timer fired, so the next batch of tasks can be deployed.
+
+    Tasks are deployed in batches so that the JobManager can handle other events in between.
+    """
 
     at_ms: int
 
@@ -203,15 +207,16 @@ class ToCoordinators(Struct, frozen=True):
 
 
 class StopCoordinators(Struct, frozen=True):
-    """Stop the coordinator process, either after draining its work or immediately.
+    """Stop the job's operator coordinator process.
 
-    If `drain` is true, `CoordinatorsEnded` reports the exit of the process.
+    If `drain` is true, the process first completes its pending work, and `CoordinatorsEnded`
+    reports its exit. Otherwise, it is stopped immediately.
 
     Attributes:
-        cancelled: Whether the job will not finish. Completed checkpoints are still committed if
-            that does not take long.
-        keeps_checkpoints: Whether a job may be restored from the last checkpoint, so that the data
-            it references must be retained.
+        cancelled: Whether the job is being canceled, failed or suspended. Completed checkpoints are
+            still committed if that does not take long.
+        keeps_checkpoints: Whether a job may later be restored from the last checkpoint. If true,
+            the data that the checkpoint references must be retained.
     """
 
     job_id: str
@@ -235,7 +240,7 @@ class SavepointAnswered(Struct, frozen=True):
 
 
 class Collected(Struct, frozen=True):
-    """A chunk of results for the client."""
+    """A serialized batch of records from a collect sink, for the client to fetch."""
 
     job_id: str
     event: pb.OperatorEvent
@@ -310,8 +315,9 @@ class Recovered(Struct, frozen=True):
         restarts: The number of restarts, including this recovery if the job resumes.
         end: The job's final outcome, or None if the job resumes.
         past: The job's history, if the job resumes.
-        is_failure: Whether the restart strategy decides if a job without periodic checkpoints is
-            rerun. If false, the job is always rerun.
+        is_failure: Whether the loss of the JobManager counts as a job failure. If true, the restart
+            strategy decides whether a job without periodic checkpoints is rerun. If false, the job
+            is always rerun.
     """
 
     restarts: int

@@ -28,8 +28,8 @@ from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.slot_addresses import pack
 
-#: The number of subtasks after which one event stops deploying to further TaskManagers. It
-#: corresponds to about 0.1 s of JobManager time.
+#: The approximate number of subtasks per deployment batch, which blocks the JobManager for about
+#: 0.1 s. A batch can exceed this number, because a TaskManager's subtasks are deployed together.
 DEPLOYED_AT_ONCE = 1000
 
 
@@ -77,7 +77,10 @@ class JobSlots:
         return self._pool.owns(allocation_id)
 
     def lost(self, allocation_id: str, reason: pb.Failure, at_ms: int) -> list[ExecutionVertex]:
-        """Remove a lost slot and return the subtasks that failed, including scheduled subtasks."""
+        """Remove a lost slot and return the subtasks that fail as a result.
+
+        The result includes subtasks that were scheduled for the slot but not yet deployed.
+        """
         failed = self._executions.handle_slot_loss(allocation_id, reason, at_ms)
         key = self._pool.key(allocation_id)
         for subtask in subtasks_of(self._executions, key):

@@ -14,7 +14,8 @@ from msgspec import Struct
 from flowyarn_engine.jobmanager.jobmaster.diagnosis import SIZE_EVERY_MS, SIZES
 from flowyarn_engine.jobmanager.jobmaster.execution_graph import ExecutionGraph, ExecutionJobVertex
 
-#: The length of the recorded history and the minimum interval between two points (ms).
+#: `SPAN_MS` is the length of the recorded history. `STEP_MS` is the minimum interval between two
+#: samples. Both are in milliseconds.
 SPAN_MS: Final = 3_600_000
 STEP_MS: Final = 20_000
 
@@ -54,7 +55,7 @@ class Trend:
             self._size_due_ms = now_ms + SIZE_EVERY_MS
 
     def add(self, executions: ExecutionGraph, now_ms: int) -> None:
-        """Record a point, at most once per `STEP_MS`."""
+        """Record a sample of each vertex's metrics, at most once per `STEP_MS`."""
         if self.points and now_ms - self.points[-1].at_ms < STEP_MS:
             return
         vertex_points = {vertex.id: _point(vertex) for vertex in executions.vertices.values()}

@@ -1,8 +1,10 @@
-"""Routing of events between operators and coordinators, or collect sinks and the client.
+"""Routes operator events between tasks and their operator coordinators.
 
-Events of stale attempts are dropped. A coordinator knows one attempt of a subtask at a time. It is
-notified that the attempt is ready before the attempt's first event, and notified again when the
-attempt has failed.
+Events of collect sinks are routed to and from the client instead. Events of stale attempts are
+dropped.
+
+A coordinator tracks one execution attempt per subtask at a time. It is notified that the attempt is
+ready before it receives the attempt's first event. It is notified again if the attempt fails.
 """
 
 from __future__ import annotations
@@ -19,17 +21,18 @@ from flowyarn_engine.jobmanager.jobmaster.job_messages import (
 )
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: The event that a collect sink sends when it accepts no more records until the next checkpoint
-#: completes.
+#: The event payload with which a full collect sink requests a checkpoint. The sink accepts no more
+#: records until that checkpoint completes.
 REQUESTS_CHECKPOINT = b"full"
 
 
 def collected(
     executions: ExecutionGraph, metadata: CheckpointMetadata, previous_id: int
 ) -> Iterator[Collected]:
-    """Yield the results that a checkpoint adds since the previous completed checkpoint.
+    """Yield the collect sink results in a checkpoint that are new since `previous_id`.
 
-    The results are the chunks that collect sinks store for the client. See `CollectSpec`.
+    `previous_id` is the ID of the previous completed checkpoint. Each result is a serialized batch
+    of records for the client. See `CollectSpec`.
     """
     job_id = executions.graph.job_id
     for operator in metadata.operators:
@@ -73,11 +76,14 @@ class OperatorEvents:
 
     @property
     def collects(self) -> bool:
-        """Whether the client fetches results of the job."""
+        """Whether the job has a collect sink, which sends records back to the client."""
         return bool(self._collecting)
 
     def coordinators(self) -> Iterable[pb.CoordinatorSpec]:
-        """Yield the specs for the job's coordinator process; none if it needs no such process."""
+        """Yield a `CoordinatorSpec` for each operator that has a coordinator.
+
+        If there are none, the job needs no coordinator process.
+        """
         for vertex in self._executions.graph.vertices:
             for operator in vertex.operators:
                 if operator.id in self._coordinated.get(vertex.id, ()):
@@ -107,7 +113,10 @@ class OperatorEvents:
         ]
 
     def notify_failed(self, subtask: ExecutionVertex) -> list[ToCoordinators]:
-        """Notify the coordinators, once, that an attempt announced as ready has failed."""
+        """Notify the coordinators that the subtask's current attempt has failed.
+
+        The notification is sent at most once, and only if `notify_ready` announced the attempt.
+        """
         attempt = subtask.current.attempt
         if attempt.id not in self._introduced:
             return []
@@ -150,7 +159,10 @@ class OperatorEvents:
         return [ToTaskManager(current.resource_id, pb.ToTaskManager(for_slot=envelope))]
 
     def _live(self, event: pb.OperatorEvent) -> ExecutionVertex | None:
-        """Return the event's subtask, or None if the event is not for its live attempt."""
+        """Return the subtask that an event belongs to, or None if the event is stale.
+
+        An event is stale if its execution attempt has ended or been replaced.
+        """
         subtask = self._executions.of_operator(event.operator_id, event.subtask_index)
         if subtask is None:
             return None

@@ -1,8 +1,8 @@
 """Rescaling of a running job: tracks the request and selects the vertices to rescale.
 
-The program is not run again, so its explicit settings still apply. A vertex keeps its parallelism
-if the program set it on one of the vertex's operators. Vertices connected to such a vertex by
-forward edges also keep their parallelism.
+Rescaling does not rerun the user's program, so any parallelism that the program set explicitly
+still applies. A vertex is not rescaled if one of its operators has an explicit parallelism.
+Vertices connected to such a vertex by forward edges are not rescaled either.
 """
 
 from __future__ import annotations
@@ -62,11 +62,16 @@ class Rescaling:
         self.next = rescaled(self._graph, parallelism)
 
     def roll_back(self) -> None:
-        """Restore the previous parallelism at the next restart, after a failed start."""
+        """Restore the old parallelism at the next restart, after the rescaled job failed to
+        start.
+        """
         self.next = self.former
 
     def ended(self, failure_reason: str = "") -> SavepointEnded | None:
-        """Finish or abort the rescaling, and return the response if a request is pending."""
+        """End the rescaling and return the response to the pending request, if any.
+
+        A non-empty `failure_reason` means that the rescaling failed.
+        """
         request, self.pending_request, self.former = self.pending_request, None, None
         return SavepointEnded(request, failure_reason) if request is not None else None
 
@@ -105,7 +110,10 @@ def rescaled(graph: JobGraph, parallelism: int) -> Shape:
 
 
 def additional_slots(graph: JobGraph, parallelism: int) -> int:
-    """Return the number of additional slots that rescaling needs, or 0 if it is impossible."""
+    """Return the number of additional slots needed to rescale the job to `parallelism`.
+
+    Return 0 if the job cannot be rescaled to that parallelism.
+    """
     try:
         return _additional_slots(graph, rescaled(graph, parallelism))
     except StateError:

@@ -40,22 +40,24 @@ class RestartStrategy(Protocol):
     """Decides whether to restart a job after each failure."""
 
     def handle(self, event: TaskFailed) -> Decision:
-        """Return the decision for a failure.
+        """Decide whether to restart or fail the job after a failure.
 
-        Called once per failure, except for failures caused by one that was already handled.
+        Called once per failure. Follow-up failures caused by an already handled failure are
+        skipped.
         """
         ...
 
 
 class RepeatedFailureDetector:
-    """Detects failures that a restart cannot fix.
+    """Detects recurring failures that a restart cannot fix.
 
-    A failure caused by the program itself (`Failure.persists`) may be transient. It is considered
-    permanent if it recurs with no checkpoint completing in between.
+    Only errors that are probably permanent (`Failure.persists`) are counted, such as a programming
+    error or a missing Kafka topic. Such an error is considered permanent if it keeps recurring with
+    no checkpoint completing in between.
     """
 
-    #: The job fails permanently after `COUNT` consecutive program failures that span at least
-    #: `MS_MIN` milliseconds. The minimum span allows time for a broker to start.
+    #: The job fails permanently after `COUNT` consecutive failures that span at least `MS_MIN`
+    #: milliseconds. `MS_MIN` allows time for an external service, such as a Kafka broker, to start.
     COUNT: Final = 3
     MS_MIN: Final = 5_000
 
@@ -64,7 +66,7 @@ class RepeatedFailureDetector:
         self._completed = -1
 
     def is_hopeless(self, at_ms: int, completed: int) -> bool:
-        """Record a program failure and return whether to stop restarting the job.
+        """Count a probably permanent failure and return whether to stop restarting the job.
 
         Args:
             at_ms: The time of the failure.

@@ -86,7 +86,10 @@ class TaskDeploymentDescriptorFactory:
         )
 
     def read_by(self, subtasks: Iterable[ExecutionVertex]) -> set[SlotKey]:
-        """Return the other slots that `subtasks` read from over pointwise edges."""
+        """Return the slots that `subtasks` read from over pointwise edges.
+
+        Reads within a subtask's own slot are excluded.
+        """
         slots: set[SlotKey] = set()
         for subtask in subtasks:
             consumer_slot = slot_of(subtask)

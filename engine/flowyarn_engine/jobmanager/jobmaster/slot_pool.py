@@ -22,9 +22,10 @@ from flowyarn_engine.rpc import control_pb2 as pb
 
 
 class SlotsRequired(Struct, frozen=True):
-    """The job starts or restarts and needs these slots, each with a fresh process.
+    """A request for the slots that a job needs to start or restart.
 
-    The job's other slots are released, unless `part` is true, which indicates a partial restart.
+    Each slot gets a new process. The job's other slots are released, unless `part` is true. `part`
+    means that only a failover region restarts.
     """
 
     keys: tuple[SlotKey, ...]
@@ -32,7 +33,7 @@ class SlotsRequired(Struct, frozen=True):
 
 
 class SlotOffered(Struct, frozen=True):
-    """A slot process is ready."""
+    """A requested slot is offered to the job because its process has started."""
 
     allocation_id: str
     resource_id: str
@@ -125,8 +126,8 @@ class SlotPool:
         self._job_id = job_id
         self._epoch = epoch
         self._named = 0
-        #: The slots that the job or a restarting region needs in order to start, and the subset
-        #: that is still missing.
+        #: `_required` holds the slots that the job or a restarting failover region needs in order
+        #: to start. `_awaited` is the subset that has not been offered yet.
         self._required: set[SlotKey] = set()
         self._awaited: set[SlotKey] = set()
         self._slots: dict[SlotKey, PooledSlot] = {}

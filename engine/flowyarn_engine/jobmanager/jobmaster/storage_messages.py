@@ -23,11 +23,14 @@ from flowyarn_engine.rpc import control_pb2 as pb
 
 
 class OpenStorage(Struct, frozen=True):
-    """Look up the state to restore. The response is `StorageOpened` or `StorageRejected`.
+    """A request to look up the state that the job starts or restarts from.
+
+    The response is `StorageOpened` or `StorageRejected`.
 
     Attributes:
-        run: Identifies the run of the job, and is echoed in the response.
-        first: Whether this is the job's first run, in which case its directories are created.
+        run: The sequence number of this start or restart, which is echoed in the response.
+        first: Whether the job starts for the first time. If true, its checkpoint directories are
+            created.
     """
 
     run: int
@@ -35,10 +38,13 @@ class OpenStorage(Struct, frozen=True):
 
 
 class PublishMetadata(Struct, frozen=True):
-    """Complete a checkpoint. The response, `Published` or `NotPublished`, may arrive late.
+    """A request to complete a checkpoint by writing its metadata.
+
+    The response is `Published` or `NotPublished`, and may be delayed.
 
     Attributes:
-        savepoint: The savepoint request that triggered the checkpoint, which may require a copy.
+        savepoint: The savepoint request that triggered the checkpoint, if any. If it specifies a
+            directory, the checkpoint is copied there.
     """
 
     checkpoint_id: int
@@ -59,13 +65,15 @@ class MarkCommitted(Struct, frozen=True):
 
 
 class CloseStorage(Struct, frozen=True):
-    """Delete the checkpoints of a terminated job, or retain completed ones if `keep` is set.
+    """A request to clean up the checkpoints of a terminated job.
 
     Attributes:
-        committed: Whether all committables have been committed. If false, a checkpoint that is not
-            marked as committed is always retained, because deleting it would lose results.
-        unfinished: Whether sinks were prevented from committing their open output at the end. The
-            checkpoint is retained in this case too.
+        keep: Whether to retain completed checkpoints instead of deleting them.
+        committed: Whether all committables have been committed. If false, checkpoints that are not
+            marked as committed are retained regardless of `keep`, because deleting them would lose
+            results.
+        unfinished: Whether the job terminated before its sinks could commit their pending output.
+            If true, the last checkpoint is retained regardless of `keep`.
     """
 
     keep: bool
@@ -87,11 +95,11 @@ StorageAction = (
 
 
 class RestoredState(Struct, frozen=True):
-    """The checkpoint that a run is restored from.
+    """The checkpoint that a job is restored from when it starts or restarts.
 
     Attributes:
-        directory: The checkpoint's directory. Its file paths are relative to this directory.
-        committed: Whether all of its committables have been committed.
+        directory: The checkpoint's directory. File paths in `metadata` are relative to it.
+        committed: Whether all of the checkpoint's committables have been committed.
     """
 
     metadata: CheckpointMetadata
@@ -100,7 +108,7 @@ class RestoredState(Struct, frozen=True):
 
 
 class StorageOpened(Struct, frozen=True):
-    """The storage is open, and the initial state of the run is known.
+    """The response to `OpenStorage`, with the state that the job starts or restarts from.
 
     Attributes:
         state: The state to restore, or None if the job starts without state.
@@ -113,7 +121,7 @@ class StorageOpened(Struct, frozen=True):
 
 
 class StorageRejected(Struct, frozen=True):
-    """The storage reports that the job cannot start or resume."""
+    """The response to `OpenStorage` if the job cannot start or resume from the storage."""
 
     run: int
     reason: pb.Failure

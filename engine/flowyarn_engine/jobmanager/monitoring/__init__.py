@@ -1,1 +1,1 @@
-"""Read-only views of running jobs, and the archive of completed jobs."""
+"""Read-only status snapshots of running jobs, and the archive of completed jobs."""

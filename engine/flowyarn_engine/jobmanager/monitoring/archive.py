@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 
 from flowyarn.errors import StateError
 
-#: The REST path of the job's entry in the list of jobs.
+#: The REST path of the job list. In an archive, the list contains only the archived job.
 OVERVIEW: Final = "/jobs/overview"
 
 _DEPTH_MAX: Final = 64
@@ -92,7 +92,8 @@ def read(text: str | bytes) -> Archive:
         responses = {entry.path: _parsed(entry.json) for entry in entries}
         [overview] = responses[OVERVIEW]["jobs"]
         msgspec.convert(overview, _Overview)
-        # The overview is part of every job list, so it must not be able to break one.
+        # Check that the job's overview can be serialized as JSON. It is included in every job list
+        # response, so an invalid value would break the whole list.
         json.dumps(overview, allow_nan=False, ensure_ascii=False).encode()
     except (ValueError, KeyError, TypeError, RecursionError, msgspec.MsgspecError) as error:
         raise StateError("not a valid job archive", detail=str(error)) from error
@@ -100,7 +101,10 @@ def read(text: str | bytes) -> Archive:
 
 
 def _parsed(text: str) -> Any:
-    """Parse a REST response that is shallow enough to be serialized again."""
+    """Parse a JSON REST response, rejecting nesting deeper than `_DEPTH_MAX` levels.
+
+    The limit ensures that the response can be serialized again.
+    """
     response = json.loads(text)
     level = [response]
     for _ in range(_DEPTH_MAX):

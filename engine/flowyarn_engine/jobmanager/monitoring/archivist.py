@@ -22,8 +22,8 @@ from flowyarn_engine.jobmanager.monitoring.views import JobView
 logger = logging.getLogger(__name__)
 
 
-#: The number of archives to read concurrently. HDFS adds latency to each read, even of a small
-#: file.
+#: `READS_MAX` is the number of archives to read concurrently, which hides the latency that HDFS
+#: adds even for small files. `ARCHIVE_BYTES_MAX` is the size limit of one archive.
 READS_MAX: Final = 8
 ARCHIVE_BYTES_MAX: Final = 256 << 20
 #: How long cluster shutdown waits for pending archive writes, in seconds. The archives are the only
@@ -32,7 +32,10 @@ PUBLISH_S: Final = 6.0
 
 
 def archive_directories(configuration: Configuration) -> list[str]:
-    """Return the history server's directories, or the cluster's archive directory if unset."""
+    """Return the directories from which the history server reads job archives.
+
+    If none are configured, use the cluster's archive directory (`jobmanager.archive.fs.dir`).
+    """
     archive_directory = configuration.get(options.ARCHIVE_DIRECTORY)
     directories = configuration.get(options.HISTORY_DIRECTORIES) or archive_directory or ""
     return [
@@ -67,7 +70,10 @@ def archived_jobs(directory: str, cached: Mapping[str, Archive]) -> dict[str, Ar
 
 
 def _read_archive(files: Files, path: str, job_id: str) -> Archive:
-    """Read an archive from a directory that every cluster can write to."""
+    """Read and validate the archive of a job.
+
+    The file is not trusted, because every cluster can write to the archive directory.
+    """
     if is_device(path):  # reading a named pipe would block
         raise StateError("the archive is not a regular file")
     with files.open(path) as file, reading(path):

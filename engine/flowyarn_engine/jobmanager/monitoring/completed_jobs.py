@@ -1,7 +1,8 @@
-"""The final views of completed jobs, stored as compressed bytes.
+"""In-memory store for the final status of completed jobs, as served by the REST API.
 
-Up to 100 jobs are retained for an hour. As an object, each subtask would take several kilobytes for
-its attempts, counters and per-checkpoint statistics.
+Up to 100 jobs are retained for an hour. Each job's `JobView` is pickled and compressed to save
+memory. As Python objects, the attempts, counters and checkpoint statistics would take several
+kilobytes per subtask.
 """
 
 from __future__ import annotations
@@ -16,13 +17,16 @@ from flowyarn_engine.jobmanager.monitoring.views import JobSummary, JobView
 
 
 class CompletedJobs:
-    """Stores and returns the views of completed jobs."""
+    """Stores the final `JobSummary` and `JobView` of each completed job."""
 
     def __init__(self) -> None:
         self._jobs: dict[str, tuple[JobSummary, bytes]] = {}
 
     def add(self, summary: JobSummary, view: JobView) -> None:
-        """Store a job's final views. Only their `now_ms` changes afterward."""
+        """Store the final summary and details of a completed job.
+
+        Later reads return them with only the `now_ms` field updated.
+        """
         packed = zlib.compress(pickle.dumps(view, pickle.HIGHEST_PROTOCOL), 1)
         self._jobs[view.id] = (_without_tasks(summary), packed)
 
@@ -36,7 +40,7 @@ class CompletedJobs:
         return None if entry is None else replace(entry[0], now_ms=now_ms)
 
     def view(self, job_id: str, now_ms: int) -> JobView | None:
-        """Return a job's full view, or None if the job is not stored."""
+        """Return the full details of a completed job, or None if the job is not stored."""
         entry = self._jobs.get(job_id)
         if entry is None:
             return None
@@ -45,7 +49,10 @@ class CompletedJobs:
 
 
 def _without_tasks(summary: JobSummary) -> JobSummary:
-    """Return the summary with only the last completed checkpoint, without per-task details."""
+    """Return a smaller copy of a job summary, with a trimmed checkpoint history.
+
+    Only the last completed checkpoint is retained, without its per-task statistics.
+    """
     if summary.checkpoints is None:
         return summary
     history = CheckpointHistory()

@@ -1,7 +1,7 @@
-"""Point-in-time views of the control plane, as plain values for the REST server.
+"""Views: read-only snapshots of cluster and job status for the REST server.
 
-Times are in milliseconds since the epoch, and durations are in milliseconds. A value of -1 means
-that the event has not happened yet.
+Views consist of plain values. Times are in milliseconds since the epoch, and durations are in
+milliseconds. A time or duration of -1 means that the event has not happened yet.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ from flowyarn_engine.jobmanager.jobmaster.rescaling import RESCALING
 from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: The order of state transitions that have the same timestamp.
+#: The sort position of each execution state, to order transitions that have the same timestamp.
 _ORDER = {state: position for position, state in enumerate(ExecutionState)}
 
 
 class IoView(Struct, frozen=True):
-    """Counters of a subtask, or their sum over subtasks."""
+    """The record, byte and time counters of a subtask, or their sums over several subtasks."""
 
     records_in: int = 0
     records_out: int = 0
@@ -141,9 +141,10 @@ class CheckpointsView(Struct, frozen=True):
     """The checkpoint history and checkpoint settings of a job.
 
     Attributes:
-        history: The job's live history, not a copy. The next event may change it.
-        schedule: The checkpoint schedule. If it has no interval, the job was only restored from a
-            checkpoint.
+        history: The job's live history, not a copy. It may change when the JobMaster handles its
+            next event.
+        schedule: The checkpoint schedule. Without an interval, the job takes no periodic
+            checkpoints, but may have been restored from a checkpoint.
         shared: Whether tasks write their state to `directory` instead of sending it to the
             JobManager.
         directory: The job's own checkpoint directory.
@@ -160,7 +161,7 @@ class CheckpointsView(Struct, frozen=True):
 
     @property
     def resumable(self) -> bool:
-        """Whether a new job can start from `directory`."""
+        """Whether `directory` holds a completed checkpoint that a new job can be restored from."""
         return self.history.has_complete(self.directory) and not self.removed
 
     def path(self, record: CheckpointRecord) -> str:
@@ -178,10 +179,11 @@ class JobSummary(Struct, frozen=True):
         counts: The number of subtasks in each state.
         restarts: The number of restarts, including a pending restart.
         rescaled: The reason for the most recent rescaling, or an empty string.
-        checkpoints: The checkpoint view, or None if the job neither takes nor restores checkpoints.
-        findings: The problems detected by the latest diagnosis, which is a few seconds old.
-        applied: The jobs.yaml entry that the job runs for and its version, as JSON, or an empty
-            string.
+        checkpoints: The checkpoint history and settings, or None if the job neither takes nor
+            restores checkpoints.
+        findings: The problems detected by the latest health check, which is a few seconds old.
+        applied: JSON that identifies the job's entry in the jobs.yaml manifest and the version of
+            that entry. It is empty if the job was not deployed from a manifest.
     """
 
     id: str
@@ -269,7 +271,7 @@ class ClusterView(Struct, frozen=True):
 
 
 def cluster_view(plane: ControlPlane) -> ClusterView:
-    """Return the current view of the cluster."""
+    """Return the cluster's current TaskManager, slot and job counts."""
     statuses = [master.status for master in plane.dispatcher.jobs()]
     terminal_statuses = (
         JobStatus.FINISHED,
@@ -294,7 +296,7 @@ def cluster_view(plane: ControlPlane) -> ClusterView:
 
 
 def task_manager_views(plane: ControlPlane) -> list[TaskManagerView]:
-    """Return views of all registered TaskManagers, in registration order."""
+    """Return the current status of each registered TaskManager, in registration order."""
     views = []
     for resource_id, manager in plane.resources.task_managers.items():
         info, heartbeat = manager.info, plane.statistics.get(resource_id)
@@ -369,7 +371,7 @@ def _checkpoints(master: JobMaster) -> CheckpointsView | None:
 
 
 def job_view(plane: ControlPlane, master: JobMaster, now_ms: int) -> JobView:
-    """Return the current full view of a job."""
+    """Return a snapshot of a job's full details for the REST server."""
     graph, root = master.graph, master.failures.root
     summary = job_summary(master, now_ms)
     restores = summary.checkpoints.history.restores if summary.checkpoints else ()
@@ -389,9 +391,10 @@ def job_view(plane: ControlPlane, master: JobMaster, now_ms: int) -> JobView:
 
 
 def last_restarts(master: JobMaster, restores: Iterable[Restored]) -> tuple[Restart, ...]:
-    """Return a job's recent restarts, each matched with its checkpoint from `restores`.
+    """Return a job's recent restarts, each with the checkpoint that it restored.
 
-    Restart n creates attempt n of each restarted subtask. The first attempt is 0.
+    The checkpoints are looked up in `restores` by the deployment time of the restarted attempts.
+    Restart n creates attempt n of each restarted subtask, and the initial attempt is number 0.
     """
     attempts = {
         execution.attempt.attempt_number: execution
@@ -400,10 +403,10 @@ def last_restarts(master: JobMaster, restores: Iterable[Restored]) -> tuple[Rest
     }
 
     def restored_checkpoint_id(number: int) -> int | None:
-        """Return the last checkpoint restored before an attempt was deployed.
+        """Return the ID of the checkpoint that attempt `number` was restored from.
 
-        The result is 0 if no checkpoint was restored, and None if the attempt is unknown or was not
-        deployed.
+        This is the last checkpoint restored before the attempt was deployed. Return 0 if no
+        checkpoint was restored, and None if the attempt is unknown or was not deployed.
         """
         attempt = attempts.get(number)
         if attempt is None or ExecutionState.DEPLOYING not in attempt.timestamps:

@@ -45,7 +45,10 @@ class SlotsRequested(Struct, frozen=True):
 
 
 class SlotsExpected(Struct, frozen=True):
-    """A job announces how many slots it will request. A count of 0 withdraws the announcement."""
+    """A job announces how many slots it will request, so TaskManagers can start early.
+
+    A count of 0 withdraws the announcement.
+    """
 
     job_id: str
     slots: int
@@ -138,7 +141,7 @@ class FailRequests(Struct, frozen=True):
 
 
 class TaskManagersRequired(Struct, frozen=True):
-    """Report the number of missing slots."""
+    """Report how many more slots jobs need, so that more TaskManagers can be started."""
 
     slots: int
 
@@ -203,7 +206,7 @@ class Allocation(Struct, eq=False):
     Attributes:
         slot_id: Identifies the slot's process, once it has started.
         pid: The process ID, once the process has started.
-        replaced: The `slot_id` of the previous process.
+        replaced: The `slot_id` of the slot's previous process, which a job restart replaced.
     """
 
     job_id: str
@@ -262,8 +265,8 @@ class ResourceManager:
             case SlotsReleased():
                 commands = self._release(event.allocation_ids, event.reason)
             case SlotAllocated():
-                # The slot has counted as allocated since it was requested, so this event frees no
-                # capacity for other jobs.
+                # The slot was already subtracted from the free slots when it was assigned to the
+                # job. No capacity changes here, so skip `_serve`.
                 return self._allocated(event)
             case SlotEnded():
                 commands = self._ended(event)
@@ -290,12 +293,15 @@ class ResourceManager:
         )
 
     def missing_slots(self) -> int:
-        """Return the number of pending and expected slots in excess of the free slots."""
+        """Return how many more slots jobs need than are currently free.
+
+        The demand includes pending requests and the requests announced with `SlotsExpected`.
+        """
         demand = sum(map(len, self._pending.values())) + sum(self._expected.values())
         return max(0, demand - self.free_slots()) if demand else 0
 
     def waiting_reason(self, job_id: str) -> str:
-        """Return a one-line description of a job's pending requests, or "" if there are none."""
+        """Describe a job's pending slot requests in one line, or return "" if there are none."""
         pending = self._pending.get(job_id)
         if not pending:
             return ""
@@ -331,9 +337,10 @@ class ResourceManager:
         return [SlotsGone(job_id, tuple(ids), reason) for job_id, ids in by_job.items()]
 
     def _renew(self, allocation_ids: Iterable[str]) -> list[ResourceCommand]:
-        """Replace the processes of the given slots.
+        """Start a new process in each of the given slots, for a job that is restarting.
 
-        Unknown slots were lost concurrently. Their job is about to be notified of the loss.
+        Unknown allocation IDs are skipped. Those slots were just lost, and their job is about to be
+        notified of the loss.
         """
         renewed = set(allocation_ids)
         commands: list[ResourceCommand] = []
@@ -384,8 +391,8 @@ class ResourceManager:
         if manager is None or allocation is None:
             return []
         if event.slot_id and event.slot_id == allocation.replaced and not event.expected:
-            # This message raced with the command to start the slot's next process, which starts
-            # regardless.
+            # The slot's old process exited while the command to replace it was in flight. The new
+            # process starts anyway, so keep the allocation.
             return []
         del manager.allocations[event.allocation_id]
         commands: list[ResourceCommand] = []
@@ -397,7 +404,10 @@ class ResourceManager:
         return commands
 
     def _serve(self) -> list[ResourceCommand]:
-        """Allocate slots, in request order, to each job whose requests can all be fulfilled."""
+        """Allocate free slots to waiting jobs, in request order.
+
+        A job receives either all of its requested slots or none.
+        """
         commands: list[ResourceCommand] = []
         free = self.free_slots() if self._pending else 0
         for job_id, pending in list(self._pending.items()):
@@ -417,7 +427,7 @@ class ResourceManager:
         return commands
 
     def _places(self) -> Iterator[RegisteredTaskManager]:
-        """Yield the TaskManager of each free slot.
+        """Yield each TaskManager once per free slot, in the order in which slots are allocated.
 
         Each TaskManager is filled before the next, because colocated slots exchange records more
         cheaply.

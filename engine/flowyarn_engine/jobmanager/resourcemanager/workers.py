@@ -1,14 +1,14 @@
 """Decides which TaskManagers to request from a resource framework (YARN) and which to release.
 
 A *worker* represents a TaskManager from the time it is requested. Its states are REQUESTED,
-ALLOCATED (it has a container) and REGISTERED. A worker that is released, is lost or has ended is
-removed immediately. Registrations under an unknown name are rejected, and a replacement worker gets
-a new name.
+ALLOCATED (it has a container) and REGISTERED. A worker is removed as soon as it is released or
+lost, or its container exits. A TaskManager that registers under an unknown worker name is rejected.
+A replacement worker gets a new name.
 
-`handle` processes an event. `settle` is called once all consequences of the event are known. It
-requests missing workers and cancels surplus requests. This state machine does no I/O and reads no
-clock, because the events carry timestamps. Standalone and embedded clusters have no framework and
-do not use it.
+The caller passes each event to `Workers.handle`. After processing all consequences of the event, it
+calls `Workers.settle`, which requests missing workers and cancels surplus requests. This state
+machine does no I/O and reads no clock, because the events carry timestamps. Standalone and embedded
+clusters have no resource framework and do not use this module.
 """
 
 from __future__ import annotations
@@ -20,30 +20,32 @@ from msgspec import Struct, field
 
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey
 
-#: Timer key prefixes for the registration timeout of an allocated worker, the idle timeout of a
-#: worker, and the retry delay after too many failed starts.
+#: `REGISTRATION_TIMER` is the timer key prefix for a worker's registration timeout, and
+#: `IDLE_TIMER` is the prefix for its idle timeout. `RETRY_TIMER` is the key of the timer that
+#: delays new requests after too many failed starts.
 REGISTRATION_TIMER = "worker-registration"
 IDLE_TIMER = "worker-idle"
 RETRY_TIMER: TimerKey = ("worker-retry", "")
 
-#: The window for counting failed starts (ms). The unit of
-#: resourcemanager.start-worker.max-failure-rate is failures per minute.
+#: The window in which failed TaskManager starts are counted (ms). It is one minute, because
+#: resourcemanager.start-worker.max-failure-rate is specified in failures per minute.
 FAILURE_WINDOW_MS = 60_000
-#: A node is avoided after this many failed starts within NODE_WINDOW_MS. A single failure can have
-#: any cause, but three indicate a faulty node or a cluster-wide problem.
+#: A node is avoided after `NODE_FAILURES_MAX` failed TaskManager starts within `NODE_WINDOW_MS`. A
+#: single failure can have any cause, but three indicate a faulty node or a cluster-wide problem.
 NODE_FAILURES_MAX = 3
 NODE_WINDOW_MS = 600_000
-#: The maximum number of consecutive workers that are released because they were allocated on an
-#: avoided node. The next worker is accepted, because there may be no other node.
+#: The maximum number of containers in a row to reject because they are on a node where TaskManagers
+#: repeatedly failed to start. The next container is accepted, because there may be no other node.
 NODE_REJECTIONS_MAX = 3
-#: An adopted worker is replaced if it has not registered after this long (ms).
+#: The time that a TaskManager left running by the previous JobManager has to register with this
+#: JobManager before it is replaced (ms).
 ADOPTION_TIMEOUT_MS = 30_000
 
 # ------------------------------------------------------------------------------------- events
 
 
 class WorkerAllocated(Struct, frozen=True):
-    """The framework has allocated a container for a worker on `host` and is starting it."""
+    """The resource framework (YARN) is starting a TaskManager's container on `host`."""
 
     worker_id: str
     host: str
@@ -51,8 +53,9 @@ class WorkerAllocated(Struct, frozen=True):
 
 
 class WorkerEnded(Struct, frozen=True):
-    """A worker's container has exited or could not be requested. The framework supplies
-    `reason`.
+    """A TaskManager's container has exited or could not be requested.
+
+    `reason` is the explanation from the resource framework (YARN).
     """
 
     worker_id: str
@@ -85,7 +88,10 @@ class WorkerUsed(Struct, frozen=True):
 
 
 class WorkersWait(Struct, frozen=True):
-    """The framework's one-line explanation for unfulfilled requests, or "" if it is unknown."""
+    """The resource framework (YARN) reports why container requests are still pending.
+
+    `reason` is a one-line explanation, or "" if the cause is unknown.
+    """
 
     reason: str
 
@@ -101,7 +107,7 @@ class WorkerTimer(Struct, frozen=True):
 
 
 class RequestWorker(Struct, frozen=True):
-    """Request a container from the framework to run a TaskManager with this name."""
+    """Ask the resource framework (YARN) for a container to run TaskManager `worker_id`."""
 
     worker_id: str
 
@@ -129,11 +135,13 @@ WorkerCommand = RequestWorker | ReleaseWorker | StartTimer | StopTimer
 
 
 class WorkerSettings(Struct, frozen=True):
-    """The configuration of workers, with Flink's defaults.
+    """Settings for the TaskManagers (workers) requested from a resource framework.
+
+    The defaults match Flink's.
 
     Attributes:
         slots: The number of slots per worker.
-        minimum: The minimum number of workers, regardless of demand (`-n`).
+        minimum: The minimum number of workers, regardless of demand (the `-n` command-line option).
         slots_max: slotmanager.number-of-slots.max, or None for no limit.
         registration_timeout_ms: resourcemanager.taskmanager-registration.timeout.
         idle_timeout_ms: resourcemanager.taskmanager-timeout.
@@ -163,7 +171,8 @@ class WorkerState(Enum):
 
 
 WORKER_MOVES: dict[WorkerState, frozenset[WorkerState]] = {
-    # A TaskManager may register before the framework has reported its container.
+    # A TaskManager may register before the resource framework (YARN) has reported its container, so
+    # a worker can skip ALLOCATED.
     WorkerState.REQUESTED: frozenset({WorkerState.ALLOCATED, WorkerState.REGISTERED}),
     WorkerState.ALLOCATED: frozenset({WorkerState.REGISTERED}),
     WorkerState.REGISTERED: frozenset(),
@@ -171,7 +180,7 @@ WORKER_MOVES: dict[WorkerState, frozenset[WorkerState]] = {
 
 
 class Worker(Struct, eq=False):
-    """A worker that has been requested and not yet removed."""
+    """A TaskManager, tracked from its container request until it is released or exits."""
 
     id: str
     state: WorkerState = WorkerState.REQUESTED
@@ -185,7 +194,7 @@ class Worker(Struct, eq=False):
 
 
 class _Failures(Struct, eq=False):
-    """The times of failed starts, overall and per node, and the reason for the latest failure."""
+    """The times of failed TaskManager starts, overall and per node, and the latest cause."""
 
     times: deque[int] = field(default_factory=deque)
     by_host: dict[str, deque[int]] = field(default_factory=dict)
@@ -223,7 +232,7 @@ class Workers:
         self._framework_reason = ""
 
     def begin(self) -> list[WorkerCommand]:
-        """Start the registration timeouts of the adopted workers."""
+        """Start the registration timeouts of workers taken over from the previous JobManager."""
         timeout_ms = min(ADOPTION_TIMEOUT_MS, self.settings.registration_timeout_ms)
         return [StartTimer((REGISTRATION_TIMER, name), timeout_ms) for name in self.workers]
 
@@ -280,8 +289,9 @@ class Workers:
     # ------------------------------------------------------------------------------------- queries
 
     def knows(self, worker_id: str) -> bool:
-        """Return whether a worker was requested and not removed, so its TaskManager may
-        register.
+        """Return whether `worker_id` was requested and has not been removed since.
+
+        Only the TaskManager of such a worker may register.
         """
         return worker_id in self.workers
 
@@ -294,8 +304,9 @@ class Workers:
         return (max(0, self._remaining_capacity()) + len(self._pending())) * self.settings.slots
 
     def waiting_reason(self) -> str:
-        """Return the worker-related reasons why slots are still missing, or "" if there are
-        none.
+        """Explain why no TaskManager has supplied the missing slots yet, or return "".
+
+        Examples are pending container requests, the slot limit and a failed TaskManager start.
         """
         parts = []
         if pending := len(self._pending()):
@@ -323,12 +334,12 @@ class Workers:
         return [w for w in self.workers.values() if w.state is not WorkerState.REGISTERED]
 
     def _below_minimum(self) -> int:
-        """Return the number of pending workers needed to reach the minimum."""
+        """Return how many more workers must register to reach `settings.minimum`."""
         registered = len(self.workers) - len(self._pending())
         return self.settings.minimum - registered
 
     def _remaining_capacity(self) -> int:
-        """Return the number of additional workers that the slot limit allows."""
+        """Return how many more workers slotmanager.number-of-slots.max allows."""
         if self.settings.slots_max is None:
             return 1 << 30
         return self.settings.slots_max // self.settings.slots - len(self.workers)
@@ -404,7 +415,11 @@ class Workers:
         return []
 
     def _idle_too_long(self, worker: Worker) -> list[WorkerCommand]:
-        """Release an idle worker, unless a job is waiting for slots or the minimum requires it."""
+        """Release a worker whose idle timeout has expired, unless it is still needed.
+
+        The worker is needed if a job is waiting for slots, or if releasing it would leave fewer
+        workers than `settings.minimum`. Its idle timer is then restarted.
+        """
         if self._missing or self._below_minimum() >= 0:
             return [self._idle_timer(worker)]
         seconds = self.settings.idle_timeout_ms / 1000

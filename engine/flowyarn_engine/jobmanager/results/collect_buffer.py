@@ -1,9 +1,12 @@
 """Buffers the serialized results of a collect sink until the client fetches them.
 
-The client fetches from a position, which confirms that it has received all earlier chunks. Only
-those chunks are dropped, so the client can repeat a request whose response was lost. Each dropped
-chunk is acknowledged to the subtask that sent it. A subtask has at most `CollectSpec.window`
-unacknowledged chunks, which bounds the size of the buffer.
+The sink sends its records in chunks (pickled lists of records). Each client request names the
+position of the next chunk that the client needs, which confirms that all earlier chunks have
+arrived. The buffer drops only confirmed chunks, so the client can repeat a request whose response
+was lost.
+
+Each dropped chunk is acknowledged to the subtask that sent it. A subtask may have at most
+`CollectSpec.window` unacknowledged chunks, which bounds the size of the buffer.
 """
 
 from __future__ import annotations
@@ -14,7 +17,8 @@ from msgspec import Struct
 
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: The approximate maximum total size of the chunks in one response. A chunk is about 256 KiB.
+#: The approximate size limit for one response to a client's fetch request. A response consists of
+#: chunks (pickled lists of records) of about 256 KiB each.
 RESPONSE_BYTES_MAX = 4 << 20
 
 
@@ -33,7 +37,7 @@ class Fetched(Struct, frozen=True):
 
 
 class CollectBuffer:
-    """The buffered chunks of one collect sink."""
+    """The chunks (pickled lists of records) of one collect sink, buffered for a client."""
 
     def __init__(self) -> None:
         self._chunks: deque[pb.OperatorEvent] = deque()
@@ -41,21 +45,21 @@ class CollectBuffer:
         self._delivered_position = 0
 
     def add(self, event: pb.OperatorEvent) -> None:
-        """Append a chunk to the buffer."""
+        """Append a chunk (a pickled list of records) from the collect sink to the buffer."""
         self._chunks.append(event)
 
     @property
     def end(self) -> int:
-        """The position after the last received chunk."""
+        """The position that the next chunk of records from the collect sink will get."""
         return self._first + len(self._chunks)
 
     @property
     def fetched(self) -> bool:
-        """Whether all received chunks have been returned to a client."""
+        """Whether all records received from the collect sink have been returned to a client."""
         return self._delivered_position == self.end
 
     def fetch(self, position: int) -> Fetched:
-        """Drop the chunks before `position` and return the following chunks.
+        """Drop the chunks of records before `position` and return the following chunks.
 
         The response is limited to `RESPONSE_BYTES_MAX`, but contains at least one chunk if any is
         available.

@@ -47,7 +47,7 @@ class ResultDelivery:
         self._results = Results()
 
     def add(self, job_id: str, event: pb.OperatorEvent) -> None:
-        """Buffer a chunk from a collect sink and wake waiting clients."""
+        """Buffer a chunk of records from a collect sink and wake the waiting clients."""
         self._results.add(job_id, event)
         self._changed(job_id)
 

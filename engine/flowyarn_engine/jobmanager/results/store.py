@@ -15,16 +15,18 @@ class Results:
         self._results_fetched: set[str] = set()
 
     def add(self, job_id: str, event: pb.OperatorEvent) -> None:
-        """Buffer a chunk from a collect sink."""
+        """Buffer a chunk (a pickled list of records) from a job's collect sink."""
         buffers = self._buffers.setdefault(job_id, {})
         buffers.setdefault(event.operator_id, CollectBuffer()).add(event)
 
     def fetch(
         self, job_id: str, operator_id: str, position: int, at_ms: float
     ) -> tuple[Fetched, bool] | None:
-        """Return a sink's chunks from `position`, and whether they reach the end of its buffer.
+        """Fetch a collect sink's chunks (pickled lists of records), starting at `position`.
 
-        Return None if the sink has not sent any chunk yet.
+        Returns:
+            The response, and whether it includes the last chunk received so far. None if the sink
+            has not sent any chunk yet.
         """
         self._requested_ms[job_id] = at_ms
         buffer = self._buffers.get(job_id, {}).get(operator_id)

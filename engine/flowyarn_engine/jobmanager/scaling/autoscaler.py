@@ -5,11 +5,14 @@ is due. It does no I/O and reads no clock, because measurements carry timestamps
 defaults follow Flink's autoscaler. Unlike in Flink, the whole job has a single parallelism, because
 its vertices share slots.
 
-The *load* is the busy ratio of the busiest subtask of any vertex, multiplied by the factor by which
-the sources would emit more without backpressure. A job needs the parallelism that brings its load
-to the target. That parallelism depends only on the workload, not on the current parallelism, so the
-autoscaler does not oscillate under a constant workload. For a fluctuating workload, rescaling is
-damped by the boundary, the grace period, and the metrics window, which restarts after each rescale.
+The *load* is the product of two numbers: the busy ratio of the job's busiest subtask, and the
+factor by which the sources would emit more without backpressure. A job needs the parallelism that
+brings its load to the target utilization. That parallelism depends only on the workload, not on the
+current parallelism, so the autoscaler does not oscillate under a constant workload.
+
+Three settings damp rescaling under a fluctuating workload: the boundary (the tolerated deviation
+from the target), the grace period after a scale-up, and the metrics window, which restarts after
+each rescale.
 """
 
 from __future__ import annotations
@@ -21,10 +24,11 @@ from typing import Final
 
 from msgspec import Struct
 
-#: The busy ratio from which a task counts as saturated and may have a backlog of any size. The
-#: measured ratio never reaches 1.
+#: A task counts as saturated at or above this busy ratio, and may then have a backlog of any size.
+#: The threshold is below 1 because the measured ratio never reaches 1.
 SATURATED: Final = 0.95
-#: The assumed ratio of demand to throughput for a saturated task whose backlog is unknown.
+#: If a task is saturated (almost always busy) and its backlog is unknown, the autoscaler assumes
+#: that the demand is this multiple of the task's throughput.
 DEFAULT_DEMAND_FACTOR: Final = 1.5
 
 #: The maximum number of measurements that are sampled per metrics window.
@@ -101,8 +105,9 @@ class Autoscaler:
         self._run: int | None = None
         self._began_ms = 0
         self._raised_ms: int | None = None
-        #: The parallelism requested by the last decision (reset to 0 when the job runs again), and
-        #: the time when a scale-up last failed for lack of slots.
+        #: `_requested_parallelism` is the parallelism that the last rescaling decision requested.
+        #: It is reset to 0 when the job runs again. `_scale_up_failed_ms` is the time when a
+        #: scale-up last failed for lack of slots.
         self._requested_parallelism = 0
         self._scale_up_failed_ms: int | None = None
         self._parallelism = 0
@@ -114,7 +119,8 @@ class Autoscaler:
         if now.run != self._run:
             if self._run is not None and now.parallelism > self._parallelism:
                 self._raised_ms = now.at_ms
-            # The slots were not allocated, so the job reverted to its previous parallelism.
+            # If the job restarted with less parallelism than requested, the scale-up has failed:
+            # the extra slots were not allocated, so the job reverted to its previous parallelism.
             if self._requested_parallelism > now.parallelism:
                 self._scale_up_failed_ms = now.at_ms
             self._requested_parallelism = 0
@@ -151,7 +157,7 @@ class Autoscaler:
             return None
         failed_ms = self._scale_up_failed_ms
         if desired > current and failed_ms and now.at_ms - failed_ms < settings.grace_ms:
-            return None  # each attempt interrupts the job for `slot.request.timeout`
+            return None  # retry later: a failed scale-up costs `slot.request.timeout`
         self._requested_parallelism = desired
         return Step(desired, load.reason)
 
@@ -188,7 +194,10 @@ class _Load:
 
 
 def _share(before: SubtaskLoad, after: SubtaskLoad, ms: int) -> float:
-    """Return `ms` as a fraction of the time between two reports, by the subtask's own clock."""
+    """Return `ms` as a fraction of the time between two metric reports of a subtask.
+
+    The elapsed time is the sum of the busy, idle and backpressured time that the subtask measured.
+    """
     total_ms = (
         (after.busy_ms - before.busy_ms)
         + (after.idle_ms - before.idle_ms)

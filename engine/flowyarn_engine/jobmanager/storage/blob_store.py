@@ -67,7 +67,7 @@ class BlobStore:
         if self._directory is None:
             return self._memory.get(digest)
         if not any(digest in digests for digests in self._jobs.values()):
-            return None  # a peer may send any string, such as a path, instead of a digest
+            return None  # never use an unknown digest as a path: a peer may send any string
         return (self._directory / digest).read_bytes()
 
     def drop(self, job_id: str) -> None:

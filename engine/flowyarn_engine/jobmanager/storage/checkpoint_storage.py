@@ -64,7 +64,8 @@ RETRY_S: Final = 1.0
 #: The time in seconds for which the removal of a terminated job's checkpoints is retried.
 CLOSE_S: Final = 60.0
 
-#: The leader epoch that is used when jobs do not outlive their JobManager.
+#: The fixed leader epoch (fencing token) for checkpoint storage without high availability, where no
+#: other JobManager takes over a job.
 _EPOCH: Final = 1
 
 
@@ -94,7 +95,9 @@ class JobStorage:
         self._now_ms = now_ms
         self._persistence = persistence
         self._store: CheckpointStore | None = None
-        #: Checkpoint ID -> that checkpoint's savepoint, if it may contain uncommitted results.
+        #: Checkpoint ID -> the savepoint that was copied from that checkpoint. A savepoint stays
+        #: here until it is marked as committed, which means that the sinks have committed its
+        #: output.
         self._savepoints: dict[int, SavepointDirectory] = {}
         self._actions: queue.SimpleQueue[StorageAction] = queue.SimpleQueue()
         self._closing = threading.Event()
@@ -150,7 +153,10 @@ class JobStorage:
 
     @contextmanager
     def _tolerated(self, operation: str) -> Iterator[None]:
-        """Log and suppress errors of work that is optional or repeated at the next checkpoint."""
+        """Log and suppress a `FlowyarnError` that the `with` block raises.
+
+        Use this only for work that is optional or is repeated at the next checkpoint.
+        """
         try:
             yield
         except FlowyarnError as error:
@@ -165,12 +171,13 @@ class JobStorage:
                     self._reject(action, error)
                 return
             except FlowyarnError as error:
-                # On the first start, a misconfigured directory is the more likely cause, so do not
-                # retry.
+                # On the job's first start, the error more likely means a misconfigured checkpoint
+                # directory than an outage. Fail instead of retrying.
                 if action.first:
                     self._reject(action, error)
                     return
-                # Unreachable storage does not mean that the checkpoint is missing, so retry.
+                # The storage may be temporarily unreachable while a checkpoint exists. Retry
+                # instead of restarting the job without its state.
                 logger.warning("cannot read checkpoints, retrying job=%s: %s", self._job_id, error)
                 self._closing.wait(RETRY_S)
             else:
@@ -288,7 +295,11 @@ class JobStorage:
             self._savepoints.pop(older_id).mark_committed()
 
     def _settled(self, checkpoint_id: int) -> bool:
-        """Return whether a checkpoint is complete despite a publish error. Retries until known."""
+        """Return whether a checkpoint completed although publishing its metadata raised.
+
+        Retries while the storage is unreachable, and returns False if the storage is closed
+        meanwhile.
+        """
         while not self._closing.is_set():
             try:
                 return self._opened.settle(checkpoint_id)

@@ -1,17 +1,18 @@
-"""Stores failed calls of user functions, together with the job's program, for `flow debug`.
+"""Stores failed calls, together with the job's program, for `flow debug`.
 
-The files are stored in the user's run directory, so they outlive the JobManager and the client
-program of an embedded job. Each job has a directory:
+A failed call is the recorded arguments of a user function that raised an exception. The files are
+stored in the user's run directory, so they outlive the JobManager and the client program of an
+embedded job. Each job has a directory:
 
     calls/<number>         the arguments of a call that failed its task, as a Python literal
     dead-letters           the path of the job's dead-letter records, if it has any
     job_graph, blobs/      the job as it was submitted, as in the `job.zip` of an application
 
-If a job's last checkpoint is retained, a copy is stored with it. That copy also survives the loss
-of the machine.
+If a job's last checkpoint is retained, a copy of this directory is stored with the checkpoint. That
+copy also survives the loss of the machine.
 
 Tasks write dead-letter records to durable storage (`checkpoint/dead_letters.py`). The directory of
-such a job is never evicted, because `flow debug` finds the records through it.
+a job with dead-letter records is never evicted, because `flow debug` finds the records through it.
 """
 
 from __future__ import annotations
@@ -40,19 +41,25 @@ from flowyarn_engine.rpc import control_pb2 as pb
 
 logger = logging.getLogger(__name__)
 
-#: The number of most recently failed jobs whose failed calls are retained.
+#: The number of jobs whose failed calls (the recorded arguments of user functions that raised) are
+#: retained. The most recently failed jobs are kept.
 JOBS_MAX: Final = 20
-#: The number of most recent failed calls retained per job. A job may fail repeatedly.
+#: The number of failed calls (the recorded arguments of user functions that raised) that are
+#: retained per job. A job may fail repeatedly, and only its most recent calls are kept.
 CALLS_MAX: Final = 10
-#: Larger program files are not stored, because they are written on the JobManager's event loop.
+#: The maximum size of a job's program file that is saved for `flow debug`. Larger files are
+#: skipped, because writing them would block the JobManager's event loop.
 BLOB_BYTES_MAX: Final = 64 << 20
-#: The path of the copy, relative to a job's checkpoint directory.
+#: The path of the zip archive that holds a job's program and the arguments of its failed user
+#: function calls. It is relative to the job's checkpoint directory.
 CHECKPOINT_ARCHIVE_PATH: Final = ("failed-calls", "job.zip")
 _DEAD_LETTERS: Final = "dead-letters"
 
 
 class FailedCalls:
-    """Stores the failed calls of a JobManager's jobs.
+    """Stores failed calls: the recorded arguments of user functions that raised.
+
+    One instance serves all jobs of a JobManager.
 
     Args:
         blob: Returns a running job's blob by digest, or None if it does not exist.
@@ -60,15 +67,19 @@ class FailedCalls:
 
     def __init__(self, blob: Callable[[str], bytes | None]) -> None:
         self._blob = blob
-        #: Job ID -> operator ID and subtask -> the number of stored dead-letter records.
+        #: Job ID -> (operator ID, subtask index) -> the number of dead-letter records that the
+        #: subtask has stored.
         self._dead_letters: dict[str, dict[tuple[str, int], int]] = {}
         self._uploads: dict[str, threading.Thread] = {}
 
     def add(self, graph: JobGraph, call: pb.FailedCall) -> int:
-        """Store a failed call or a count of dead-letter records. Errors are only logged.
+        """Store a task's report of a user function call that raised.
+
+        The report contains either the arguments of the call or the subtask's count of dead-letter
+        records. Storage errors are only logged.
 
         Returns:
-            The number of the job's dead-letter records.
+            The total number of the job's dead-letter records.
         """
         if call.dead_letter:
             counts = self._dead_letters.setdefault(graph.job_id, {})
@@ -81,7 +92,8 @@ class FailedCalls:
         except (OSError, FlowyarnError) as error:
             logger.warning("cannot store a failed call job=%s cause=%s", graph.job_id, error)
         counts = self._dead_letters.get(graph.job_id, {})
-        # After a rescale, the remaining subtasks count the records of the removed ones.
+        # Skip subtasks that a scale-down has removed. Their dead-letter records are already
+        # included in the counts of the remaining subtasks.
         return sum(
             count
             for (operator_id, subtask_index), count in counts.items()
@@ -143,7 +155,10 @@ class FailedCalls:
 
 
 def archive_of(job_id: str) -> bytes | None:
-    """Return a job's failed calls, dead-letter records and program as a zip archive. Blocks.
+    """Return a zip archive of a job's data for `flow debug`. Blocks.
+
+    The archive contains the job's program, its dead-letter records and its failed calls (the
+    recorded arguments of user functions that raised).
 
     Returns:
         None if no function of the job has failed.
@@ -159,7 +174,10 @@ def archive_of(job_id: str) -> bytes | None:
 
 
 def with_dead_letters(archive: bytes | None, store: DeadLetterStore) -> bytes:
-    """Return a zip archive with a store's records added under `dead-lettered-calls/`. Blocks."""
+    """Return the zip `archive` with the dead-letter records of `store` added. Blocks.
+
+    The records are added under `dead-lettered-calls/`.
+    """
     buffer = io.BytesIO(archive or b"")
     with zipfile.ZipFile(buffer, "a", zipfile.ZIP_DEFLATED, compresslevel=1) as files:
         for name, call in store.records():
@@ -171,7 +189,7 @@ def _zipped(directory: Path) -> bytes:
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
         for path in sorted(directory.rglob("[!.]*")):
-            with suppress(FileNotFoundError):  # a newer failed call has replaced the file
+            with suppress(FileNotFoundError):  # deleted meanwhile to make room for a newer file
                 if path.is_file():
                     archive.write(path, path.relative_to(directory).as_posix())
     return buffer.getvalue()
@@ -181,12 +199,15 @@ def _upload_program(directory: Path, store: DeadLetterStore) -> None:
     try:
         store.write_program(_zipped(directory))
     except (OSError, FlowyarnError) as error:
-        # The records are safe, and `flow debug` accepts the program as an argument.
+        # A warning is enough: the dead-letter records are already stored, and the user can pass the
+        # program to `flow debug` as an argument.
         logger.warning("Cannot store the program with the dead-letter records: %s", error)
 
 
 def store_with_checkpoints(job_id: str, directory: str) -> None:
-    """Store the `archive_of` a terminated job with its checkpoints, if both exist. Blocks.
+    """Copy a terminated job's `flow debug` archive into its checkpoint directory. Blocks.
+
+    Does nothing if the job has no archive (see `archive_of`) or no checkpoints.
 
     Raises:
         FlowyarnError: If the archive cannot be written.
@@ -213,7 +234,10 @@ def _numbers(directory: Path) -> list[int]:
 
 
 def _evict_oldest_jobs(directory: Path) -> None:
-    """Evict all but the newest `JOBS_MAX - 1` jobs. Jobs with dead-letter records are exempt."""
+    """Delete the directories of the oldest jobs, so that `JOBS_MAX - 1` remain.
+
+    Jobs with dead-letter records are neither counted nor deleted.
+    """
     jobs = [path for path in directory.iterdir() if not (path / _DEAD_LETTERS).exists()]
     jobs.sort(key=lambda path: path.stat().st_mtime)
     for path in jobs[: 1 - JOBS_MAX]:

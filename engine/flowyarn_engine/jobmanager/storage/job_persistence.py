@@ -73,9 +73,10 @@ class JobPersistence:
     ) -> None:
         """Create the checkpoint directory of a newly started job, then persist the job.
 
-        The directory is created first, and only here. If any leader could create it, a deposed
-        leader might do so after its successor has checked for it, and keep publishing checkpoints
-        there.
+        The directory is created only here, before the job is persisted, because fencing depends on
+        that order. Otherwise, a JobManager that has lost leadership could create the directory
+        after the new leader has looked for it. The old leader could then keep publishing
+        checkpoints there.
 
         Raises:
             FlowyarnError: If the job cannot be stored.
@@ -159,8 +160,9 @@ class JobPersistence:
         self._submit(self._retry_until_done, store, done)
 
     def is_ending(self, job_id: str) -> bool:
-        """Return whether a job's termination is not persisted yet, so a successor might resume
-        it.
+        """Return whether a job has terminated but its final result is not persisted yet.
+
+        Until the result is persisted, a JobManager that takes over might resume the job.
         """
         return job_id in self._ending
 
@@ -204,8 +206,9 @@ class JobPersistence:
         return False
 
     def _retry_until_done(self, work: Callable[[], None], then: Callable[[], None]) -> None:
-        """Retry `work` until it succeeds or the store closes. On success, call `then` on the
-        loop.
+        """Retry `work` until it succeeds, then call `then` on the event loop.
+
+        Gives up without calling `then` if the job store is closed.
         """
         while not self._closing.is_set():
             if self._try(work):
@@ -214,8 +217,9 @@ class JobPersistence:
             self._closing.wait(RETRY_S)
 
     def _try(self, work: Callable[[], None]) -> bool:
-        """Run `work` once and return whether it succeeded. Work that is not retried must be
-        optional.
+        """Run `work` once and return whether it succeeded.
+
+        Storage errors are not raised, so the caller must retry unless the work is optional.
         """
         try:
             work()

@@ -1,4 +1,8 @@
-"""Maintains the job records (`flowyarn.hadoop.job_records`) of a JobManager on YARN."""
+"""Maintains the persistent records of the jobs that a JobManager runs on YARN.
+
+The records outlive the YARN application, so that a later application can resume its jobs. See
+`flowyarn.hadoop.job_records`.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,8 @@ from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 
 logger = logging.getLogger(__name__)
 
-#: A leader epoch that is higher than that of every JobManager.
+#: A leader epoch that is higher than any real JobManager's epoch. Taking over a checkpoint
+#: directory with this epoch fences every JobManager that still writes to it.
 _FENCING_EPOCH: Final = 1 << 62
 
 
@@ -50,11 +55,15 @@ class Ending(Struct, frozen=True):
 
 
 def ending_of(master: JobMaster, retained: bool) -> Ending | None:
-    """Return a terminated job's outcome, or None if it has no record or is lost with its cluster.
+    """Return the outcome to write to a terminated job's persistent record on YARN.
 
     Args:
         master: The job's master.
         retained: Whether the job's last checkpoint is retained.
+
+    Returns:
+        None if the job has no record. Also None if the job was suspended because its cluster is
+        shutting down, so that the record still shows the job as unfinished.
     """
     graph, checkpoints, cause = master.graph, master.checkpoints, master.failures.root
     has_lost_client = cause is not None and cause.failure.error_class == "ClientLost"
@@ -64,7 +73,9 @@ def ending_of(master: JobMaster, retained: bool) -> Ending | None:
         return Ending(graph.name, graph.job_id, master.status)
     history = checkpoints.history
     savepoint = history.last_savepoint and history.last_savepoint.savepoint
-    # A recovered job that ends before it has opened its storage may have checkpoints too.
+    # A job that was recovered from an earlier JobManager may end before it has opened its
+    # checkpoint storage. It is then unknown whether the job has checkpoints, so assume that it
+    # does.
     is_periodic = checkpoints.settings.schedule.interval_ms > 0
     is_unknown = is_periodic and master.recovered is not None and not checkpoints.was_opened
     has_checkpointed = bool(history.completed or checkpoints.restored_id or is_unknown)
@@ -80,11 +91,13 @@ def ending_of(master: JobMaster, retained: bool) -> Ending | None:
 
 
 class JobRegistry:
-    """Writes the records of an application's jobs. All methods block.
+    """Writes the persistent records that describe the jobs of one YARN application.
+
+    All methods block.
 
     Args:
         records: The user's job records.
-        application_id: This application.
+        application_id: The ID of this YARN application.
         has_ended: Returns whether another application has ended, or None if YARN does not answer.
         configuration: The cluster's options.
     """
@@ -102,28 +115,35 @@ class JobRegistry:
         self._configuration = configuration
 
     def admit(self, graph: JobGraph, checkpoints: str, now_ms: int) -> None:
-        """Write the record of a new job. If it resumes a lost job, set its savepoint path.
+        """Write the persistent record of a new job, and check whether it resumes a lost job.
+
+        A lost job is an earlier job that left state and was still running when its YARN application
+        ended. If the new job resumes a lost job, `graph.savepoint_path` is set to that state.
 
         Args:
-            graph: The job.
-            checkpoints: Its checkpoint directory, or "".
-            now_ms: The time.
+            graph: The new job.
+            checkpoints: The job's checkpoint directory, or "".
+            now_ms: The current time.
 
         Raises:
-            StateError: If the job would start from scratch although a job of its name was lost.
+            StateError: If the job would start from scratch although a job with the same name was
+                lost.
         """
         if not is_recorded(graph):
             return
         applied = graph.configuration.get(APPLIED, "")
         entry = entry_of(applied)
         records = self._records.read(name=graph.name, entry=entry)
-        # Entries of different manifests may have the same job name.
+        # Jobs from different jobs.yaml manifests may have the same name. If this job comes from a
+        # manifest, ignore the records that belong to other manifest entries.
         records = [record for record in records if not entry or record.entry in ("", entry)]
         job_options = Configuration({**self._configuration.to_dict(), **graph.configuration})
         policy = job_options.get(options.LOST_JOB)
         lost = lost_jobs(records, self._may_have_ended, policy)
         if not graph.savepoint_path:
-            # `flow apply` has already decided on the entry's own jobs, and may want a fresh start.
+            # Lost jobs were still running when their YARN application ended. For those from this
+            # job's entry in the jobs.yaml manifest, `flow apply` has already decided whether to
+            # resume them, and may have chosen a fresh start. Consider only the other lost jobs.
             undecided = [job for job in lost if not (entry and job.record.entry)]
             graph.savepoint_path = choose_state(undecided, policy)
         resumed = [job for job in lost if _is_resumed(job, graph.savepoint_path)]
@@ -131,7 +151,9 @@ class JobRegistry:
             logger.info("Resuming job %s from %s", record.job_id, graph.savepoint_path)
             if self._has_ended(record.application_id):
                 _fence(record)
-        # If the savepoint matches none of several lost jobs, none of them is replaced.
+        # The new job normally replaces all lost jobs (earlier jobs that were still running when
+        # their YARN application ended). If there are several, it replaces only those whose state it
+        # restores, which may be none.
         is_ambiguous = bool(graph.savepoint_path) and len(lost) > 1
         replaced = [job.record for job in (resumed if is_ambiguous else lost)]
         replaces = {job_id for old in replaced for job_id in (old.job_id, *old.replaces)}
@@ -148,13 +170,14 @@ class JobRegistry:
             )
         )
         obsolete = {old.job_id for old in records if old.entry == entry and self._is_obsolete(old)}
-        # Replaced records are needed until a resumed job has a checkpoint of its own. The record of
-        # a manifest entry is retained, so it supersedes them however the job ends.
+        # Keep the records of the jobs that this job resumes until it has a checkpoint of its own. A
+        # job started by `flow apply` does not need them: its own record is retained however the job
+        # ends, and supersedes the older records.
         is_settled = applied or not graph.savepoint_path
         self._records.remove(obsolete | replaces if is_settled else obsolete - replaces)
 
     def ended(self, ending: Ending) -> None:
-        """Update or delete the record of a job that has ended."""
+        """Update or delete the persistent record of a job that has ended."""
         status = ending.status.name
         for record in self._records.read(name=ending.name):
             if record.job_id != ending.job_id:
@@ -167,15 +190,21 @@ class JobRegistry:
                 self._records.remove([record.job_id])
 
     def _may_have_ended(self, application_id: str) -> bool:
-        """Return whether another application has ended. Assume so if YARN does not respond.
+        """Return whether another YARN application has ended, or may have ended.
 
-        Rejecting a job is safer than starting it without state.
+        Returns True if YARN does not respond. The application's jobs then count as interrupted,
+        which may cause a new job with the same name to be rejected. That is safer than starting the
+        new job without their state.
         """
         is_other = application_id != self._application_id
         return is_other and self._has_ended(application_id) is not False
 
     def _is_obsolete(self, record: JobRecord) -> bool:
-        """Return whether a record belongs to a job that has ended or was lost without state."""
+        """Return whether a job's persistent record is no longer needed.
+
+        A record is obsolete if its job has a final status. It is also obsolete if the job's YARN
+        application has ended and the job left no state to resume.
+        """
         if record.status:
             return True
         is_gone = record.application_id != self._application_id
@@ -187,9 +216,12 @@ def _is_resumed(job: LostJob, path: str) -> bool:
 
 
 def _fence(record: JobRecord) -> None:
-    """Prevent a lost job's JobManager, which may survive a network partition, from publishing."""
+    """Fence the JobManager of an ended YARN application, so it cannot publish checkpoints.
+
+    That JobManager may still be running behind a network partition.
+    """
     try:
         directory = record.checkpoints
         CheckpointStore(files_of(directory), directory, _FENCING_EPOCH).take_over()
     except NotLeaderError:
-        pass  # the job was suspended, and has no leader
+        pass  # the job was suspended, so there is no JobManager to fence

@@ -58,7 +58,7 @@ class JobStorages:
             self._execute(job_id, action)
         elif self._persistence is not None:
             self._closing[job_id] = action
-        elif job_id in self._storages:  # a job without a storage never had a checkpoint
+        elif job_id in self._storages:  # otherwise there are no checkpoints to clean up
             self._execute(job_id, action)
 
     def retains(self, job_id: str) -> bool:
@@ -67,8 +67,10 @@ class JobStorages:
         return closing is not None and (closing.keep or closing.unfinished)
 
     def job_settled(self, job_id: str) -> None:
-        """Execute the deferred close of a job's storage, once no other JobManager can resume the
-        job.
+        """Close a terminated job's checkpoint storage, if closing was deferred.
+
+        Call this once the job's final result is persisted, so that no other JobManager can resume
+        the job.
         """
         closing = self._closing.pop(job_id, None)
         if closing is not None:

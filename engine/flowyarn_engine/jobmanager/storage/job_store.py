@@ -45,8 +45,8 @@ _LEADER: Final = "leader-"
 _GRAPH: Final = "graph-"
 _BLOBS: Final = "blobs.zip"
 _END: Final = "end"
-#: The magic bytes of a stored job's file. They are followed by the SHA-256 digest of the payload,
-#: and then by the payload, a PersistedJob.
+#: The magic bytes at the start of a stored job's file. The file continues with the SHA-256 digest
+#: of the payload and then the payload itself, a serialized `PersistedJob`.
 _MAGIC: Final = b"flowyarn job 2\n"
 #: The magic bytes of a stored job's file in version 0.1, which contained only the JobGraph.
 _MAGIC_OF_GRAPH: Final = b"flowyarn job 1\n"
@@ -91,7 +91,7 @@ class JobStore:
         """Become the cluster's leader and return the new epoch, which exceeds all earlier
         epochs.
         """
-        # Stored programs may contain passwords.
+        # Make the directories private, because stored job programs may contain passwords.
         self._files.make_directories(self._directory, PRIVATE)
         self._files.make_directories(self._jobs, PRIVATE)
         epochs = self._epochs()
@@ -187,9 +187,14 @@ class JobStore:
                 raise
 
     def _settled(self, partial_path: str, path: str) -> bool:
-        """Return whether an apparently failed write took effect. The outcome is final afterward."""
+        """Return whether a file reached `path` although writing or renaming it raised.
+
+        The temporary file `partial_path` is deleted first, so a delayed rename cannot change the
+        answer.
+        """
         self.verify_leadership()
-        # Delete the source first, so that a rename that is still in flight can no longer succeed.
+        # Delete the temporary file before checking the target, so that a rename that is still in
+        # flight can no longer succeed.
         self._files.remove(partial_path)
         return self._files.exists(path)
 
@@ -307,7 +312,7 @@ def _opened(sealed: bytes, path: str) -> pb.PersistedJob:
 
 
 def _end(data: bytes, path: str) -> tuple[JobEnd, str]:
-    """Parse a job's `end` file into its final result and its archive."""
+    """Parse a job's `end` file into its final result and its archived REST responses."""
     try:
         document = json.loads(data)
         failure = ParseDict(document["failure"], pb.Failure()) if document["failure"] else None

@@ -11,8 +11,9 @@ from typing import Final
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.failures.error_report import OURS
 
-#: Matches library directories. On YARN, the standard library is a zip file of bytecode that
-#: contains file names from the client machine.
+#: Matches the directories of installed packages and of the standard library. On YARN, the standard
+#: library is a zip file of bytecode, whose file names are paths on the client machine. Matching
+#: only the local path of the standard library is therefore not enough.
 _LIBRARY: Final = re.compile(
     r".*/(site|dist)-packages/|.*/lib(64)?/python3(\.\d+|\d+\.zip)/|"
     + re.escape(sysconfig.get_path("stdlib") + os.sep)
@@ -28,7 +29,11 @@ def owner_of(file: str) -> pb.CodeOwner:
 
 
 def display_name(file: str) -> str:
-    """Return the base name of a user's file, and the path within its package for other files."""
+    """Return a short name for a source file, for display in stack traces and profiles.
+
+    For user code, the name is the file's base name. For a library or flowyarn, it is the path
+    starting at the top-level package.
+    """
     for directory in OURS:
         if file.startswith(directory):
             return os.path.relpath(file, os.path.dirname(directory[:-1]))

@@ -1,4 +1,4 @@
-"""Log files: unambiguous records, private permissions, and rotation by size."""
+"""Log formatting, and log files with restricted permissions and size-based rotation."""
 
 from __future__ import annotations
 
@@ -57,7 +57,8 @@ class RotatingFile:
         """
         status = os.fstat(self.descriptor)
         if self.backups and 0 < self.bytes_max <= status.st_size:
-            # A POSIX lock belongs to the process, so it also excludes forked children.
+            # Lock the file so that only one process rotates it. A POSIX lock belongs to the
+            # process, so it also excludes forked children that share the descriptor.
             fcntl.lockf(self.descriptor, fcntl.LOCK_EX)
             try:
                 if self._is_current(status):
@@ -93,7 +94,10 @@ class RotatingFile:
 
 
 class RotatingFileHandler(logging.Handler):
-    """A handler that logs to a `RotatingFile`, with the parameter names of Python's handler."""
+    """A logging handler that writes to a file that several processes share and rotate.
+
+    The parameters have the same names as in `logging.handlers.RotatingFileHandler`.
+    """
 
     def __init__(
         self,
@@ -112,7 +116,7 @@ class RotatingFileHandler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         """Append one record."""
         try:
-            if self.file.descriptor < 0:  # `logging.config` closes handlers that are still in use
+            if self.file.descriptor < 0:  # reopen: `logging.config` closes handlers in use
                 self.file = RotatingFile(self.file.path, self.file.bytes_max, self.file.backups)
             self.file.write(f"{self.format(record)}\n".encode(self._encoding, "replace"))
         except Exception:
@@ -131,5 +135,6 @@ def make_private(path: str | Path) -> None:
 
 
 def _mode() -> int:
-    # YARN collects the logs of a container as another user of the same group.
+    # In a YARN container, make logs group-readable, because YARN collects them as another user of
+    # the same group.
     return 0o640 if "CONTAINER_ID" in os.environ else 0o600

@@ -19,19 +19,20 @@ from typing import Final
 from flowyarn.system.text import printable
 from flowyarn_engine.taskmanager.diagnostics.log_handlers import RotatingFile
 
-#: Receives text in complete lines. The last line may be incomplete if the process has exited.
+#: A callback that receives a process's output in complete lines. The last line may be incomplete if
+#: the process has exited.
 Sink = Callable[[str], None]
 
 _READ_BYTES: Final = 65_536
-#: Exceeds the capacity of a pipe, so reading this many bytes consumes all data that was buffered
-#: when the read began.
+#: The maximum number of bytes to copy from a pipe at a time. It exceeds a pipe's capacity, so one
+#: copy consumes all data that was buffered when the copy began.
 _PIPE_BYTES: Final = 128 * 1024
-#: Longer lines are forwarded in parts.
+#: The maximum length of a buffered output line. Longer lines are forwarded in parts.
 _LINE_BYTES_MAX: Final = 1 << 20
 
 
-#: The files to which the standard streams are redirected, each with the descriptors that write to
-#: it.
+#: The rotating files to which standard output and error are redirected. Each file is paired with
+#: the file descriptors (1, 2 or both) that write to it.
 _rotated: Final[list[tuple[RotatingFile, list[int]]]] = []
 _rotation: Final = threading.Lock()
 

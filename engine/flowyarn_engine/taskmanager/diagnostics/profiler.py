@@ -1,11 +1,11 @@
 """A sampling profiler that records the stacks of a slot's threads 100 times per second.
 
-The profiler runs on a thread inside the slot, because containers often forbid inspecting other
-processes. The thread exists only while a profile is being recorded.
+The profiler runs on a thread inside the slot process, because containers often forbid inspecting
+other processes. The thread exists only while a profile is being recorded.
 
-Each sampled stack is charged the time since the previous sample. A function that holds the GIL and
-delays the profiler is therefore charged its full duration. The thread's CPU time just before the
-sample determines whether it is computing or waiting.
+Each sample is weighted by the time since the previous sample. A function that holds the GIL and
+delays the profiler is therefore still counted with its full duration. The CPU time that a thread
+uses just before a sample determines whether the thread counts as computing or waiting.
 """
 
 from __future__ import annotations
@@ -31,17 +31,19 @@ INTERVAL_S: Final = 0.01
 #: The period before each sample, in seconds, during which the CPU time of each thread is measured
 #: to determine whether it is computing or waiting.
 MOMENT_S: Final = 0.000_5
-#: The GIL switch interval during profiling, in seconds. With the default of 5 ms, a function that
-#: waits occasionally would mostly be sampled while waiting, because that is where it releases the
-#: GIL.
+#: The GIL switch interval during profiling, in seconds. The profiler needs the GIL to take a
+#: sample. With Python's default of 5 ms, it would mostly get the GIL when a function releases it to
+#: wait, so waiting would be overrepresented.
 SWITCH_S: Final = 0.000_05
 _USUAL_SWITCH_S: Final = sys.getswitchinterval()
 #: Stacks are truncated to this number of outermost calls, because recursion can be deep.
 CALLS_MAX: Final = 200
-#: The maximum number of distinct stacks. Further stacks are attributed to their outermost call.
+#: The maximum number of distinct stacks in a profile. Once it is reached, new stacks are truncated
+#: to their outermost call.
 STACKS_MAX: Final = 10_000
 
-#: The files of the task loop. A recorded stack starts below their frames.
+#: The source files of the engine's task loop. Their frames and all outer frames are omitted from
+#: sampled stacks.
 _OUTSIDE: Final = {Task.run_slice.__code__.co_filename, TaskLoop.run.__code__.co_filename}
 #: The file whose frames forward records between operators. These frames are omitted.
 _CHAIN_FILE: Final = Chain.process_batch.__code__.co_filename
@@ -49,8 +51,9 @@ _THREAD: Final = threading.Thread.run.__code__
 
 _BACKPRESSURE_WAIT_CODE: Final = Handoff._wait_for_task.__code__
 
-#: Identifies a stack: the vertex ID and subtask index (or else a thread name), and the calls as
-#: indices into the list of lines.
+#: The key of a sampled stack: (vertex ID, subtask index, thread name, calls). The thread name is
+#: set only for a thread that runs no task. Each call is an index into the profile's list of source
+#: locations.
 _Key = tuple[str, int, str, tuple[int, ...]]
 
 
@@ -79,10 +82,11 @@ class Profile:
 
     def __init__(self) -> None:
         self._looked_s = self._prepared_s = time.perf_counter()
-        #: Thread ID -> its result of `_times` when `prepare` was called.
+        #: Thread ID -> (CPU time, time spent waiting for a CPU) in seconds, as of the last
+        #: `prepare` call.
         self._times: dict[int, tuple[float, float]] = {}
         self._spent_s: dict[_Key, tuple[float, float]] = {}
-        #: (file, function, line) of a call -> its index.
+        #: Source location (file, function, line) -> the index by which sampled stacks refer to it.
         self._lines: dict[tuple[str, str, int], int] = {}
 
     def prepare(self) -> None:
@@ -105,14 +109,15 @@ class Profile:
             if task is not None and not _is_backpressured(frame):
                 self._add(task.vertex_id, task.subtask_index, "", frame, passed_s, cpu_s)
             elif task is None and cpu_s:
-                # A thread that has no task and uses no CPU is idle.
+                # Record a thread that runs no task only while it uses CPU. Otherwise, it is idle.
                 self._add("", 0, thread.name, frame, cpu_s, cpu_s)
 
     def _computed_s(self, thread: threading.Thread) -> float:
         """Return the time for which a thread was running or runnable since `prepare`."""
         times = _times(thread)
         before = self._times.get(_ident(thread), times)
-        # A time that could not be read is 0, in either measurement.
+        # `_times` returns 0 for a value that it could not read. Skip a value that is 0 in either
+        # measurement.
         return sum(now - then for now, then in zip(times, before, strict=True) if now and then)
 
     def _add(
@@ -147,7 +152,7 @@ class Profile:
         return self._lines.setdefault((file, code.co_qualname, line), len(self._lines))
 
     def to_message(self, request_id: str) -> pb.Profiled:
-        """Return the profile as the response to a request."""
+        """Return the collected samples as the Protobuf response to a profiling request."""
         response = pb.Profiled(request_id=request_id)
         for file, function, line in self._lines:
             response.lines.add(

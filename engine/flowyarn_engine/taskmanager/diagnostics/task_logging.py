@@ -1,11 +1,11 @@
-"""Routing of log records from user code to the parent's log or the program's handlers.
+"""Routing of the log records that user code emits in child processes.
 
-On a cluster, each slot and each job coordinator is a separate process that appends directly to its
-parent's log file. Each record is written in one call, so records of different processes do not
-interleave.
+On a cluster, each slot and each job coordinator is a separate process that appends directly to the
+log file of its parent (the TaskManager or JobManager). Each record is written in one call, so
+records of different processes do not interleave.
 
-In an embedded job, the program has its own handlers, which cannot be shipped to the slots. The
-slots send their records to the program instead.
+In a job on an embedded cluster, the user's main program has its own logging handlers, which cannot
+be shipped to the slots. The slots send their records to that program instead.
 """
 
 from __future__ import annotations
@@ -29,11 +29,12 @@ if TYPE_CHECKING:
 
 Send = Callable[[pb.FromSlot], None]
 
-#: Environment variables that the parent sets: the path of its log file, and the lowest level that
-#: is written there.
+#: Environment variables that the parent process sets. `FILE_VARIABLE` holds the path of the
+#: parent's log file, and `LEVEL_VARIABLE` holds the minimum log level.
 FILE_VARIABLE: Final = "FLOW_TASK_LOG_FILE"
 LEVEL_VARIABLE: Final = "FLOW_TASK_LOG_LEVEL"
-#: The size at which that file is rotated and the number of backups, separated by a space.
+#: The environment variable that configures log rotation. Its value is the maximum file size in
+#: bytes and the number of backups, separated by a space.
 ROTATION_VARIABLE: Final = "FLOW_TASK_LOG_ROTATION"
 
 #: The maximum length of the job name at the start of a log line.
@@ -41,9 +42,11 @@ _NAME_MAX: Final = 50
 
 _FORMAT: Final = "%(asctime)s %(levelname)-5s %(name)-48s - %(task)s %(message)s"
 
-#: The name prefixes of flowyarn's loggers. On a cluster, the program's levels do not apply to them.
+#: The name prefixes of flowyarn's own loggers. On a cluster, these loggers ignore the log levels
+#: set by the program that submitted the job.
 _OURS: Final = ("flowyarn.", "flowyarn_engine")
-#: The attribute that marks a log record as sent, for handlers of parent loggers.
+#: The attribute that marks a log record as already sent to the user's main program. It keeps the
+#: handlers of parent loggers from sending the record again.
 _SENT: Final = "_flowyarn_sent"
 _FORMATTER: Final = logging.Formatter()
 
@@ -75,12 +78,12 @@ def install(start: pb.StartSlot) -> None:
 
 
 def follow(loggers: Mapping[str, LoggerSettings], send: Send | None) -> None:
-    """Apply the program's logger settings to this process.
+    """Apply the logger settings of the user's main program to this process.
 
     Args:
-        loggers: The settings of the program's loggers, by name.
-        send: Sends records to the program's handlers. It is None on a cluster, which has its own
-            log and format. In that case, the levels that the program has set still apply.
+        loggers: The settings of the main program's loggers, by name.
+        send: Sends records to the main program's handlers. It is None on a cluster, which has its
+            own log and format. In that case, the levels that the program has set still apply.
     """
     for name, settings in loggers.items():
         logger = logging.getLogger(name)
@@ -88,22 +91,25 @@ def follow(loggers: Mapping[str, LoggerSettings], send: Send | None) -> None:
             logger.handlers = [SendingHandler(send)] if settings.handled else []
             logger.propagate = settings.propagate
         elif name.startswith(_OURS) or (not name and settings.level == logging.WARNING):
-            # Leave flowyarn's loggers unchanged, and also the root logger if the program uses the
-            # default level.
+            # On a cluster, keep the cluster's settings for flowyarn's own loggers. Also keep them
+            # for the root logger if the user's program left it at the default level.
             continue
         logger.disabled = settings.disabled
         logger.setLevel(settings.level)
 
 
 class SendingHandler(logging.Handler):
-    """A proxy that sends records to the handlers of the program's logger."""
+    """A handler that forwards log records from a slot to the user's main program."""
 
     def __init__(self, send: Send) -> None:
         super().__init__()
         self._send = send
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Send the record only once, because the program's loggers propagate it themselves."""
+        """Send a record to the user's main program, unless another handler already did.
+
+        The main program propagates the record to its parent loggers itself.
+        """
         if getattr(record, _SENT, False):
             return
         try:
@@ -111,7 +117,8 @@ class SendingHandler(logging.Handler):
             message = pb.FromSlot(log_record=_portable(record))
             before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
             try:
-                # Block the cancellation signal so that it cannot interrupt a partly written frame.
+                # Block the task cancellation signal so that it cannot interrupt a partly sent
+                # message.
                 signal.pthread_sigmask(signal.SIG_BLOCK, {SIGNAL})
                 self._send(message)
             finally:
@@ -146,7 +153,10 @@ def handle_sent_record(data: bytes) -> None:
 
 
 class TaskLogHandler(RotatingFileHandler):
-    """A handler that appends to the parent's log file and uses the parent's rotation settings."""
+    """A handler that appends a job's log records to the parent process's log file.
+
+    It uses the rotation settings of the parent process.
+    """
 
     def __init__(self, path: str, job_name: str, job_id: str) -> None:
         bytes_max, backups = map(int, os.environ.get(ROTATION_VARIABLE, "0 0").split())

@@ -30,8 +30,8 @@ from flowyarn_engine.taskmanager.diagnostics.code_owner import display_name, own
 
 #: The time between two checks, in seconds.
 CHECK_S: Final = 5.0
-#: The number of seconds after its last check at which the watchdog is considered unable to acquire
-#: the GIL.
+#: If the watchdog thread does not run for this many seconds, another thread is assumed to be
+#: holding the GIL. `faulthandler` then dumps all stacks to a file.
 GIL_TIMEOUT_S: Final = 20.0
 
 _STACKS_FILE: Final = "stacks"
@@ -81,7 +81,8 @@ class Watchdog:
         self._stopped = threading.Event()
         #: Thread ID -> the loop's iteration count at the last check.
         self._turns: dict[int, int] = {}
-        #: Thread ID -> the call that a loop was in at the last check, and when it was first seen.
+        #: Thread ID of a blocked task loop -> the frame that it was executing at the last check,
+        #: and the time at which that frame was first seen.
         self._calls: dict[int, tuple[FrameType, float]] = {}
 
     def start(self) -> None:
@@ -105,7 +106,8 @@ class Watchdog:
             frames = list(
                 takewhile(_is_below_loop, (f for f, _ in traceback.walk_stack(innermost)))
             )
-            # One iteration can make many calls, for example when a watermark fires timers.
+            # Measure the duration of the current user function call, not of the loop iteration. One
+            # iteration can make many calls, for example when a watermark fires timers.
             user = [frame for frame in frames if owner_of(frame.f_code.co_filename) == pb.USER]
             current = user[-1] if user else innermost
             previous, since_s = calls.get(loop.thread_id, (None, now_s))
@@ -125,7 +127,8 @@ class Watchdog:
         if self._work_dir:
             with suppress(OSError):
                 stacks = Path(self._work_dir, _STACKS_FILE).open("ab", buffering=0)  # noqa: SIM115
-            # A child process would wait for the timer's thread when it exits.
+            # Cancel the `faulthandler` timer before a fork. Otherwise, the child process would hang
+            # at exit, waiting for a timer thread that exists only in the parent.
             os.register_at_fork(before=faulthandler.cancel_dump_traceback_later)
         while True:
             if stacks is not None:
@@ -140,7 +143,11 @@ class Watchdog:
 
 
 def call_holding_gil(work_dir: str) -> pb.BlockedCall | None:
-    """Return the call that keeps a slot's watchdog from running, if there is one."""
+    """Return the call that is holding the GIL in a slot process, or None if there is none.
+
+    The call is inferred from the stack dump that `faulthandler` writes to `work_dir` when the
+    slot's watchdog thread cannot run.
+    """
     path = Path(work_dir, _STACKS_FILE)
     try:
         dump, dumped_s = path.read_text(errors="replace"), path.stat().st_mtime
@@ -151,8 +158,10 @@ def call_holding_gil(work_dir: str) -> pb.BlockedCall | None:
         for thread in dump.split("\n\n")
     ]
 
-    # The dump does not show which thread has the GIL. A thread that waits for it is usually in a
-    # library's blocking call, and a source function's own thread is less suspect than a task's.
+    # The dump does not show which thread holds the GIL, so guess. Prefer a stack that contains user
+    # code, then a task thread over a source function's own thread. Finally, prefer a stack whose
+    # innermost frame is user code, because threads that wait for the GIL are usually in a library's
+    # blocking call.
     def suspicion(stack: list[Frame]) -> tuple[bool, bool, bool]:
         owners = [owner_of(frame.file) for frame in stack]
         is_task = any(frame.file.endswith("task_loop.py") for frame in stack)
@@ -169,11 +178,13 @@ def call_holding_gil(work_dir: str) -> pb.BlockedCall | None:
 
 
 def mark_blocked(metrics: pb.TaskMetrics, call: pb.BlockedCall) -> None:
-    """Update the last metrics of a blocked task, which counts as fully busy."""
+    """Update a blocked task's last reported metrics to show the task as 100% busy."""
     metrics.io.busy_ms += max(call.duration_ms - metrics.blocked.duration_ms, 0)
     metrics.blocked.CopyFrom(call)
     for name in metrics.values:
-        # A task whose calls still return is busy too, but its record rates are not zero.
+        # Always reset the time-per-second metrics. Reset the record rates only if one call has
+        # lasted more than two check intervals, because a task whose calls still return is
+        # processing records.
         if name.endswith("PerSecond" if call.duration_ms > 2000 * CHECK_S else "MsPerSecond"):
             metrics.values[name] = 0.0
     part = "Computing" if call.holds_gil else "Waiting"
@@ -181,12 +192,16 @@ def mark_blocked(metrics: pb.TaskMetrics, call: pb.BlockedCall) -> None:
 
 
 def _is_below_loop(frame: FrameType) -> bool:
-    # In the user's own process, the program's frames are above the task loop.
+    # Stop at the task loop's `_turn` frame. If the slot runs in the user's own process, the outer
+    # frames belong to the main program and would be mistaken for a user function.
     return frame.f_code.co_name != "_turn" or not frame.f_code.co_filename.endswith("task_loop.py")
 
 
 def _describe(stack: Sequence[Frame], duration_s: float) -> pb.BlockedCall:
-    """Describe a stack whose innermost frame comes first."""
+    """Summarize a blocked call by its duration, innermost user frame and innermost frame.
+
+    `stack` must be ordered innermost frame first.
+    """
     user = next((frame for frame in stack if owner_of(frame.file) == pb.USER), None)
     return pb.BlockedCall(
         duration_ms=int(duration_s * 1000),

@@ -1,9 +1,12 @@
-"""Capture of failed user function calls so that they can be replayed.
+"""Capture of user function calls that raised an exception, for later replay.
 
-A *failed call* is plain data (`flowyarn.records.literals`). It contains the function's location in
-the operator, its arguments, the state and timers of the current key, and the time. The call is
-captured after the failure. Successful records therefore incur no overhead, and the state is as the
-function left it. `flowyarn.testing.failed_call_replay` replays the call.
+A *failed call* is the record of such a call, as plain data (`flowyarn.records.literals`). It
+contains the function's location in the operator, its arguments, the state and timers of the current
+key, and the time.
+
+The call is captured only after the failure. Successful records therefore incur no overhead, and the
+captured state includes the changes that the function made before it raised.
+`flowyarn.testing.failed_call_replay` replays the call.
 """
 
 from __future__ import annotations
@@ -22,15 +25,18 @@ from flowyarn_engine.state.key_state import state_of_key
 from flowyarn_engine.state.timers import EVENT_TIMERS, PROCESSING_TIMERS
 from flowyarn_engine.taskmanager.failures.error_report import is_ours, users_call
 
-#: If a serialized call is longer than this, it is captured again with a lower limit on large
-#: values.
+#: The maximum length of a serialized function call, in characters. A call that exceeds it is
+#: captured again with its large values truncated further.
 TEXT_MAX: Final = 1 << 20
 #: The maximum length of the error message.
 ERROR_MAX: Final = 2_000
-#: The maximum number of values captured per object, for each successive attempt.
+#: Limits on the number of values captured per object. They are tried in order until the serialized
+#: call fits in `TEXT_MAX`.
 _VALUES_MAX: Final = (50_000, 2_000, 50)
 
-#: The names of the record and function variables in the engine's loops.
+#: The local variable names under which operators hold the current record (`_RECORD_NAMES`) and the
+#: user function (`_FUNCTION_NAMES`). They are looked up in the stack frame that called the failed
+#: function.
 _RECORD_NAMES: Final = ("value", "row")
 _FUNCTION_NAMES: Final = ("function", "call")
 
@@ -86,7 +92,10 @@ def failed_call(
 
 
 def parts_of(operator: Operator[Any]) -> dict[str, Any]:
-    """Return the contexts and similar arguments that an operator provides to a repeated call."""
+    """Return an operator's helper objects, such as function contexts, by attribute name.
+
+    The operator supplies these objects as arguments when a captured call is replayed.
+    """
     return {
         name: part
         for name, part in vars(operator).items()
@@ -126,14 +135,20 @@ class _Call:
     def describe(
         self, trace: TracebackType | None, ours: TracebackType | None
     ) -> dict[str, Any] | None:
-        """Describe the call, given the user function's frame and the calling engine frame."""
+        """Return a user function call that raised, and its context, as plain data.
+
+        `trace` is the traceback entry of the user function, or None for a built-in function. `ours`
+        is the entry of the engine code that called it. The result is None if the function cannot be
+        identified.
+        """
         call: dict[str, Any] | None = None
         if trace is not None:
             call = self._of_frame(trace.tb_frame, ours)
         elif ours is not None:
             call = self._of_builtin(ours.tb_frame)
         if call is not None and self._failed_record is not None:
-            # The first argument may be another value, for example that of a `functools.partial`.
+            # Store the input record separately if it is not the first argument. For example,
+            # `functools.partial` may have bound that argument to a different value.
             record = self._plain_record(self._failed_record[1])
             if call["arguments"][:1] != [record]:
                 call["record"] = record
@@ -177,7 +192,7 @@ class _Call:
         }
 
     def _plain_attributes(self, owner: Any) -> dict[str, Any]:
-        """Return the attributes of the function's object that consist only of plain data."""
+        """Return the attributes of a user function object that can be captured without loss."""
         attributes = {
             name: self._plain(value) for name, value in getattr(owner, "__dict__", {}).items()
         }
@@ -188,7 +203,11 @@ class _Call:
         return hasattr(functions[place], "__self__")
 
     def _of_builtin(self, frame: FrameType) -> dict[str, Any] | None:
-        """Describe a call without a frame, such as `int`, from the engine loop's locals."""
+        """Describe a failed call of a built-in function, such as `int`.
+
+        A built-in has no Python frame, so the function and its argument are read from the local
+        variables of the calling engine frame.
+        """
         function, record = _first(frame, _FUNCTION_NAMES), _first(frame, _RECORD_NAMES)
         for place, candidate in callables_in(*self._roots):
             if candidate is function:

@@ -1,7 +1,8 @@
-"""A subtask's dead-letter records: buffering, durable writes, and retraction after a restore.
+"""Writing of a subtask's dead letters (records on which a user function failed).
 
-Records are written at the end of the current time slice, and always before a checkpoint barrier
-and before the task ends. A complete checkpoint therefore never covers an unwritten record.
+Records are buffered and written durably when the task next processes its mailbox. They are always
+written before a checkpoint barrier and before the task ends, so a completed checkpoint never covers
+an unwritten record. After a restore, stored records that will be processed again are deleted.
 """
 
 from __future__ import annotations
@@ -40,7 +41,8 @@ class DeadLetterReporter:
         self._send = send
         self._buffer: list[str] = []
         self._checkpoint_id = 0
-        #: The numbers of stored records from this attempt and from earlier attempts.
+        #: The number of dead letters stored by this task attempt (`_written`) and retained from
+        #: earlier attempts (`_inherited`).
         self._written = self._inherited = 0
         if records_max and (self._task.attempt_number or self._task.has_run):
             self._retract()
@@ -54,7 +56,11 @@ class DeadLetterReporter:
         return DeadLetterStore.of_job(root, self._task.job_name, self._task.job_id, mode)
 
     def add(self, operator: Operator[Any], checkpoint_id: int, error: Exception) -> bool:
-        """Buffer the record on which a function has just failed; see `OperatorContext`."""
+        """Buffer the record on which a user function has just failed as a dead letter.
+
+        Return False if the dead-letter limit is reached or the record cannot be captured without
+        loss. See `OperatorContext`.
+        """
         operator_id = self._context.operator_id
         if self._written + len(self._buffer) >= self._records_max:
             logger.warning(
@@ -105,13 +111,15 @@ class DeadLetterReporter:
         self._report()
 
     def _retract(self) -> None:
-        """Delete the records of earlier attempts that this attempt will process again."""
+        """Delete stored dead letters whose records will be processed again after this restart."""
         task = self._task
         blob = self._context.blob
-        # Without a checkpoint, an unbounded source may start at a later position than before.
+        # Delete dead letters only if the sources will read their records again. Without a
+        # checkpoint, an unbounded source may restart at a later position and skip those records.
         rewinds = blob.job_rewinds and (task.restored_checkpoint_id is not None or blob.job_bounded)
         for file in self._store.record_files():
-            # After a rescale, each subtask takes over the files of some former subtasks.
+            # Assign dead-letter files to subtasks by index modulo parallelism, so that every file
+            # still has an owner after rescaling.
             is_own = file.subtask_index % task.parallelism == task.subtask_index
             if not is_own or file.operator_id != self._context.operator_id:
                 continue

@@ -20,7 +20,7 @@ from flowyarn_engine.operators.operator import TaskInfo
 from flowyarn_engine.state.pickling import find_class_of_data
 from flowyarn_engine.state.timers import EVENT_TIMERS, PROCESSING_TIMERS
 
-#: Methods that take the records of the second input.
+#: The user function methods that process the second input of a two-input operator.
 _OF_SECOND_INPUT = ("process_element2", "map2", "flat_map2", "process_broadcast_element")
 
 
@@ -40,8 +40,8 @@ def replay_dead_letters(chain: Chain, task: TaskInfo) -> None:
 def _belongs_to_subtask(call: dict[str, Any], key: Any, number: int, task: TaskInfo) -> bool:
     """Return whether a record belongs to this subtask, regardless of the former parallelism."""
     if call["function"][0].endswith(".process_broadcast_element"):
-        # A broadcast record failed in every subtask, so all subtasks replay the copy from subtask
-        # 0.
+        # Each subtask stored its own copy of a failed broadcast record. To avoid duplicates, every
+        # subtask replays only the copy stored by subtask 0.
         return bool(call["subtask"] == 0)
     if "key" not in call:
         return number % task.parallelism == task.subtask_index

@@ -23,8 +23,9 @@ from flowyarn_engine.rpc import control_pb2 as pb
 #: Longer error strings are truncated so that they fit in a message and remain readable.
 TEXT_MAX: Final = 64 * 1024
 
-#: The directories of flowyarn's packages. `flowyarn.__file__` is not used, because it is None if
-#: the program is next to a checkout directory with that name.
+#: The directories of flowyarn's packages. `flowyarn.__file__` is not used because it can be None.
+#: That happens when a checkout directory named `flowyarn` next to the user's program is imported as
+#: a namespace package.
 OURS: Final = tuple(
     os.path.dirname(os.path.abspath(module.__file__ or "")) + os.sep
     for module in (flowyarn.errors, flowyarn_engine)
@@ -86,7 +87,8 @@ def _is_missing_pickled_attribute(error: BaseException) -> bool:
 
 def _import_hint(error: BaseException) -> str:
     """Return the hint for an import failure."""
-    # The class belongs to the program's `__main__`, which a task does not have.
+    # Unpickling failed on a class defined in the user's main script. That script is not `__main__`
+    # in a task's process.
     if repr(sys.modules["__main__"]) in _text(error):
         return "move it to a module that the program imports, or create it in open()"
     restart_hint = "restart the job, from its last checkpoint if it has one (`flow run -s`)"
@@ -103,8 +105,8 @@ def _import_hint(error: BaseException) -> str:
 def _place(error: BaseException, operator: str) -> str:
     """Describe where an error was raised: the operator and the user function's arguments.
 
-    If calling the function or handling its result raised the error, name the function instead of
-    its arguments.
+    The traceback has no user frame if the error occurred while the engine called the function or
+    handled its result. In that case, the description names the function instead of its arguments.
     """
     trace, ours = users_call(error)
     if trace is not None:
@@ -131,7 +133,10 @@ def _users_functions(frame: FrameType) -> Iterator[str]:
 
 
 def _arguments(frame: FrameType) -> Iterator[str]:
-    """Yield a call's arguments as `name=value`. For a context, yield only the current key."""
+    """Yield the arguments of a frame's function as `name=value` strings.
+
+    A context argument, such as `ctx` of a process function, is shown as its current key.
+    """
     code = frame.f_code
     for name in code.co_varnames[: code.co_argcount]:
         value: Any = frame.f_locals.get(name)
@@ -227,7 +232,10 @@ def _text(error: BaseException) -> str:
 
 
 def _truncate(text: str) -> str:
-    """Truncate a string for a message and escape invalid UTF-8, as file names may contain."""
+    """Truncate a string to about `TEXT_MAX` characters so that it fits in an RPC message.
+
+    Characters that are not valid in UTF-8, which file names may contain, are escaped.
+    """
     text = text.encode("utf-8", "backslashreplace").decode()
     return (
         text

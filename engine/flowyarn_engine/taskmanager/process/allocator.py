@@ -1,17 +1,17 @@
 """Tuning of the C library's memory allocator for processes that run tasks.
 
-Blocks and frames of several MiB are allocated and freed constantly. By default, the allocator maps
-and unmaps each of them, and the kernel zeroes the pages every time. This causes about 167,000 page
-faults per 10 million records. With these settings, the allocator retains up to about 32 MiB of free
-heap instead.
+Tasks constantly allocate and free data buffers of several MiB. By default, the allocator maps and
+unmaps each buffer, and the kernel zeroes the pages every time. This causes about 167,000 page
+faults per 10 million records. With this module's settings, the allocator instead retains up to
+about 32 MiB of free heap for reuse.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-#: Parameters of `mallopt` (malloc.h): environment variable, number of the parameter, value in
-#: bytes.
+#: The glibc allocator settings. Each is a tuple of the environment variable, the `mallopt`
+#: parameter number from malloc.h, and the value in bytes.
 _SETTINGS: Final = (
     ("MALLOC_MMAP_THRESHOLD_", -3, 8 << 20),
     ("MALLOC_TRIM_THRESHOLD_", -1, 32 << 20),
@@ -20,12 +20,12 @@ _SETTINGS: Final = (
 
 
 def variables() -> dict[str, str]:
-    """Return the settings as environment variables for child processes."""
+    """Return the glibc allocator settings as environment variables for child processes."""
     return {name: str(value) for name, _, value in _SETTINGS}
 
 
 def tune() -> None:
-    """Apply the settings to this process if the C library is glibc."""
+    """Apply the memory allocator settings to this process if the C library is glibc."""
     import ctypes
 
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)

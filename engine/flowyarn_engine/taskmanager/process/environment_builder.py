@@ -122,9 +122,10 @@ def unpack(source: Source, directory: Path) -> None:
                         written.chmod(mode & 0o755)
         else:
             with tarfile.open(path) as archive_tar:
-                # Allow links that point anywhere, such as the `python` link of a virtual
-                # environment. The archive belongs to the job's owner, who can already run arbitrary
-                # code here. Files must stay within the directory.
+                # The "tar" filter keeps files within the target directory but allows links that
+                # point anywhere, such as the `python` link of a virtual environment. Such links are
+                # acceptable because the archive belongs to the job's owner, who can already run
+                # arbitrary code here.
                 if hasattr(tarfile, "tar_filter"):
                     archive_tar.extractall(target, filter="tar")
                 else:  # Python before 3.11.4 has no extraction filters
@@ -185,8 +186,8 @@ def install(sources: list[Source], python: str) -> Path:
     """Install requirements once per machine and return the directory to import them from."""
     requirements, *packages = sources
     key = hashlib.sha256(
-        # The key includes the CPU architecture, because different kinds of machines may share a
-        # home directory.
+        # The cache key includes the CPU architecture, because machines with different architectures
+        # may share the cache through a common home directory.
         ":".join(
             [*(source["sha256"] for source in sources), os.uname().machine, sys.version, python]
         ).encode()

@@ -1,8 +1,8 @@
-"""Slots that run on the main thread of the program's own process.
+"""Slots that run on the main thread of the user's own process.
 
 In this mode, `breakpoint()` works in user functions and jobs start immediately. The process is not
-changed permanently. The handler of one signal is restored afterward, and the working directory and
-`sys.path` are not modified.
+changed permanently. The handler of the signal that cancels tasks is restored afterward, and the
+working directory and `sys.path` are not modified.
 """
 
 from __future__ import annotations
@@ -45,9 +45,10 @@ class _InProcessSlot:
 
 
 class InProcessLauncher:
-    """A `SlotLauncher` that runs slots on the program's main thread.
+    """A `SlotLauncher` that runs slots on the main thread of the user's program.
 
-    The program's threads call `run` and `end`.
+    The main thread calls `run` to execute the slots. Any thread of the program may call `end` to
+    make `run` return.
 
     Args:
         blobs: The blobs of the only job that will run.
@@ -91,7 +92,7 @@ class InProcessLauncher:
         load_blob = self._blobs.__getitem__
         files = {}
         if start.job.cached_files:
-            await self.close()  # a restarted job may have a directory from its last attempt
+            await self.close()  # remove the cached files of the job's previous attempt
             self._directory = tempfile.TemporaryDirectory(prefix="flowyarn-")
             files = slot_environment.cached_files(
                 list(start.job.cached_files), load_blob, Path(self._directory.name)
@@ -131,7 +132,8 @@ class InProcessLauncher:
         if current is not None:
             current.stop()
         elif threading.current_thread() is threading.main_thread():
-            # The main thread was interrupted before it called `run`, and will not call it any more.
+            # The main thread was interrupted before it called `run`, so the queued slots will never
+            # run. Close them here.
             self._has_run = True
             self._end_waiting()
         self._waiting.put(None)

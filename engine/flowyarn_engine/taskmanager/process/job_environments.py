@@ -1,7 +1,9 @@
-"""Shared parts of job environments, which are unpacked once and removed when unused.
+"""Job packages and archives that are unpacked once and shared by processes.
 
-A job may include packages (packed by the client, or requirements to install here) and archives, one
-of which may contain the interpreter. A child process builds each part; see `environment_builder`.
+A job may include packages, either packed by the client or as requirements to install on this
+machine. It may also include archives, one of which may contain the Python interpreter. A child
+process builds each directory (see `environment_builder`). Unpacked directories are removed when no
+process uses them.
 """
 
 from __future__ import annotations
@@ -26,7 +28,9 @@ _BUILDER: Final = "flowyarn_engine.taskmanager.process.environment_builder"
 
 
 class JobEnvironments:
-    """Builds each environment part on first use and removes it after its last use.
+    """A reference-counted cache of the directories that hold jobs' packages and archives.
+
+    Each directory is built on first use. Unpacked directories are removed after their last use.
 
     Args:
         tmp_dir: The parent of the created directories, or None for the system's temporary
@@ -42,7 +46,9 @@ class JobEnvironments:
         self._users: dict[str, int] = {}
 
     async def acquire(self, environment: Environment, blob_dir: Path) -> Environment:
-        """Acquire a job's environment for one more process.
+        """Prepare a job's packages and archives on this machine for use by one process.
+
+        Call `release` when that process has exited.
 
         Args:
             environment: The job's environment.
@@ -53,8 +59,8 @@ class JobEnvironments:
 
         Raises:
             InputError: If an archive cannot be unpacked.
-            ClusterError: If a part cannot be fetched or installed, or the job uses a different
-                Python version. Nothing is acquired in that case.
+            ClusterError: If files cannot be fetched or installed, or the job uses a different
+                Python version. No `release` call is needed in that case.
         """
         submitted = environment.python_version
         if submitted and submitted != PYTHON_VERSION:
@@ -154,7 +160,10 @@ def _source(described: str, environment: Environment, blob_dir: Path) -> Source:
 
 
 def _interpreter(local: Environment) -> str:
-    """Return the path of the job's interpreter, which is in an archive or on every node."""
+    """Return the path of the job's Python interpreter on this machine.
+
+    The interpreter is either in one of the job's unpacked archives or preinstalled on every node.
+    """
     executable = local.python_executable
     if not executable or not local.archives_directory or Path(executable).is_absolute():
         return executable

@@ -9,7 +9,8 @@ from typing import Final
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.process.process_tree import descendants
 
-#: The memory in a TaskManager's container used by the shells with which YARN starts it.
+#: The memory reserved for the shell processes through which YARN launches a TaskManager. They count
+#: toward the container's memory limit.
 SHELLS_BYTES: Final = 8 << 20
 
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
@@ -28,8 +29,9 @@ def tree_resident_bytes(pid: int) -> int:
 class SlotsMemory:
     """The current memory usage of a TaskManager's slots, and the limit per slot.
 
-    The slots share the memory that this process and its zygotes do not use. YARN adds up the
-    resident set sizes of all processes and kills them all if the total exceeds the limit.
+    The TaskManager and its zygotes (preloaded processes from which slots are forked) use part of
+    the total limit. The rest is divided equally among the slots. YARN adds up the resident set
+    sizes of all processes and kills them all if the sum exceeds the total limit.
 
     Args:
         slots: The process IDs of the running slots, keyed by an arbitrary name.
@@ -48,7 +50,7 @@ class SlotsMemory:
         self.share_bytes = (memory_bytes - self._own_bytes - SHELLS_BYTES) // num_slots
 
     def over_their_share(self) -> Iterator[tuple[str, pb.Failure]]:
-        """Yield the name and a failure report for each slot that exceeds its share."""
+        """Yield the name and a failure report for each slot that exceeds its memory limit."""
         for name, used_bytes in self.used_bytes.items():
             if used_bytes > max(self.share_bytes, 0):
                 yield name, self._failure(self._slots[name], used_bytes)

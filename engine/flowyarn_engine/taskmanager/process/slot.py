@@ -1,11 +1,13 @@
-"""A slot: the subtasks of a job that share a process, with one thread per pipeline.
+"""A slot, which runs several subtasks of a job in one process.
 
-A function that waits for a web service or a database blocks every task on its thread. Tasks
-therefore share a thread only if they form a linear sequence in which each is the only consumer of
-its predecessor. Such a task has no work other than its predecessor's output, and a batch that stays
-on one thread is still in the CPU cache when the next task reads it. New pipelines start where
-streams branch or merge (`JobVertex.pipeline`). The first pipeline runs on the main thread, so a
-linear job needs no other task thread.
+The slot uses one thread per *pipeline*, a linear sequence of tasks in which each task is the only
+consumer of its predecessor. New pipelines start where streams branch or merge
+(`JobVertex.pipeline`). The first pipeline runs on the main thread, so a linear job needs no other
+task thread.
+
+Pipelines have separate threads because a function that waits for a web service or a database blocks
+every task on its thread. Within a pipeline, a task has no work other than its predecessor's output.
+A batch that stays on one thread is also still in the CPU cache when the next task reads it.
 
 A task's functions are called on a single thread from `open` to `close`. A thread-bound object, such
 as a sqlite3 connection, can be created in `open` and used in `map`.
@@ -35,12 +37,12 @@ from flowyarn_engine.taskmanager.task.task_loop import TaskLoop
 logger = logging.getLogger(__name__)
 
 #: The number of net object allocations that triggers cyclic garbage collection. With Python's
-#: default of 700, each sub-batch would be scanned several times, which was measured at 5 to 8% of a
-#: job's run time.
+#: default of 700, the collector would scan the records being processed several times. That overhead
+#: was measured at 5 to 8% of a job's run time.
 GC_THRESHOLD: Final = 20_000
 
-#: In a slot with several threads, the number of seconds that the main thread may leave the I/O loop
-#: unattended before another thread takes over.
+#: A background thread takes over the slot's I/O loop if the main thread has not run it for this
+#: many seconds. This value replaces the longer default when the slot has several task threads.
 MULTITHREADED_AWAY_S: Final = 0.005
 
 #: The number of seconds that `run` waits at shutdown for threads whose functions do not return. If
@@ -49,7 +51,9 @@ JOIN_S: Final = 0.5
 
 
 class Slot:
-    """Runs the subtasks of one slot, with one task loop and thread per pipeline.
+    """Runs the subtasks of one slot, with one thread per linear sequence of tasks.
+
+    Each such sequence (a pipeline) has its own `TaskLoop`.
 
     Args:
         factory: Creates the tasks.
@@ -80,8 +84,8 @@ class Slot:
             factory, send, self._mailbox, interrupt, clock, interrupted=interrupted
         )
         self._loops = [self._main]
-        #: Number of a pipeline -> the loop that runs its tasks; the first pipeline runs on the main
-        #: thread.
+        #: Pipeline number -> the task loop that runs it. A pipeline is a linear sequence of tasks
+        #: that share a thread. The first pipeline runs on the main thread.
         self._by_pipeline: dict[int, TaskLoop] = {}
         self._threads: list[tuple[threading.Thread, TaskLoop]] = []
         self._stopping = False
@@ -101,7 +105,8 @@ class Slot:
             return
         if message.HasField("shutdown"):
             self._stopping = True
-        # Every loop gets every message, and ignores those for tasks of other loops.
+        # Broadcast the message to all task loops. Each loop ignores messages for tasks that it does
+        # not run.
         for loop in self._loops[:]:
             loop.deliver(message)
 
@@ -157,14 +162,21 @@ class Slot:
             gc.set_threshold(*threshold)
 
     def _join(self) -> None:
-        """Wait for the other threads, but not for functions that do not return."""
+        """Wait up to `JOIN_S` seconds for the other task threads to exit.
+
+        The timeout does not apply to a thread whose task is finalizing its output.
+        """
         deadline = time.monotonic() + JOIN_S
         for thread, loop in self._threads:
             while thread.is_alive() and (loop.completes or time.monotonic() < deadline):
                 thread.join(JOIN_S / 10)
 
     def _start(self, loop: TaskLoop) -> None:
-        """Start a loop's thread with this thread's context variables, such as `decimal`'s."""
+        """Start the thread that runs a task loop.
+
+        The new thread inherits the calling thread's context variables, such as the `decimal`
+        context.
+        """
         self._io.away_s = MULTITHREADED_AWAY_S
         thread = threading.Thread(
             target=copy_context().run,

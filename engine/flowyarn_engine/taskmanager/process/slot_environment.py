@@ -70,8 +70,8 @@ def prepare(
             (work_dir / name).symlink_to(Path(os.environ["PWD"], name))
     os.chdir(work_dir)
     if environment.working_directory and not environment.archives:
-        # Resolve relative paths as the program does, if its working directory exists on this
-        # machine.
+        # Resolve relative paths against the client program's working directory, if that directory
+        # exists on this machine.
         with contextlib.suppress(OSError):
             os.chdir(environment.working_directory)
     program_classes(environment.classes, lambda digest: loads(load_blob(digest)))
@@ -83,7 +83,11 @@ def prepare(
 
 
 def needs_own_process(environment: Environment) -> bool:
-    """Return whether `prepare` would be too invasive to run in the program's own process."""
+    """Return whether the job must run in a separate process from the client program.
+
+    This is the case if the job has its own Python files, archives, requirements or interpreter.
+    Setting those up with `prepare` would change the client program's process too much.
+    """
     return bool(
         environment.python_files
         or environment.archives
@@ -121,14 +125,15 @@ def _set_variables(variables: bytes) -> None:
         name, _, value = part.partition(b"=")
         os.environb[name] = value
     time.tzset()
-    # Python has cached the content of directories since the zygote started.
+    # This process was forked from the zygote (a long-lived template process), so it inherited
+    # import caches whose directory listings may be stale.
     importlib.invalidate_caches()
 
 
 def _add_packages(directory: str) -> None:
     """Add a site directory whose packages and scripts take precedence over the cluster's."""
     before = list(sys.path)
-    site.addsitedir(directory)  # also adds the directories listed in .pth files
+    site.addsitedir(directory)  # unlike `sys.path.append`, also reads .pth files
     sys.path[:] = [*(path for path in sys.path if path not in before), *before]
     os.environ["PATH"] = f"{directory}/bin{os.pathsep}{os.environ.get('PATH', os.defpath)}"
 

@@ -56,8 +56,8 @@ class SlotHandle(Protocol):
 class SlotLauncher(Protocol):
     """A factory for slots. Must be used from a single asyncio event loop."""
 
-    #: Whether slots run in the client program's process. Such slots need no files and cannot be
-    #: killed.
+    #: Whether slots run inside the client program's process. Such slots need no job files on disk
+    #: and cannot be killed.
     in_process: bool
 
     async def launch(self, start: pb.StartSlot, on_message: OnMessage, on_end: OnEnd) -> SlotHandle:
@@ -78,7 +78,10 @@ class SlotLauncher(Protocol):
 
 
 class OutputSinks(Struct, frozen=True):
-    """Destinations of a slot's stdout, stderr and log records (see `handle_sent_record`)."""
+    """The destinations of a slot's stdout, stderr and log records.
+
+    `log` receives each record in serialized form, as `handle_sent_record` expects it.
+    """
 
     out: Sink
     err: Sink
@@ -119,8 +122,8 @@ class ProcessSlot:
         """Record that the process exited with the given wait status."""
         self._status = describe_exit(status)
         self._ended.set()
-        # A child process that user code has started may keep the other end of the socket open, so
-        # we stop reading instead of waiting for it.
+        # A child process started by user code may keep the slot's end of the socket open, so EOF
+        # might never arrive. Shut down reading instead of waiting for EOF.
         self._connection.shutdown(socket.SHUT_RD)
 
     def discard(self) -> None:
@@ -195,7 +198,10 @@ class ProcessSlot:
 
 
 class ProcessLauncher:
-    """A launcher that forks slots from one zygote per Python interpreter.
+    """A launcher that runs each slot in a separate process.
+
+    Slots are forked from a zygote, a template process that has already imported the engine. There
+    is one zygote per Python interpreter.
 
     Args:
         python: The interpreter for jobs that do not specify their own.
@@ -225,17 +231,17 @@ class ProcessLauncher:
         self._sinks = sinks
         self._environments = JobEnvironments(tmp_dir, self.remove_at_end)
         self._zygotes: dict[str, ZygoteClient] = {}
-        #: Directories that the default zygote removes when it exits. If the zygote dies, they are
-        #: registered again with its replacement.
+        #: Directories to remove on exit. The default interpreter's zygote (the process that forks
+        #: slots) removes them. If that zygote dies, they are registered again with its replacement.
         self._directories: list[Path] = []
-        #: The number of slots per interpreter. The zygote of a non-default interpreter is stopped
-        #: when its last slot exits.
+        #: The number of slots per interpreter. When the last slot of a non-default interpreter
+        #: exits, that interpreter's zygote (the process that forks its slots) is stopped.
         self._users: dict[str, int] = {}
         self._ending: set[asyncio.Future[None]] = set()
         self._pump: OutputPump | None = None
 
     def warm_up(self) -> None:
-        """Start the default interpreter's zygote before the first slot is requested."""
+        """Start the default interpreter's zygote (the process that forks slots) in advance."""
         self._zygote(self._python)
 
     def _zygote(self, python: str) -> ZygoteClient:
@@ -341,13 +347,21 @@ class ProcessLauncher:
                 ending.add_done_callback(self._ending.discard)
 
     def remove_at_end(self, directory: Path) -> None:
-        """Register a directory that the default zygote removes when this process exits."""
+        """Register a directory for removal when this process exits.
+
+        The default interpreter's zygote (the helper process that forks slots) removes the
+        directory.
+        """
         zygote = self._zygote(self._python)
         self._directories = [path for path in self._directories if path.exists()] + [directory]
         zygote.remove_at_end(directory)
 
     async def close(self) -> None:
-        """Stop or cache the zygotes, and release the job environments and the output pump."""
+        """Stop the zygotes (the processes that fork slots) and release all resources.
+
+        An embedded cluster caches the default interpreter's zygote for the next job instead, if
+        possible. The job environments and the thread that copies slot output are also released.
+        """
         for python, zygote in self._zygotes.items():
             cached = self._embedded and python == self._python and zygote_cache.keep(zygote)
             if not cached:
@@ -357,7 +371,9 @@ class ProcessLauncher:
         self._zygotes.clear()
         self._environments.close()
         if self._pump is not None:
-            # Let slots that have just exited pass their last output to the pump.
+            # Yield to the event loop, so that slots that have just exited can pass their last
+            # output to the output pump (the thread that copies their stdout and stderr) before it
+            # closes.
             await asyncio.sleep(0)
             self._pump.close()
             self._pump = None

@@ -1,9 +1,9 @@
-"""The entry point of a slot process, which is controlled over a socket pair.
+"""The entry point of a slot process, which the TaskManager controls over a socket pair.
 
-`main` is called in a process freshly forked from the zygote. The main thread runs the slot's event
-loop. A second thread reads the TaskManager's messages, so that a cancellation is delivered even
-while user code runs. EOF on the socket means that the TaskManager has exited, and this process then
-exits too.
+`main` is called in a process freshly forked from the zygote (a template process that has already
+imported the engine). The main thread runs the slot's event loop. A second thread reads the
+TaskManager's messages, so that a cancellation is delivered even while user code runs. EOF on the
+socket means that the TaskManager has exited, and this process then exits too.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from flowyarn_engine.taskmanager.task.cancellation import MainThreadSignal
 from flowyarn_engine.taskmanager.task.task_factory import TaskFactory
 
 logger = logging.getLogger(__name__)
-# The engine's own log is silent in a slot: errors go to the TaskManager, and standard error belongs
-# to user code.
+# Keep the engine's log records off standard error, which is reserved for user code in a slot.
+# Engine errors are reported to the TaskManager instead.
 logging.getLogger("flowyarn_engine").addHandler(logging.NullHandler())
 
-#: Seconds that a slot has to close its functions after its TaskManager exits.
+#: Seconds that a slot has to close its user functions after its TaskManager exits.
 ORPHAN_GRACE_S: Final = 0.5
 
 _READ_BYTES: Final = 256 * 1024
@@ -49,7 +49,10 @@ class ControlSocket:
         self._received: list[pb.ToSlot] = []
 
     def send(self, message: pb.FromSlot) -> None:
-        """Send a message, or drop it if the TaskManager has exited (the reader detects that)."""
+        """Send a message to the TaskManager, or drop it if the TaskManager has exited.
+
+        The exit is not reported here, because the thread that calls `receive` detects it.
+        """
         frame = encode(message)
         with self._lock:
             try:
@@ -140,9 +143,10 @@ def start_slot(
 
 
 def start_pause_detector(control: ControlSocket, start: pb.StartSlot) -> PauseDetector:
-    """Start a detector that asks whether this slot is still needed after a process pause.
+    """Start a detector for long pauses of this process, such as a machine suspend.
 
-    A `ResumeProcess` reply lets the slot resume.
+    The process may have been declared dead during such a pause. The detector therefore asks the
+    TaskManager whether this slot is still needed. A `ResumeProcess` reply lets the slot resume.
     """
     question = pb.FromSlot(process_paused=pb.ProcessPaused())
     limit_s = start.max_pause_ms / 1000 or math.inf

@@ -49,8 +49,8 @@ from flowyarn_engine.taskmanager.process.process_tree import descendants
 _PR_SET_PDEATHSIG: Final = 1
 _PACKET_BYTES_MAX: Final = 65_536
 _FDS_MAX: Final = 3
-#: Modules that most jobs need, preloaded while the zygote is idle. None of them loads numpy or
-#: pyarrow, which start threads.
+#: Modules that most jobs need. They are imported while this process is idle, so that forked slots
+#: start faster. None of them loads numpy or pyarrow, whose threads would make forking unsafe.
 _OFTEN_NEEDED: Final = (
     "flowyarn.io.collection",
     "flowyarn_engine.operators.sources.operator",
@@ -85,7 +85,7 @@ class Zygote:
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.set_wakeup_fd(wake_write, warn_on_full_buffer=False)
         for ignored in (signal.SIGINT, signal.SIGTERM):
-            # Ignore terminal signals. The TaskManager decides when the zygote exits.
+            # Ignore SIGINT and SIGTERM. Only the TaskManager decides when this process exits.
             signal.signal(ignored, signal.SIG_IGN)
         try:
             while True:
@@ -141,7 +141,7 @@ class Zygote:
         """Daemonize, releasing the parent program's output pipes and working directory."""
         try:
             original = os.fork()
-        except OSError:  # fork can fail on low memory; the next job starts a new zygote
+        except OSError:  # e.g. out of memory: exit, and the next job starts a new zygote
             original = True
         if original:
             os._exit(0)
@@ -178,8 +178,9 @@ class Zygote:
             ended = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
             if ended is None:
                 return
-            # Processes started by user code must not outlive the slot. The slot's process is not
-            # reaped yet, so its PID cannot have been reused.
+            # Kill the exited slot's process group, so that processes started by user code do not
+            # outlive the slot. Do this before reaping the slot, while its PID cannot have been
+            # reused.
             _kill_group(ended.si_pid)
             pid, status = os.waitpid(ended.si_pid, 0)
             self._children.discard(pid)
@@ -196,15 +197,16 @@ class Zygote:
         except BaseException:
             sys.excepthook(*sys.exc_info())
         finally:
-            # `os._exit` skips the cleanup inherited from the zygote, so flush the output
-            # explicitly.
+            # The child ends with `os._exit` to skip the exit handlers inherited from its parent.
+            # That call does not flush stdout and stderr, so flush them here.
             for stream in (sys.stdout, sys.stderr):
                 try:
                     stream.flush()
                 except OSError:
                     pass
             for started in descendants(os.getpid()):
-                # The descendants can no longer be identified after this process exits.
+                # Kill the descendants now. After this process exits, they are reparented and can no
+                # longer be identified.
                 _kill_group(started)
             os._exit(code)
 
@@ -212,7 +214,7 @@ class Zygote:
         """Reset the zygote-specific process state in a forked child."""
         self._prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
         if os.getppid() != self._pid:
-            os._exit(1)  # the zygote died before `prctl` could take effect
+            os._exit(1)  # the parent died before `prctl` tied this child's lifetime to it
         signal.set_wakeup_fd(-1)
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
@@ -235,7 +237,8 @@ def _run_child(kind: str, control: int, out: int, err: int) -> int:
     try:
         child = importlib.import_module(kind)
     except ImportError as error:
-        # A different version of flowyarn was installed after this zygote started.
+        # The import can fail if a different version of flowyarn was installed after the parent
+        # process started. Report the error to the TaskManager.
         from flowyarn_engine.taskmanager.process.slot_process import ControlSocket, failed
 
         ControlSocket(connection).send(failed(error))
@@ -290,18 +293,18 @@ def main() -> None:
             _load(version, directories)
         except ImportError as error:
             control.send(json.dumps({"error": str(error)[:1000]}).encode())
-            # Drain pending requests first. Closing a socket with unread data could lose the message
-            # sent above.
+            # Drain pending requests before closing the socket. Closing it with unread data could
+            # lose the error message that was just sent.
             while socket.recv_fds(control, _PACKET_BYTES_MAX, _FDS_MAX)[0]:
                 pass
             return
         gc.collect()
-        # Exclude all objects from garbage collection, so that memory pages stay shared with the
-        # slots.
+        # Exclude all existing objects from garbage collection. The collector would write to their
+        # memory pages, which forked slots share with this process through copy-on-write.
         gc.freeze()
         Zygote(control).run()
-        # The TaskManager takes EOF on the socket to mean that no slots remain, so the socket must
-        # close last and without delay.
+        # Exit immediately, and let the exit close the socket. The TaskManager takes EOF on the
+        # socket to mean that no slots remain, so the socket must close last and without delay.
         os._exit(0)
 
 

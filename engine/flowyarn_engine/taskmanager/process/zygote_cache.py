@@ -1,7 +1,11 @@
-"""Reuse of a zygote across embedded jobs, since starting one takes longer than most test jobs.
+"""A cache that keeps a zygote (the process that forks slots) alive between jobs.
+
+The cache serves jobs whose cluster is embedded in the client program. Starting a zygote takes
+longer than running most test jobs.
 
 The zygote does not import the program's modules, so each slot imports their current versions. A
-cached zygote is replaced if the process attributes that it inherited at startup have changed.
+zygote inherits process attributes, such as the user and the resource limits, from the program. A
+cached zygote is replaced if these attributes have changed since it started.
 """
 
 from __future__ import annotations
@@ -15,19 +19,22 @@ from typing import Final
 from flowyarn_engine.taskmanager.process.zygote_client import ZygoteClient, child_environment
 
 #: Prefixes of the environment variables that Python and the C library read only at process startup.
-#: A zygote started with different values cannot be reused. All other variables are sent to each
-#: slot.
+#: A zygote (the process that forks slots) cannot be reused after one of these variables has
+#: changed. All other variables are sent to each slot when it starts.
 _READ_ONCE: Final = ("PYTHON", "LD_", "LC_", "LANG", "MALLOC_", "GLIBC_")
-#: The /proc/self/status fields that a zygote inherits: owner, permissions and CPU affinity.
+#: The /proc/self/status fields that a zygote (the process that forks slots) inherits from this
+#: process: owner, permissions and CPU affinity. A cached zygote is replaced if they change.
 _STATUS: Final = ("Umask:", "Uid:", "Gid:", "Groups:", "Cap", "NoNewPrivs:", "Cpus_allowed:")
 
-#: The cached zygotes, each with its inherited process attributes. There is more than one only if
-#: several jobs finished at the same time.
+#: The idle zygotes (processes that fork slots), each with the process attributes that it inherited
+#: at startup. The list has more than one entry only if several jobs finished at the same time.
 _cached: list[tuple[ZygoteClient, tuple[object, ...]]] = []
 
 
 def take() -> ZygoteClient:
-    """Return the cached zygote or a new one, attached to the running event loop.
+    """Return the cached zygote (the process that forks slots), or start a new one.
+
+    The returned client is attached to the running event loop.
 
     Raises:
         ClusterError: If the interpreter cannot be started.
@@ -48,10 +55,11 @@ def take() -> ZygoteClient:
 
 
 def keep(zygote: ZygoteClient) -> bool:
-    """Cache a zygote for the next job.
+    """Cache a zygote (the process that forks slots) for the next job.
 
     Returns:
-        False if another zygote is already cached, or if this zygote is busy or has exited.
+        Whether the zygote was cached. False if another zygote is already cached, or if this zygote
+        is busy or has exited.
     """
     if _cached or not zygote.rest():
         return False

@@ -1,4 +1,7 @@
-"""The TaskManager's client for starting a zygote, forking slots and detecting their exit."""
+"""The TaskManager's client for a zygote, the template process that forks slots.
+
+The client starts the zygote, requests forks and detects when slots exit.
+"""
 
 from __future__ import annotations
 
@@ -30,16 +33,18 @@ OnExit = Callable[[int], None]
 
 
 class ZygoteClient:
-    """A client for one zygote, bound to one asyncio event loop.
+    """A client for one zygote (the template process that forks slots).
 
-    Use `rest` and `resume` to move the client to another loop.
+    The client is bound to one asyncio event loop. To move it to another loop, call `rest` on the
+    old loop and `resume` on the new loop.
 
     Args:
         python: The interpreter for the zygote and every slot forked from it.
 
     Attributes:
         pid: The zygote's process ID, or 0 before it is started.
-        inherited: The process attributes that the zygote inherited, used by `zygote_cache`.
+        inherited: The process attributes that the zygote inherited at startup. `zygote_cache` uses
+            them to decide whether the zygote can be reused.
     """
 
     def __init__(self, python: str = sys.executable) -> None:
@@ -135,10 +140,11 @@ class ZygoteClient:
             self._connection.send(json.dumps({"remove": str(directory)}).encode())
 
     def rest(self) -> bool:
-        """Detach from the event loop until `resume` is called.
+        """Daemonize the zygote, and detach this client from the event loop until `resume`.
 
-        The zygote stops being a child of this process, so checks for processes leaked by a job do
-        not find it. It still exits when this process does.
+        The zygote (the process that forks slots) stops being a child of this process. A check for
+        leaked child processes after a job therefore does not report it. The zygote still exits when
+        this process does.
 
         Returns:
             False if the zygote has exited, or still has child processes or pending requests.
@@ -164,7 +170,8 @@ class ZygoteClient:
         assert self._connection is not None, "only a detached zygote can be resumed"
         try:
             self._connection.recv(1, socket.MSG_PEEK)
-            # A detached zygote sends no messages, so a readable socket means EOF.
+            # The zygote process sends no messages between `rest` and `resume`. A readable socket
+            # therefore means EOF: the process has exited.
             return False
         except BlockingIOError:
             pass
@@ -174,7 +181,7 @@ class ZygoteClient:
         return True
 
     def end(self) -> None:
-        """Stop a detached zygote and wait for it to exit."""
+        """Stop a zygote process that `rest` has detached, and wait for it to exit."""
         connection, self._connection = self._connection, None
         assert connection is not None, "the zygote was already stopped"
         _hang_up(connection)
@@ -183,7 +190,8 @@ class ZygoteClient:
     async def close(self) -> None:
         """Stop the zygote and all of its slots."""
         process = self._process
-        # A zygote that was cached between jobs is no longer a child of this process.
+        # `process` is None if the zygote was daemonized for reuse between jobs. It is then no
+        # longer a child of this process, so wait for its exit through the socket.
         if process is None and self._connection is not None:
             asyncio.get_running_loop().remove_reader(self._connection)
             _hang_up(self._connection)
@@ -230,7 +238,10 @@ class ZygoteClient:
                 self._exited_early[message["exited"]] = message["status"]
 
     def _disconnect(self) -> None:
-        """Close the socket so that the zygote kills its slots, and notify all waiters."""
+        """Close the socket to the zygote process, which then kills the slots it has forked.
+
+        Pending fork requests fail, and each slot's exit callback is called with SIGKILL.
+        """
         connection, self._connection = self._connection, None
         if connection is None:
             return
@@ -243,7 +254,8 @@ class ZygoteClient:
         waiting, self._on_exit = self._on_exit, {}
         for pid, on_exit in waiting.items():
             with suppress(ProcessLookupError, PermissionError):
-                # Slots die with a killed zygote, but their child processes do not.
+                # If the zygote (the slots' parent process) was killed, the slots died with it, but
+                # their child processes did not. Kill each slot's whole process group.
                 os.killpg(pid, signal.SIGKILL)
             on_exit(int(signal.SIGKILL))
 
@@ -263,8 +275,8 @@ class ZygoteClient:
         )
 
 
-#: All clients in this process. A forked child must close their sockets, or the zygotes would not
-#: detect when this process exits.
+#: All `ZygoteClient` objects in this process. A forked child must close its copies of their
+#: sockets. Otherwise, the zygote processes would not see EOF when this process exits.
 clients: weakref.WeakSet[ZygoteClient] = weakref.WeakSet()
 
 
@@ -318,10 +330,12 @@ def _library_directories() -> list[str]:
 def child_environment() -> dict[str, str]:
     """Return the environment variables for a child process.
 
-    The engine's directories are first in PYTHONPATH, because a job never supplies its own engine.
+    The directories of this flowyarn installation are first in PYTHONPATH, so that the child runs
+    the same engine as this process. A job never supplies its own engine.
     """
     roots = []
-    # `flowyarn.__file__` is None if the program is next to a checkout named `flowyarn`.
+    # Locate the package through `flowyarn.errors`, because `flowyarn.__file__` can be None. That
+    # happens if the program is next to a source checkout named `flowyarn`.
     for module in (flowyarn.errors, flowyarn_engine):
         root = str(Path(module.__file__ or "").resolve().parent.parent)
         if root not in roots:

@@ -1,4 +1,4 @@
-"""Background upload of state files that checkpoints share and store unmodified."""
+"""Background upload of immutable state files that incremental checkpoints share."""
 
 from __future__ import annotations
 
@@ -51,7 +51,10 @@ class SharedUpload:
         self._dropped = True
 
     def _run(self, files: LinkedFiles) -> None:
-        """Upload the new files. The local links are released when the thread ends."""
+        """Upload the files that are not yet in checkpoint storage.
+
+        The local hard links in `files` are released when the upload thread ends.
+        """
         paths = [
             (files.paths[name], filesystems.join(self._directory, stored))
             for name, stored in self._new.items()

@@ -1,6 +1,7 @@
 """A state file that is written by a dedicated thread, because storage can block at any time.
 
-The task thread queues parts and never blocks. It stops producing parts while the queue is full.
+The task thread queues the file's content as byte strings (parts) and never blocks. It stops
+producing parts while the queue is full.
 """
 
 from __future__ import annotations
@@ -35,7 +36,8 @@ class StateFile:
         self._path = path
         self._wake = wake
         self._parts: SimpleQueue[bytes | None] = SimpleQueue()
-        #: Each counter is changed by one thread only, so they need no lock.
+        #: Only the task thread updates `_submitted_bytes`, and only the writer thread updates
+        #: `_written_bytes`, so neither needs a lock.
         self._submitted_bytes = 0
         self._written_bytes = 0
         self._was_full = False
@@ -43,20 +45,22 @@ class StateFile:
         threading.Thread(target=self._run, name="flowyarn-state", daemon=True).start()
 
     def has_room(self) -> bool:
-        """Return whether another part can be queued. If not, `wake` is called once space is
-        freed.
+        """Return whether the write queue can accept more data.
+
+        If the queue is full, the `wake` callback is called as soon as space is freed.
         """
         if self._waiting_bytes() < WAITING_BYTES_MAX:
             return True
         self._was_full = True
-        # Check again, because the writer thread may have made room before it saw `_was_full`.
+        # Check again to avoid a lost wakeup: the writer thread may have freed space just before
+        # `_was_full` was set.
         return self._waiting_bytes() < WAITING_BYTES_MAX
 
     def _waiting_bytes(self) -> int:
         return self._submitted_bytes - self._written_bytes
 
     def write(self, part: bytes) -> None:
-        """Queue a part for writing."""
+        """Queue bytes for the writer thread to append to the file."""
         self._submitted_bytes += len(part)
         self._parts.put(part)
 

@@ -1,4 +1,7 @@
-"""Reading of a restored task's state, from checkpoint files or inline in the restore message."""
+"""Reading of a task's state on restore.
+
+The state is either stored in checkpoint files or included inline in the restore message.
+"""
 
 from __future__ import annotations
 
@@ -28,11 +31,14 @@ from flowyarn_engine.state.snapshot import (
 def read_state(
     restore: TaskRestore, user_code: AbstractContextManager[None]
 ) -> dict[str, Iterator[Piece]]:
-    """Return a lazy iterator of state pieces for each operator ID.
+    """Return a lazy iterator over the restored state of each operator, by operator ID.
+
+    Each iterator yields pieces, which are serialized batches of the entries of one state.
 
     Args:
         restore: The state assigned to the task.
-        user_code: Entered while each piece is read, so that reading can be canceled.
+        user_code: The task's cancellation guard. It is entered while each piece is read, so that
+            reading can be canceled.
 
     Raises:
         FlowyarnError: During iteration, if a file is unreadable or corrupt.
@@ -115,7 +121,11 @@ def _open(directory: str, path: str) -> BinaryIO:
 
 
 def _items(pieces: Iterable[Piece], first: int, end: int) -> Iterator[Piece]:
-    """Yield pieces with the list state items from `first` (inclusive) to `end` (exclusive)."""
+    """Yield only the list state items from index `first` up to, but excluding, `end`.
+
+    The indexes count across all `pieces` (serialized batches of items). The selected items are
+    yielded as pieces too.
+    """
     for piece in pieces:
         if first <= 0 and piece.entries <= end:
             yield piece

@@ -1,7 +1,8 @@
 """Writing of a task's state snapshot to checkpoint storage.
 
-State is pickled one piece at a time on the task thread, between batches. Small state is sent inline
-with the acknowledgment. Larger state is written to one file per task in the checkpoint directory.
+The task thread pickles state between record batches, one piece (a small group of state entries) at
+a time. Small state is sent inline with the checkpoint acknowledgment. Larger state is written to
+one file per task in the checkpoint directory.
 """
 
 from __future__ import annotations
@@ -63,12 +64,13 @@ class StateWriter:
         }
         self._parts = encode_snapshot(pieces, self._sections)
         self._serialization_done = False
-        #: Serialized state that is sent inline with the acknowledgment, unless it grows large
-        #: enough to need a file.
+        #: Serialized state to send inline with the checkpoint acknowledgment. It is moved to a file
+        #: if it exceeds `inline_bytes_max`.
         self._inline_parts: list[bytes] = []
         self._file: StateFile | None = None
         self._take_files = take_files
-        #: The names of the shared files for each (operator, state), and the uploads of those files.
+        #: `_shared` maps each (operator ID, state) to the names of its files in shared checkpoint
+        #: storage. `_uploads` holds the background uploads of those files.
         self._shared: dict[tuple[str, StateInfo], Collection[str]] = {}
         self._uploads: list[SharedUpload] = []
 
@@ -82,7 +84,10 @@ class StateWriter:
                 yield piece
 
     def _share(self, operator_id: str, state: StateInfo, files: PieceFiles) -> None:
-        """Start uploading the files of a piece that no earlier checkpoint has stored."""
+        """Start uploading a state's database files, except those that are already stored.
+
+        Files that an earlier checkpoint has uploaded to shared storage are reused.
+        """
         assert isinstance(files, LinkedFiles) and self._take_files is not None, (
             "expected files of the task's own database"
         )
@@ -101,7 +106,7 @@ class StateWriter:
 
     @property
     def _written_bytes(self) -> int:
-        """The number of bytes written so far, up to the end of the last section."""
+        """The size in bytes of the snapshot data that has been serialized so far."""
         return self._sections[-1].offset + self._sections[-1].length if self._sections else 0
 
     @property
@@ -115,7 +120,7 @@ class StateWriter:
         return sum(upload.reused_bytes for upload in self._uploads)
 
     def write(self) -> bool:
-        """Serialize and write the next piece.
+        """Serialize and write the next piece (a small group of state entries).
 
         Returns:
             Whether progress was made. False if all pieces are serialized or the write queue is
@@ -143,7 +148,10 @@ class StateWriter:
         return True
 
     def _buffer_part(self, part: bytes) -> None:
-        """Buffer a part for the acknowledgment, or switch to a file above the inline limit."""
+        """Buffer serialized state to send inline with the checkpoint acknowledgment.
+
+        Once the total size exceeds the inline limit, the buffered state is moved to a state file.
+        """
         self._inline_parts.append(part)
         if self._written_bytes <= self._inline_bytes_max:
             return
@@ -168,7 +176,11 @@ class StateWriter:
             transfer.drop()
 
     def messages(self, operator_id: str) -> Iterator[StateSection]:
-        """Yield the state sections of an operator. Call only after writing has ended."""
+        """Yield one message per state of an operator, for the checkpoint acknowledgment.
+
+        Each message contains either the serialized state or its location in the state file. Call
+        only after writing has ended.
+        """
         inline_data = memoryview(b"".join(self._inline_parts))
         for section in self._sections:
             if section.operator_id == operator_id:

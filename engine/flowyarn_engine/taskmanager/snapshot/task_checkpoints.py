@@ -73,13 +73,19 @@ class TaskCheckpoints:
         self._writer: StateWriter | None = None
         self._snapshot = TaskSnapshot()
         self._respond = pb.CheckpointAcknowledged()
-        #: Monotonic times in ms of the first barrier, the snapshot start and the snapshot end.
+        #: Monotonic times in milliseconds. `_first_barrier_ms` is the arrival of the checkpoint's
+        #: first barrier. `_snapshot_start_ms` and `_snapshot_end_ms` delimit the synchronous
+        #: snapshot phase.
         self._first_barrier_ms = self._snapshot_start_ms = self._snapshot_end_ms = 0.0
 
     # ------------------------------------------------------------------------------------ aligning
 
     def trigger(self, barrier: Barrier) -> None:
-        """Start a checkpoint: take the snapshot if the task has no inputs, or expect a barrier."""
+        """Handle a checkpoint trigger.
+
+        A task without inputs starts its snapshot immediately. Any other task only notes that a
+        barrier is about to arrive.
+        """
         if barrier.checkpoint_id <= self.passed:
             return
         if self._task.gate is None:
@@ -133,14 +139,16 @@ class TaskCheckpoints:
         self._task.begin_snapshot(barrier)
 
     def snapshot(self, barrier: Barrier) -> bool:
-        """Continue taking the snapshot.
+        """Try to snapshot the operators' state and forward the checkpoint barrier.
 
         Returns:
-            True if the snapshot was taken or declined, False if an operator has unfinished work.
+            True if the snapshot was taken or the checkpoint was declined. False if an operator must
+            first finish work that precedes the barrier. The caller then tries again later.
         """
         task, chain = self._task, self._task.chain
-        # A job restored after a drain receives new input and needs the state of all its tasks, so a
-        # drain does not mark tasks as ended.
+        # A task marked as ended stores no state. A draining savepoint (`stop --drain`) must not
+        # mark tasks as ended, because a job restored from it receives new input and needs the state
+        # of all its tasks.
         ended = task.data_ended and (task.restored_ended or not barrier.drain)
         as_files = self._settings.incremental and not barrier.whole
         request = CheckpointRequest(barrier.checkpoint_id, barrier.timestamp_ms, ended, as_files)
@@ -191,7 +199,9 @@ class TaskCheckpoints:
         return self._writer is not None
 
     def write(self) -> bool:
-        """Write one piece of the snapshot, and acknowledge the checkpoint after the last piece.
+        """Write the next small portion of the state snapshot.
+
+        The checkpoint is acknowledged once the whole snapshot has been written.
 
         Returns:
             Whether more work can be done immediately.
@@ -200,9 +210,9 @@ class TaskCheckpoints:
         if writer is None:
             return False
         try:
-            # A canceled task still finishes the current piece, because TaskCancelled could
-            # interrupt a finalizer that removes the snapshot's files. Pieces are small, and the
-            # task loop checks for cancellation between them.
+            # This call is deliberately not interruptible by cancellation, because TaskCancelled
+            # could interrupt a finalizer that removes the snapshot's files. Each call writes only a
+            # little state, and the task loop checks for cancellation between calls.
             more = writer.write()
         except Exception as error:  # pickling runs user code, and the storage may fail
             self._decline(error)
@@ -249,8 +259,9 @@ class TaskCheckpoints:
     # ------------------------------------------------------------------------------- notifications
 
     def on_data_ended(self) -> None:
-        """Report end of data. The JobMaster takes the final checkpoint once all tasks have
-        reported.
+        """Report to the JobMaster that this task has processed all of its data.
+
+        The JobMaster takes the final checkpoint once all tasks have reported this.
         """
         ended = pb.DataEnded(attempt_id=self._task.info.attempt_id)
         self._send(pb.FromSlot(data_ended=ended))

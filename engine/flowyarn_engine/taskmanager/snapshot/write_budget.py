@@ -8,20 +8,27 @@ from typing import Final
 #: all of its time.
 SHARE: Final = 0.1
 
-#: The fraction grows by SHARE per this many milliseconds, up to SHARE_MAX, so that even large state
-#: is written before its checkpoint expires.
+#: A busy thread's fraction of time for writing state grows by `SHARE` every `SHARE_GROWS_MS`
+#: milliseconds, up to `SHARE_MAX`. This lets even large state be written before its checkpoint
+#: expires.
 SHARE_GROWS_MS: Final = 30_000.0
 SHARE_MAX: Final = 0.5
 
-#: The maximum time in ms that writing delays records, unless a single piece takes longer.
+#: The maximum time in milliseconds that a thread writes state before it processes records again. A
+#: single write call that takes longer is not interrupted.
 TURN_MS_MAX: Final = 2.0
 
-#: The fraction resets to SHARE after this many milliseconds without writing.
+#: After this many milliseconds without writing state, the fraction of time allowed for writing
+#: resets to `SHARE`.
 PAUSE_MS: Final = 1_000.0
 
 
 class WriteBudget:
-    """A thread's budget for writing state, earned as a fraction of the time since it last wrote."""
+    """Limits the time that a task thread spends writing checkpoint state.
+
+    The budget works like a token bucket. The thread earns writing time in proportion to the time
+    since it last wrote.
+    """
 
     def __init__(self) -> None:
         self._saved_ms = 0.0
@@ -29,7 +36,7 @@ class WriteBudget:
         self._began_ms = self._ended_ms = float("-inf")
 
     def begin(self, now_ms: float, busy: bool) -> float:
-        """Start a write turn and return its deadline in monotonic milliseconds."""
+        """Start a period of writing state, and return its deadline in monotonic milliseconds."""
         between_ms = now_ms - self._ended_ms
         if between_ms > PAUSE_MS:
             self._since_ms = now_ms
@@ -40,6 +47,6 @@ class WriteBudget:
         return now_ms + self._saved_ms
 
     def end(self, now_ms: float) -> None:
-        """End a write turn. Any overrun is deducted from later turns."""
+        """End a period of writing state. Time used beyond the budget shortens later periods."""
         self._saved_ms -= now_ms - self._began_ms
         self._ended_ms = now_ms

@@ -1,8 +1,9 @@
 """Adaptive sizing of the batches that a task passes to its operator chain.
 
-The size is chosen from the measured time per record, so that a call takes only a fraction of the
-time slice. Batches of rows for Python functions must also fit in the CPU cache. The size starts at
-one row, so that a function that takes a second per record does not receive a thousand at once.
+A task runs for one time slice before it yields to other tasks. The batch size is chosen from the
+measured time per record, so that one batch takes only a fraction of that slice. Batches of rows for
+Python functions must also fit in the CPU cache. The size starts at one row, so that a function that
+takes a second per record does not receive a thousand at once.
 """
 
 from __future__ import annotations
@@ -12,17 +13,19 @@ import threading
 import time
 from typing import Final, NamedTuple
 
-#: The maximum size of a row sub-batch. In measurements, more Python objects overflow the L2 cache.
+#: The maximum number of rows passed to an operator as Python objects in one call. In measurements,
+#: larger batches overflowed the L2 cache.
 ROWS_MAX: Final = 1024
-#: The maximum size of a columnar sub-batch. Vectorized kernels benefit from large batches, up to
-#: about one network buffer.
+#: The maximum number of rows passed to an operator in one columnar batch. Vectorized kernels
+#: benefit from large batches, up to about one network buffer.
 COLUMN_ROWS_MAX: Final = 131_072
-#: The factor by which a columnar call may take longer than a row call. Kernels cost less per record
-#: on larger batches, and their run time varies little.
+#: A columnar batch may take this many times as long to process as a batch of Python rows.
+#: Vectorized kernels cost less per record on larger batches, and their run time varies little.
 COLUMN_TIMES: Final = 2
-#: The target duration of a call in seconds: half the default time slice, since measurements vary.
+#: The target time in seconds for processing one batch. It is half of a task's default time slice,
+#: which leaves a margin for variation in the measurements.
 TARGET_S: Final = 0.005
-#: The largest factor by which the size may grow from one call to the next.
+#: The largest factor by which the batch size may grow from one batch to the next.
 GROWTH: Final = 8
 
 
@@ -71,7 +74,8 @@ class Stopwatch(NamedTuple):
     @classmethod
     def now(cls) -> Stopwatch:
         """Start a measurement on the current thread."""
-        # Reading a file can yield the GIL for about 5 ms, which must not count toward the call.
+        # Read the scheduler statistics before starting the clock. The file read can release the GIL
+        # for about 5 ms, which must not count toward the measured time.
         delayed_s = _schedule.delayed_s()
         return cls(time.perf_counter(), delayed_s)
 
@@ -107,7 +111,7 @@ class BatchSize:
         return BatchSize(self._rows_max, self._target_s)
 
     def rows(self, columnar: bool) -> int:
-        """Return the number of rows for the next call.
+        """Return the number of rows to pass to the operator chain in the next call.
 
         Args:
             columnar: Whether the current batch is available only in columnar form.
@@ -129,12 +133,14 @@ class BatchSize:
             return
         per_record = seconds / rows
         if per_record < self._per_record_s:
-            # Lower the estimate slowly, because a single fast batch may be an outlier.
+            # Lower the estimated time per record slowly, because a single fast batch may be an
+            # outlier.
             per_record = 0.75 * self._per_record_s + 0.25 * per_record
         self._per_record_s = per_record
         next_rows = min(self._rows * GROWTH, COLUMN_ROWS_MAX)
-        # A call shorter than the clock resolution measures almost 0 per record, so only the maximum
-        # limits the size.
+        # Shrink the next batch if it would exceed the target duration. A call shorter than the
+        # clock resolution measures almost 0 seconds per record, so only the upper limits apply in
+        # that case.
         if per_record * next_rows > self._target_s:
             next_rows = max(1, int(self._target_s / per_record))
         self._rows = next_rows

@@ -8,24 +8,25 @@ from typing import Final
 from flowyarn_engine.taskmanager.task.batch_size import Stopwatch
 from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard
 
-#: One in this many time slices is sampled, at a cost of four system calls. The number is prime so
-#: that alternating busy and idle slices are both sampled.
+#: Measure only one in this many of a task's time slices, because each sample costs four system
+#: calls. The number is prime, so that both kinds are sampled if busy and idle slices alternate.
 SLICES: Final = 7
 
 
 class BusyTime:
-    """Accumulated seconds of the sampled time slices. Only the ratios are meaningful.
+    """A sampled breakdown of a task's busy time into user code, waiting and engine work.
 
-    Connectors count as functions because they also run inside the guard. Time spent waiting for a
-    CPU is not counted.
+    The attributes are seconds, summed over the sampled time slices, so only their ratios are
+    meaningful. Connectors count as user functions because they also run inside the cancellation
+    guard. Time spent waiting for a CPU is not counted.
 
     Args:
         guard: The task's cancellation guard, which tracks the time spent in user code.
 
     Attributes:
-        computing: CPU time spent in functions.
-        waiting: Time that the thread was blocked within a slice. Only functions block, for example
-            on a database, a web service or a disk.
+        computing: CPU time spent in user functions.
+        waiting: Time that the thread was blocked within a slice. Only user functions block, for
+            example on a database, a web service or a disk.
         engine: All other CPU time, such as columnar processing, data exchange and checkpointing.
     """
 
@@ -35,7 +36,8 @@ class BusyTime:
         self.computing = self.waiting = self.engine = 0.0
         self._guard = guard
         self._slices = 0
-        #: The stopwatch, thread CPU time and guard time at the start of the slice being sampled.
+        #: Three readings from the start of the sampled time slice: a stopwatch, the thread's CPU
+        #: time and the total time spent in user code. None if the current slice is not sampled.
         self._began: tuple[Stopwatch, float, float] | None = None
 
     def resumed(self) -> None:
@@ -52,7 +54,9 @@ class BusyTime:
         wall_s = time.perf_counter() - moment.wall_s
         cpu_s, own_s = time.thread_time() - cpu_s, moment.elapsed_s()
         waiting_s = max(own_s - cpu_s, 0.0)
-        # Preemption affects only running code, and affects functions and the engine equally.
+        # Split the CPU time between user functions and the engine in proportion to their wall-clock
+        # time, excluding blocked time. Preemption does not distort this ratio, because it affects
+        # only running code, and affects both kinds equally.
         awake_s, awake_inside_s = wall_s - waiting_s, self._guard.inside_s - inside_s - waiting_s
         share = min(max(awake_inside_s / awake_s, 0.0), 1.0) if awake_s > 0 else 0.0
         self.waiting += waiting_s

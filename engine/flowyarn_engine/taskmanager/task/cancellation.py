@@ -24,8 +24,8 @@ from flowyarn_engine.operators.functions.thread_interrupt import raise_cancelled
 
 SIGNAL: Final = signal.SIGURG
 
-#: Seconds before a TaskCancelled that user code swallowed is raised again. The delay lets the
-#: user's `finally` blocks finish.
+#: If user code swallows TaskCancelled, the exception is raised again after this many seconds. The
+#: delay lets the user's `finally` blocks finish.
 RAISE_AGAIN_S: Final = 0.2
 
 
@@ -90,11 +90,13 @@ class CancellationGuard:
 
 
 class ThreadGuard(CancellationGuard):
-    """The guard for a task that runs outside the main thread, where signal handlers do not run.
+    """The cancellation guard for a task that runs outside the main thread.
 
-    Another thread raises TaskCancelled asynchronously. Entering and exiting the guard take a lock,
-    and Python checks for the pending exception during these calls. The exception is therefore
-    raised before the thread leaves the guard.
+    Signal handlers run only on the main thread. Another thread therefore injects TaskCancelled into
+    the task's thread as an asynchronous exception.
+
+    The exception cannot hit engine code outside the guard. Entering and exiting the guard take a
+    lock, and Python raises any pending asynchronous exception during these calls.
     """
 
     __slots__ = ("_lock",)

@@ -29,7 +29,7 @@ user_log = logging.getLogger("flowyarn.job")
 
 
 class TaskMailbox:
-    """A task's view of the slot mailbox. Posted actions run as part of the task.
+    """A wrapper around the slot's mailbox that runs posted actions on behalf of one task.
 
     Args:
         mailbox: The slot's mailbox.
@@ -89,7 +89,10 @@ class SlotServices:
         self._has_warned = False
 
     def warn(self, text: str) -> None:
-        """Log a user-facing warning, unless a slot that shares `job_dir` has already logged one."""
+        """Log a user-facing warning, but only the first warning of the job.
+
+        Slots that share `job_dir` use a marker file in it, so that only one of them logs a warning.
+        """
         if self._has_warned:
             return
         self._has_warned = True
@@ -130,7 +133,9 @@ class TaskOperatorContext:
         self._dead_letters = DeadLetterReporter(self, services.dead_letter_max, services.send)
 
     def user_code(self) -> AbstractContextManager[None]:
-        """Return the cancellation guard to enter around calls to user code."""
+        """Return the context manager to enter around user code, so cancellation can interrupt
+        it.
+        """
         return self._guard
 
     def register_timer(self, when_ms: int) -> None:
@@ -146,7 +151,11 @@ class TaskOperatorContext:
         return self._dead_letters.add(operator, checkpoint_id, error)
 
     def flush_dead_letters(self) -> None:
-        """Make the records from `dead_letter` durable, or raise `OutputError`."""
+        """Durably store the failed records that were passed to `dead_letter`.
+
+        Raises:
+            OutputError: If the records cannot be stored.
+        """
         self._dead_letters.flush()
 
     def warn(self, text: str) -> None:

@@ -1,6 +1,7 @@
-"""Limiting of a chain's input batches, so that it emits only what consumers can accept soon.
+"""Batch size limits for operator chains that emit many records per input record.
 
-Any excess output would be queued and would delay checkpoint barriers.
+A chain should emit only as many records as downstream tasks can accept soon. Any excess output
+would be queued and would delay checkpoint barriers.
 """
 
 from __future__ import annotations
@@ -10,15 +11,18 @@ from typing import Final
 
 from flowyarn_engine.network.elements import ResultPartition
 
-#: The weight of the latest call in the moving average when its fan-out is below the estimate.
+#: The weight of the newest sample in the moving average of the fan-out (output records per input
+#: row). It applies only when the fan-out falls. A higher sample replaces the average.
 _NEWEST: Final = 0.25
 
 
 class FanOutLimiter:
-    """Estimates the output records per input row, and limits batches to the output capacity.
+    """Limits input batches so that their expected output fits the downstream capacity.
+
+    The expected output is based on the measured fan-out (output records per input row).
 
     Args:
-        partitions: The task's outputs. Only partitions that are paced by their consumers limit the
+        partitions: The task's outputs. Only partitions with buffer debloating enabled limit the
             batch size.
     """
 
@@ -41,7 +45,11 @@ class FanOutLimiter:
         return int(capacity / self._per_row) or 1
 
     def measured(self, rows: int) -> None:
-        """Update the fan-out estimate with the row count processed since the last `rows()` call."""
+        """Update the estimate of output records per input row after a batch is processed.
+
+        Args:
+            rows: The number of input rows processed since the last call to the `rows()` method.
+        """
         if rows and self._partitions:
             emitted = sum([partition.records_out for partition in self._partitions]) - self._before
             per_row = emitted / rows

@@ -1,7 +1,8 @@
 """The mailbox through which other threads schedule actions on a task thread.
 
-Actions run between batches, in the order in which they were posted. Posting costs one append while
-the thread is busy, plus a one-byte write to a pipe while the main thread sleeps.
+Actions run between batches, in the order in which they were posted. Posting to a busy thread costs
+only an append to a queue. Posting to the sleeping main thread also writes one byte to a pipe to
+wake it.
 """
 
 from __future__ import annotations
@@ -14,7 +15,10 @@ from flowyarn_engine.network.io_loop import IoLoop
 
 
 class Waker:
-    """The sleep and wake-up mechanism of a task thread that does not run the I/O loop."""
+    """An event that a task thread sleeps on until another thread wakes it.
+
+    The slot's main thread does not need one, because it sleeps in the network I/O loop.
+    """
 
     def __init__(self) -> None:
         self._woken = threading.Event()

@@ -1,6 +1,7 @@
-"""Subtasks of a rehearsal, which monitor user functions and record resource usage.
+"""Subtask support for rehearsals (dry runs of a job with sinks disabled).
 
-The behavior is the same in the `flow rehearse` process and in a cluster slot.
+Rehearsed subtasks monitor user functions and record resource usage. They behave the same in the
+`flow rehearse` process and in a cluster slot.
 """
 
 from __future__ import annotations
@@ -47,17 +48,22 @@ _process = cache(_Process)
 
 
 def prepare_process(settings: str) -> None:
-    """Enter read-only mode before any user code is loaded. `settings` is a `RehearsalConfig` as
-    JSON.
+    """Put this process into read-only mode for a rehearsal (a dry run of the job).
+
+    Must be called before any user code is loaded.
+
+    Args:
+        settings: A `RehearsalConfig` as JSON.
     """
     os.environ[REHEARSAL_VARIABLE] = "1"
     enter_read_only_mode(msgspec.json.decode(settings, type=RehearsalConfig).allowed)
 
 
 class RehearsedContext(TaskOperatorContext):
-    """An operator context that only counts dead letters.
+    """The operator context for rehearsals (dry runs), which only counts dead letters.
 
-    Dead letters are not sent to the JobManager, which would evict those of real jobs to store them.
+    Dead letters (records on which a user function failed) are not sent to the JobManager. To store
+    them, the JobManager would evict the dead letters of real jobs.
 
     Attributes:
         errors: The number of dead letters by exception class and operator.
@@ -75,9 +81,9 @@ class RehearsedContext(TaskOperatorContext):
 
 
 class RehearsedChain(Chain):
-    """A chain that writes a `RehearsalReport` when it is closed.
+    """An operator chain for rehearsals (dry runs) that reports resource usage and errors.
 
-    See `Chain` for the other parameters.
+    The chain writes a `RehearsalReport` when it is closed. See `Chain` for the other parameters.
 
     Args:
         config_json: A `RehearsalConfig` as JSON.
@@ -110,7 +116,10 @@ class RehearsedChain(Chain):
         return super().finish()
 
     def _measure_state(self) -> None:
-        """Measure the savepoint size before the final watermark fires and clears windows."""
+        """Measure the size that the chain's state would have in a savepoint.
+
+        This must happen before the final watermark, which fires all windows and clears their state.
+        """
         if self._state_bytes is not None:
             return
         self._state_bytes, start_s = 0, time.thread_time()

@@ -19,21 +19,29 @@ from flowyarn_engine.operators.operator import Operator
 
 #: The approximate measured cost of processing one record alone and forwarding its results.
 SINGLE_RECORD_COST_S: Final = 0.00005
-#: The initial budget of a task, enough for its first 50 records.
+#: A task's initial time budget for processing records one at a time. It covers the first 50
+#: records.
 FIRST_S: Final = 50 * SINGLE_RECORD_COST_S
-#: The maximum budget. The cap ensures that a backlog after a long idle period is processed quickly.
+#: The maximum time budget for processing records one at a time. Without a cap, a long idle period
+#: would earn so much budget that a later backlog would be processed slowly.
 CREDIT_S_MAX: Final = 200 * SINGLE_RECORD_COST_S
-#: The minimum idle period that earns budget, in seconds. Shorter pauses also occur when tasks on
-#: other threads cannot keep up.
+#: The minimum idle period, in seconds, that adds to the budget for processing records one at a
+#: time. Shorter pauses do not prove low load, because they also occur when tasks on other threads
+#: cannot keep up.
 PAUSE_S: Final = 0.05
-#: The share of idle time that is added to the budget, equivalent to 200 records per second.
+#: The fraction of idle time that is added to the budget for processing records one at a time. One
+#: idle second pays for 200 records.
 PAUSE_SHARE: Final = 0.01
-#: A call that takes at least this long per record is slow, and its whole duration earns budget.
+#: The processing time per record, in seconds, at or above which a call counts as slow. The whole
+#: duration of a slow call counts toward the budget for processing records one at a time (see
+#: SLOW_SHARE).
 SLOW_S: Final = 0.001
-#: A call that takes at least this long in total is also slow, because its batch had a slow record.
+#: The total duration, in seconds, at or above which a call counts as slow regardless of its batch
+#: size. Such a duration indicates that the batch contained a slow record.
 LATE_S: Final = 0.1
-#: The share of a slow call's duration that is added to the budget. It lets consistently slow
-#: functions receive all records one at a time.
+#: The fraction of a slow call's duration that is added to the budget for processing records one at
+#: a time. Each slow call thereby pays for at least one record, so a consistently slow function
+#: always receives single records.
 SLOW_SHARE: Final = SINGLE_RECORD_COST_S / SLOW_S
 
 
@@ -70,7 +78,7 @@ class SingleRecordBudget:
         return self._credit_s > 0
 
     def on_idle(self, seconds: float) -> None:
-        """Earn budget for a period in which the task's thread was idle."""
+        """Increase the budget after the task's thread was idle for `seconds`."""
         if seconds >= PAUSE_S:
             self._credit_s = min(self._credit_s + PAUSE_SHARE * seconds, self._most_s)
 
@@ -83,5 +91,8 @@ class SingleRecordBudget:
 
 
 def _may_wait(operator: Operator[Any]) -> bool:
-    """Return whether the operator may block. Functions that only read their record cannot."""
+    """Return whether the operator calls user functions that may block, for example on I/O.
+
+    Functions that are known to do nothing but read their input record cannot block.
+    """
     return operator.calls_functions and not operator.context.blob.facts.only_reads

@@ -61,7 +61,12 @@ class BarrierHandler(Protocol):
         ...
 
     def snapshot(self, barrier: Barrier) -> bool:
-        """Continue a started snapshot. Return False if the chain must be resumed first."""
+        """Continue taking the task's snapshot for `barrier`.
+
+        Returns:
+            False if an operator has unfinished work. The caller must then resume the chain and try
+            again.
+        """
         ...
 
 
@@ -110,15 +115,15 @@ class Task:
         self.restored_ended = restore is not None and restore.ended
         self._restore = restore
         self._next_action: Callable[[], Outcome] = self._process
-        #: The barrier for which the task must take its state: at once, or when its operators have
-        #: finished the current batch.
+        #: The checkpoint barrier for which a snapshot is pending, or None. The task takes the
+        #: snapshot as soon as its operators have finished the current batch.
         self._barrier: Barrier | None = None
         #: The ID of the checkpoint after which the task is paused, as in stop-with-savepoint.
         self._paused_by: int | None = None
         self._clock = clock
         self._size = size or BatchSize()
-        #: The sub-batch size for operators inside the chain, where columnar batches are converted
-        #: to rows.
+        #: Chooses how many rows an operator inside the chain receives per call when a columnar
+        #: batch is converted to rows.
         self._pieces = self._size.fresh_copy()
         chain.piece_rows = self._pieces.rows(False)
         self._single_record_budget = single_record_budget or SingleRecordBudget()
@@ -126,10 +131,11 @@ class Task:
         self._fan_out = FanOutLimiter(self.partitions)
         self._ending = False
         self._finishing = False
-        #: Batches that are being processed in pieces: (batch, next row, channel). There is at most
-        #: one, or with two inputs one for each.
+        #: Partly processed input batches, as (batch, index of the next row, channel). There is at
+        #: most one per input.
         self._pending: deque[tuple[RecordBatch, int, int]] = deque()
-        #: Whether the last piece came directly from the gate while another batch was pending.
+        #: Whether the task has just processed a new element from the input gate ahead of a partly
+        #: processed batch. If so, a partly processed batch is continued next.
         self._overtaken = False
         inputs = gate.input_index if gate is not None else ()
         self._two_inputs = len(set(inputs)) > 1
@@ -205,9 +211,10 @@ class Task:
         return sum([partition.records_out for partition in self.partitions])
 
     def quiescent(self) -> bool:
-        """Return whether timers may fire.
+        """Return whether the task is ready for a timer to fire.
 
-        This requires output capacity, no unfinished work, and that the task may still receive data.
+        The task is ready if its outputs have capacity and its operators have no unfinished work. It
+        is not ready during a snapshot, while it is paused, or after its data has ended.
         """
         if self._barrier is not None or self.data_ended or self.is_paused:
             return False
@@ -245,11 +252,14 @@ class Task:
         return True
 
     def _may_overtake(self) -> bool:
-        """Return whether another channel's element may overtake the rest of a pending batch.
+        """Return whether new input may be processed before the rest of a partly processed batch.
 
-        With a slow function, the rest of the batch may take minutes, and the other input may carry
-        rules that apply to it. Batches that contain watermarks cannot be overtaken, because these
-        watermarks were already combined with those of the other channels.
+        Only two-input tasks allow this. With a slow function, the rest of the batch may take
+        minutes. Meanwhile, the other input may deliver data that should apply to the batch, such as
+        broadcast rules.
+
+        Batches that contain watermarks cannot be overtaken, because these watermarks were already
+        combined with the watermarks of the other channels.
         """
         return (
             self._two_inputs
@@ -262,8 +272,8 @@ class Task:
         started = Stopwatch.now()
         self.chain.resume()
         if self.chain.suspended and self.chain.unfinished() == before:
-            # No progress. Unless its output is full, the chain is waiting for a result from the
-            # mailbox.
+            # Resuming made no progress. Either an output is full (BLOCKED), or the chain is waiting
+            # for an asynchronous result to arrive through the mailbox (IDLE).
             return Outcome.IDLE if self.chain.available() else Outcome.BLOCKED
         rows, elapsed_s = self.chain.piece_rows, started.elapsed_s()
         self._pieces.measured(rows, elapsed_s)
@@ -320,8 +330,8 @@ class Task:
         else:
             piece = batch.slice(start, rows)
         end = start + len(piece)
-        # The rest is stored before the piece is processed, so that a failure or a cancellation
-        # cannot process the piece twice.
+        # Queue the remaining rows before processing this slice of the batch. A failure or a
+        # cancellation then cannot cause the slice to be processed twice.
         if end < length:
             self._pending.append((batch, end, channel))
         if self._two_inputs and start == 0 and end < length:
@@ -388,13 +398,17 @@ class Task:
     def begin_snapshot(self, barrier: Barrier) -> None:
         """Stop processing until the snapshot is taken and the barrier is forwarded."""
         self._barrier = barrier
-        # Output emitted while operators finish is not part of any state, so the snapshot must wait
-        # until they are done.
+        # If the operators are already finishing at the end of input, defer the snapshot until they
+        # are done. The output that they have yet to emit is not stored in any state, so a snapshot
+        # would miss it.
         if not self._finishing:
             self._next_action = self._take_snapshot
 
     def abort_snapshot(self, checkpoint_id: int) -> None:
-        """Resume processing if the task is snapshotting or paused for the aborted checkpoint."""
+        """Resume processing if the task is waiting on the aborted checkpoint or an earlier one.
+
+        The task may be taking its snapshot for that checkpoint, or be paused after it.
+        """
         if self._barrier is not None and self._barrier.checkpoint_id <= checkpoint_id:
             self._leave_snapshot()
         elif self._paused_by is not None and self._paused_by <= checkpoint_id:
@@ -414,7 +428,10 @@ class Task:
 
     @property
     def is_paused(self) -> bool:
-        """Whether the task must not emit, because the final checkpoint would miss the output."""
+        """Whether the task is paused after the job's final checkpoint (stop-with-savepoint).
+
+        A paused task must not emit records, because that checkpoint would not include them.
+        """
         return self._paused_by is not None
 
     def _run_paused(self) -> Outcome:
@@ -439,14 +456,20 @@ class Task:
         return self._close() if self.barriers is None else self._end_data()
 
     def _end_restored(self) -> Outcome:
-        """Signal the end of input to the new consumers of a task restored as finished."""
+        """Signal the end of input downstream, for a task that was restored as already finished.
+
+        The downstream tasks were restarted too, so they have not received this signal yet.
+        """
         self._valve.restore(MAX_WATERMARK)
         for partition in self.partitions:
             partition.broadcast(Watermark(MAX_WATERMARK))
         return self._close() if self.barriers is None else self._end_data()
 
     def _end_data(self) -> Outcome:
-        """Stop processing but keep running, so that every checkpoint includes all tasks."""
+        """Send EndOfData downstream, and from now on handle only checkpoint barriers.
+
+        The task keeps running so that every later checkpoint still includes all tasks.
+        """
         assert self.barriers is not None, "without checkpoints, a task closes immediately"
         for partition in self.partitions:
             partition.broadcast(EndOfData())
@@ -469,7 +492,10 @@ class Task:
         return Outcome.MORE
 
     def close_soon(self) -> None:
-        """Close the task in its next slice, once the job needs no more checkpoints from it."""
+        """Schedule the task to close in its next time slice.
+
+        Called when the job needs no more checkpoints from this task.
+        """
         assert self.data_ended or self.is_paused, "the task still has data to process"
         self._next_action = self._close
 
@@ -517,7 +543,10 @@ class Task:
                 partition.flush()
 
     def flush_ahead(self, until_ms: float) -> None:
-        """Flush output due by `until_ms` (monotonic), as the thread may be busy until then."""
+        """Flush now the partitions whose buffer timeout expires by `until_ms` (monotonic).
+
+        The thread may be busy until that time and could not flush them punctually.
+        """
         for partition in self.partitions:
             due = partition.next_flush_ms()
             if due is not None and due <= until_ms:

@@ -1,6 +1,7 @@
 """Creation of a Task from a TaskDeployment.
 
-The factory loads blobs, connects channels and sets up operators.
+The factory loads the serialized operators and partitioners (blobs), connects channels and sets up
+operators.
 """
 
 from __future__ import annotations

@@ -1,8 +1,11 @@
-"""The loop that runs the subtasks of one pipeline cooperatively, on one thread.
+"""The loop that runs a group of subtasks cooperatively on one thread.
 
-Each turn drains the mailbox, runs every task for one slice, and fires timers. When all tasks are
-idle, the loop flushes buffered output and sleeps. Control messages arrive through `deliver` from
-any thread, and outgoing messages use the `send` callback. `slot.py` assigns tasks to loops.
+The group is a pipeline: a linear sequence of tasks in which each is the only consumer of its
+predecessor. `slot.py` assigns tasks to loops.
+
+Each iteration (a "turn") drains the mailbox, runs every task for one time slice, and fires timers.
+When all tasks are idle, the loop flushes buffered output and sleeps. Control messages arrive
+through `deliver` from any thread, and outgoing messages use the `send` callback.
 """
 
 from __future__ import annotations
@@ -36,21 +39,22 @@ from flowyarn_engine.taskmanager.task.timers import TimerQueue
 
 logger = logging.getLogger(__name__)
 
-#: The maximum time that a task runs while other tasks of the slot wait, in milliseconds, unless
-#: `task.time-slice` is shorter. It is short so that the next task finds its batch still in the CPU
-#: cache.
+#: The maximum length of a task's time slice, in milliseconds. A shorter `task.time-slice` takes
+#: precedence. Slices are short so that a task's output is still in the CPU cache when the next task
+#: reads it.
 TURN_MS_MAX: Final = 2.0
 
-#: A slice longer than this (ms) indicates a blocking function, which will probably block again.
-#: Before that task's next slice, all tasks of the loop flush the output that would become due
-#: during it.
+#: A task whose time slice lasted longer than this (ms) has a blocking function, which will probably
+#: block the thread again. Before running that task again, the loop flushes all buffered output
+#: whose timeout would expire while the thread is blocked.
 WAITS_MS: Final = 20.0
 
-#: The maximum time (ms) that a task in single-record mode waits for downstream tasks to consume its
-#: output.
+#: The maximum time (ms) that a task waits for downstream tasks to consume its output. Applies only
+#: while the task processes records one at a time for low latency.
 DOWNSTREAM_WAIT_MS_MAX: Final = 2.0
 
-#: Source and sink modules. Replaying their functions would repeat reads and writes.
+#: The module prefixes of source and sink operators. Their failed function calls are not recorded
+#: for `flow debug`, because replaying them would repeat reads and writes.
 _SOURCE_AND_SINK_MODULES: Final = (
     "flowyarn_engine.operators.sources.",
     "flowyarn_engine.operators.sinks.",
@@ -70,17 +74,19 @@ class _Entry(Struct):
     state: pb.ExecutionState = pb.CREATED
     task: Task | None = None
     checkpoints: TaskCheckpoints | None = None
-    #: Events and mail for operators that are busy or not open yet.
+    #: Deferred calls into the task (operator events, mailbox actions and timers). They wait while
+    #: the operators are busy or not open yet.
     waiting: list[Callable[[], None]] = field(default_factory=list)
-    #: Events that coordinators sent after their snapshot for a checkpoint. They are deferred until
-    #: the task has taken its own snapshot.
+    #: Operator events that a coordinator sent after taking its snapshot for a checkpoint. They are
+    #: deferred until the task has taken its own snapshot for that checkpoint.
     held_back: list[pb.OperatorEvent] = field(default_factory=list)
     #: The duration of the last slice.
     slice_ms: float = 0.0
     #: The outcome of the last slice. An idle task may flush its output even if other tasks are
     #: busy.
     outcome: Outcome = Outcome.MORE
-    #: The monotonic time until which the task waits for downstream tasks.
+    #: The monotonic deadline until which the task yields to downstream tasks, so that they can
+    #: process its output first. Used only while the task processes records one at a time.
     after_ms: float = 0.0
 
 
@@ -91,12 +97,12 @@ class TaskLoop:
         factory: Creates the tasks.
         send: Sends a message to the TaskManager. Called on the loop's thread.
         mailbox: The loop's mailbox, which producers wake when they have data for a task.
-        interrupt: A thread-safe callback that causes the main thread to run `check_cancelled`, or
-            None if the loop runs on another thread.
+        interrupt: A thread-safe callback that causes the main thread to run `check_cancelled`. None
+            if the loop does not run on the main thread.
         clock: The time source.
-        interrupted: Set if the loop runs on the user's main thread, where a KeyboardInterrupt
-            originates from the user. Called with the interrupt before the tasks are reported as
-            ended.
+        interrupted: A callback that receives the KeyboardInterrupt when the user presses Ctrl+C. It
+            is called before the tasks are reported as ended. Pass it only if the loop runs on the
+            main thread of the user's program.
     """
 
     def __init__(
@@ -115,9 +121,12 @@ class TaskLoop:
         self._interrupt = interrupt or self._interrupt_thread
         self._new_guard = CancellationGuard if interrupt is not None else ThreadGuard
         self.thread_id = 0
-        #: The number of turns so far, by which the watchdog detects a blocked call.
+        #: The number of loop iterations so far. If it stops increasing, the watchdog knows that a
+        #: call is blocking the thread.
         self.turns = 0
-        #: Whether a cancelled task is completing results, so that its thread must not be abandoned.
+        #: Whether a canceled task is finalizing results that would otherwise be lost, such as a
+        #: sink's last commit. While this is true, the slot's shutdown waits for the thread beyond
+        #: its usual deadline.
         self.completes = False
         self._clock = clock
         self._interrupted = interrupted
@@ -168,12 +177,12 @@ class TaskLoop:
         return list(self._entries)
 
     def check_cancelled(self) -> None:
-        """Raise TaskCancelled if the main thread is in user code of a cancelled task."""
+        """Raise TaskCancelled if the main thread is running user code of a canceled task."""
         for guard in list(self._guards.values()):
             guard.check()
 
     def _interrupt_thread(self) -> None:
-        """Raise TaskCancelled in the loop's worker thread if it runs cancelled user code."""
+        """Raise TaskCancelled in the loop's thread if it is in user code of a canceled task."""
         for guard in list(self._guards.values()):
             assert isinstance(guard, ThreadGuard), "the main thread is interrupted by a signal"
             guard.interrupt(self.thread_id)
@@ -227,7 +236,8 @@ class TaskLoop:
             return True
         current.task = entry.info
         try:
-            # Calls are made one by one, since the first may fill an output.
+            # Check the task again before each deferred call, because the previous call may have
+            # filled an output.
             while entry.waiting and task.quiescent():
                 entry.waiting.pop(0)()
             started_ms = self._clock.monotonic_ms()
@@ -245,8 +255,9 @@ class TaskLoop:
             outcome = task.run_slice(started_ms + self._turn_ms)
             now_ms = self._clock.monotonic_ms()
             entry.slice_ms = now_ms - started_ms
-            # If a function sleeps, the next slice may take just as long. Flush the output that
-            # would become due by then, so that downstream tasks receive it in this turn.
+            # If a user function blocks, the next time slice may take as long as this one. Flush now
+            # the output whose buffer timeout would expire during that slice, so that downstream
+            # tasks receive it in this loop iteration.
             if task.single_record_mode:
                 entry.after_ms = now_ms + DOWNSTREAM_WAIT_MS_MAX
                 task.flush_ahead(inf)
@@ -261,11 +272,15 @@ class TaskLoop:
         if outcome is Outcome.DONE:
             self._end(entry, pb.FINISHED)
             return True
-        # Any input that arrived in the meantime has already woken the mailbox.
+        # There is no need to check for new input here. Input that arrived during the time slice has
+        # already woken the mailbox, so the loop will not sleep.
         return outcome is Outcome.MORE or (bool(entry.waiting) and task.quiescent())
 
     def _downstream_busy(self, entry: _Entry) -> bool:
-        """Return whether later tasks in the loop are busy, possibly with this task's output."""
+        """Return whether any task that runs after this one in the loop has more work ready.
+
+        Such a task may still be processing this task's output.
+        """
         downstream = self._running[self._running.index(entry) + 1 :]
         return any([other.outcome is Outcome.MORE for other in downstream])
 
@@ -293,9 +308,10 @@ class TaskLoop:
 
     def _fire_timers(self) -> bool:
         fired = False
-        # A timer fires after its millisecond has passed, since records may still arrive within it.
-        # Operators advance to the current time, not just to the next timer. With only one timer per
-        # turn, a busy task would fall further and further behind.
+        # Fire a timer only after its millisecond has fully passed, because records may still arrive
+        # within that millisecond. Advance each operator to the current time, not just to the
+        # timer's time. Otherwise only one timer would fire per loop iteration, and a busy task
+        # would fall further and further behind.
         passed_ms = self._clock.now_ms() - 1
         for timer in self._timers.due(passed_ms):
             entry = self._entries.get(timer.attempt_id)
@@ -378,7 +394,11 @@ class TaskLoop:
                 yield entry, entry.checkpoints
 
     def _deploy(self, message: pb.DeployTasks) -> None:
-        """Create all tasks before opening any, so their channels can connect in the meantime."""
+        """Create and open the deployed tasks.
+
+        All tasks are created before any is opened, so that their channels can connect while
+        operators open.
+        """
         entries = []
         for deployment in message.tasks:
             info = task_info(self._factory.job, deployment)
@@ -448,7 +468,11 @@ class TaskLoop:
         self._release(entry)
 
     def _capture_failed_call(self, entry: _Entry, error: BaseException) -> bool:
-        """Report the failed call for `flow debug`, and return whether one was captured."""
+        """Record the user function call that raised `error`, so that `flow debug` can replay it.
+
+        Returns:
+            Whether a call was recorded and reported to the TaskManager.
+        """
         step = None if entry.task is None else entry.task.chain.failed_id_and_operator
         if step is None or not (self._factory.keeps_failed_calls and isinstance(error, Exception)):
             return False
@@ -503,11 +527,14 @@ class TaskLoop:
     # ------------------------------------------------------------------------- calls into a task
 
     def _dispatch(self, entry: _Entry, action: Callable[[], None]) -> None:
-        """Call into a task's chain, deferring the call until the task is open.
+        """Run `action` on a task's operator chain now, or defer it if the task is not ready.
 
-        Mail and events are delivered even to a suspended chain, which may be waiting for them. The
-        chain buffers the resulting output if necessary. Calls are also deferred while the task is
-        paused after the job's final checkpoint, because it must not emit then.
+        The action is deferred until the task is open. It is also deferred while the task is paused
+        after the job's final checkpoint, because the task must not emit then.
+
+        The action is not deferred for a suspended chain (one with unfinished work), which may be
+        waiting for exactly this mailbox action or event. The chain buffers the resulting output if
+        necessary.
         """
         if entry.task is None or entry.state != pb.RUNNING or entry.task.is_paused:
             entry.waiting.append(action)
@@ -549,10 +576,11 @@ class TaskLoop:
                 self._release_events(entry)
 
     def _release_events(self, entry: _Entry) -> None:
-        """Deliver operator events, except those sent after a snapshot the task has yet to take.
+        """Deliver queued coordinator events, except those that must wait for a task snapshot.
 
-        The coordinator's snapshot does not record such an event as sent, so the task's snapshot
-        must not record it as received.
+        An event must wait if the coordinator sent it after its own snapshot for a checkpoint, and
+        the task has not yet taken its snapshot for that checkpoint. The coordinator's snapshot does
+        not record the event as sent, so the task's snapshot must not record it as received.
         """
         task, passed = entry.task, entry.checkpoints.passed if entry.checkpoints else 0
         events, entry.held_back = entry.held_back, []

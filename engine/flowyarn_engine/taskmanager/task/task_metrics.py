@@ -36,9 +36,9 @@ class TaskMetricsReporter:
         records = list(task.chain.records().values())
         inputs, (sent, idle) = task.input_watermarks, task.chain.output_watermark()
         return pb.IoMetrics(
-            # A source's input counts the records that it reads, and the last task's output counts
-            # the records that its sink received. Otherwise a single-chain job would show no records
-            # at all.
+            # For a source task, records_in is the number of records read. For a task without
+            # outputs, records_out is the number of records that its sink received. Otherwise, a job
+            # that consists of a single chain would show no records at all.
             records_in=records[0][1] if task.gate is None else records[0][0],
             records_out=(
                 sum(_count(p, "records_out") for p in task.partitions)
@@ -54,12 +54,15 @@ class TaskMetricsReporter:
             input_watermarks=inputs if len(inputs) > 1 else (),
             output_watermark=None if sent == NO_TIMESTAMP else sent,
             output_idle=idle,
-            # The operators of a task that had ended before the restart are not open.
+            # A task that was restored as already finished never opens its operators, so do not
+            # query them.
             awaits_event_time=not task.restored_ended and task.chain.awaits_event_time(),
         )
 
     def collect(self, task: Task | None, now_ms: int) -> pb.TaskMetrics:
-        """Return the totals, their rates over the last minute, and the operator metrics.
+        """Return the task's cumulative counters, their rates, and the operator metrics.
+
+        The rates cover the last minute.
 
         Args:
             now_ms: The processing time against which the watermark lag is measured.
@@ -94,7 +97,10 @@ class TaskMetricsReporter:
         return report
 
     def _busy_parts(self, task: Task, busy_ms: float) -> dict[str, float]:
-        """Divide the busy time into computing, waiting and engine time, by last minute's shares."""
+        """Split `busy_ms` into metrics for computing, waiting and engine time.
+
+        The split is proportional to the time spent on each during the last minute.
+        """
         work = task.work
         spent = {"Computing": work.computing, "Waiting": work.waiting, "Engine": work.engine}
         rates = self._work_rates.compute(spent)
@@ -141,5 +147,8 @@ def _operator_counts(task: Task) -> dict[str, float]:
 
 
 def _count(counted: object, name: str) -> int:
-    """Return a gate's or partition's counter, or 0 if absent (local channels count no bytes)."""
+    """Return the counter `name` of an input gate or result partition, or 0 if it has none.
+
+    For example, local channels do not count bytes.
+    """
     return int(getattr(counted, name, 0))

@@ -1,4 +1,4 @@
-"""Slice outcomes and time accounting for tasks."""
+"""The reasons that a task's time slice ends, and accounting of busy and idle time."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import enum
 
 
 class Outcome(enum.Enum):
-    """The reason that a slice ended."""
+    """The reason that a task's time slice ended."""
 
     MORE = "MORE"  # the task has more work ready
     IDLE = "IDLE"  # the task has nothing to do until it is woken
@@ -35,8 +35,8 @@ class TaskTimes:
             elif self._outcome is Outcome.IDLE:
                 self.idle += waited
             else:
-                # The task could have worked, but its slot was busy with another task: that counts
-                # as busy, too.
+                # The task had work ready but was waiting for another task to yield the thread. That
+                # wait also counts as busy time.
                 self.busy += waited
         self._since = now
 

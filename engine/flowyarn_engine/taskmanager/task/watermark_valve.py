@@ -4,8 +4,9 @@ The watermark of an input is the minimum over its active channels. Idle and ende
 ignored. A channel that becomes active again is included only after it has caught up with the
 watermark, so event time never moves backward.
 
-The two inputs of an operator are combined in the same way, except that a reactivated input is
-included immediately. The other input waits for it, so that its records are not late.
+The two inputs of an operator are combined in the same way, with one exception. An input that
+becomes active again is included immediately. It holds back the combined watermark until it has
+caught up, so that its records are not late.
 
 The valve has no side effects, identifies channels only by index, and uses no clock.
 """
@@ -52,11 +53,12 @@ class WatermarkValve:
         self._waits = waits
         self._watermark = NO_TIMESTAMP
         self._idle = False
-        #: The number of channels that have not ended, and how many of these are not idle.
+        #: `_open` counts the channels that have not ended. `_active` counts the channels that have
+        #: not ended and are not idle.
         self._open = self._active = num_channels
-        #: The number of channels that hold back the task's watermark. All channels are compared
-        #: only when this reaches 0, because comparing on every watermark would be quadratic in the
-        #: number of channels.
+        #: The number of channels that keep the combined watermark from advancing. The minimum over
+        #: all channels is recomputed only when this count reaches 0. Recomputing it on every
+        #: watermark would take time quadratic in the number of channels.
         self._holding = num_channels
 
     @property
@@ -135,10 +137,15 @@ class WatermarkValve:
         return self._on_channel_inactive(held_back=True)
 
     def _on_channel_inactive(self, held_back: bool) -> Progress:
-        """Return the update after a channel, which may have held back others, idles or ends."""
+        """Return the watermark and idleness update after a channel becomes idle or ends.
+
+        Args:
+            held_back: Whether that channel may have been holding back the combined watermark.
+        """
         if self._active:
             return Progress(watermark=self._advance())
-        # No channel is active. Their earlier watermarks remain valid, so use the highest.
+        # All channels are idle or have ended. The watermarks that they sent earlier remain valid,
+        # so use the highest.
         furthest = max((c.watermark for c in self._channels), default=NO_TIMESTAMP)
         if not self._open:
             furthest = min((c.watermark for c in self._channels), default=MAX_WATERMARK)
@@ -167,7 +174,9 @@ class WatermarkValve:
 
 
 class TwoInputValve:
-    """Combines the channels of an operator's two inputs, as the module docstring describes.
+    """Combines the watermarks and idleness of the channels of an operator's two inputs.
+
+    An input that becomes active again holds back the combined watermark until it has caught up.
 
     Args:
         input_index: The input index of each channel.
@@ -216,7 +225,7 @@ class TwoInputValve:
         return self._join(index, self._inputs[index].end(self._number[channel]))
 
     def _join(self, index: int, progress: Progress) -> Progress:
-        """Apply one input's update, and return the combined update for both inputs."""
+        """Apply one input's watermark or idleness change, and return the combined change."""
         joined, updates = self._joined, []
         if progress.idle is False:
             updates.append(joined.status(index, False))

@@ -1,4 +1,7 @@
-"""Builds the archive members of a Python installation, with patched binaries and bytecode."""
+"""Lists the files to pack into the archives of a Python installation.
+
+The archives include compiled bytecode, and binaries whose library search paths are patched.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,8 @@ from flowyarn.deployment.yarn.environment.elf import read_dynamic, runpath_to_rp
 from flowyarn.deployment.yarn.environment.installation import Installation
 from flowyarn.deployment.yarn.environment.shared_libraries import LibrarySearch
 
-#: The sibling directories into which the archives are unpacked in a container.
+#: Directories in a YARN container. ENVIRONMENT holds the unpacked interpreter and installed
+#: packages. SOURCES, next to it, holds flowyarn and the editable packages.
 ENVIRONMENT: Final = "env"
 SOURCES: Final = "sources"
 
@@ -31,7 +35,9 @@ _SOURCES_PTH: Final = (
 
 
 def environment_members(installation: Installation, cache: Path) -> list[Member]:
-    """Return the members for the interpreter, standard library, packages and shared libraries.
+    """Return the files to pack into the environment archive.
+
+    The archive contains the interpreter, standard library, packages and shared libraries.
 
     Args:
         installation: The installation to pack.
@@ -66,11 +72,14 @@ def native_files(installation: Installation) -> tuple[list[Path], dict[str, Path
 
 
 def _standard_library(installation: Installation, files: Mapping[str, Path]) -> dict[str, Path]:
-    """Select the files for the standard library zip, about a third of all files.
+    """Select the standard library files to bundle in a zip file such as `python311.zip`.
 
-    Python searches this zip first. Zipping helps because a node without Hadoop's native library
-    starts a process for each file that it unpacks. Extension modules, site packages and `os.py`,
-    which Python uses to locate its prefix, stay outside the zip.
+    Python searches this zip first and imports from it directly. The zip holds about a third of the
+    environment's files. This speeds up unpacking, because a YARN node without Hadoop's native
+    library starts one process per file.
+
+    Extension modules and site packages stay outside the zip. So does `os.py`, which Python uses to
+    locate its prefix.
     """
     directory = f"{installation.stdlib}/"
     below = {name.removeprefix(directory): path for name, path in files.items()}
@@ -85,7 +94,10 @@ def _standard_library(installation: Installation, files: Mapping[str, Path]) -> 
 
 
 def _zip(files: Mapping[str, Path], cache: Path) -> bytes:
-    """Build an importable zip of sources and bytecode. Only the outer archive is compressed."""
+    """Build an importable zip of Python sources and their bytecode.
+
+    The zip is uncompressed, because the environment archive that contains it is compressed.
+    """
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w", zipfile.ZIP_STORED) as archive:
         for name in sorted(files):
@@ -114,7 +126,8 @@ def _interpreter(installation: Installation) -> Iterator[Member]:
         dynamic = read_dynamic(binary)
         if dynamic is None:
             return binary.read_bytes()  # a static binary loads no libraries
-        # Python from conda or python-build-standalone has this path already.
+        # Interpreters from conda or python-build-standalone already search `$ORIGIN/../lib` for
+        # libraries, so this path need not be added.
         if _LIBRARIES in dynamic.rpath + dynamic.runpath:
             return runpath_to_rpath(binary.read_bytes())
         return with_rpath(binary.read_bytes(), _LIBRARIES)
@@ -122,7 +135,7 @@ def _interpreter(installation: Installation) -> Iterator[Member]:
     yield Member(f"bin/{name}", patched, executable=True)
     yield Member("bin/python3", link=name)
     yield Member("bin/python", link=name)
-    # Debian's Python looks for packages in a directory with this name.
+    # Debian's Python looks for packages in `dist-packages` instead of `site-packages`.
     yield Member(f"{installation.stdlib}/dist-packages", link="site-packages")
 
 

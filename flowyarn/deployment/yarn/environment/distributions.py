@@ -1,4 +1,4 @@
-"""Classifies the client's installed distributions as excluded from shipping or editable."""
+"""Finds the installed packages that are not shipped to YARN, and the editable ones."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ _TOOLS: Final = re.compile(
 )
 #: Installers that create a REQUESTED file for each explicitly installed package.
 _MARKING_INSTALLERS: Final = ("pip", "uv")
-#: Extras of flowyarn that are of no use in YARN's containers; the Kubernetes client is large.
+#: flowyarn's optional dependency groups (extras) that YARN containers do not need. Omitting them
+#: saves space, because the Kubernetes client is large.
 _EXTRAS_ELSEWHERE: Final = {"dev", "docs", "kubernetes"}
 _FINDER: Final = re.compile(r"import (__editable___\w+_finder)\b")
 
@@ -119,8 +120,9 @@ def _left_out(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
     excluded = {name for name in installed if _TOOLS.fullmatch(name)}
     excluded |= {name for name in _needed_elsewhere(installed) if not needed_by[name]}
     while True:
-        # Restore packages that an included package needs. Exclude packages that only excluded
-        # packages need.
+        # Repeat until nothing changes. A package is shipped after all if a shipped package depends
+        # on it. A package is excluded if only excluded packages depend on it, unless it was
+        # installed explicitly.
         restored = {name for name in excluded if needed_by[name] - excluded}
         orphaned = {
             name
@@ -136,8 +138,10 @@ def _left_out(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
 
 
 def _needed_elsewhere(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
-    """Return flowyarn's dependencies that only `_EXTRAS_ELSEWHERE` need, unless installed
-    explicitly.
+    """Return the packages that flowyarn needs only for extras that YARN does not use.
+
+    `_EXTRAS_ELSEWHERE` lists these extras. Packages that the user installed explicitly are not
+    returned.
     """
     if "flowyarn" not in installed:
         return set()
@@ -154,14 +158,16 @@ def _needed_elsewhere(installed: Mapping[str, metadata.PathDistribution]) -> set
 def _requirements(
     distribution: metadata.PathDistribution, extras: Collection[str] = ("",)
 ) -> Iterator[str]:
-    """Yield the names of the distributions that `distribution` needs on this platform with
-    `extras`.
+    """Yield the names of a distribution's dependencies on this platform.
+
+    The dependencies of the given `extras` are included.
     """
     for text in distribution.requires or ():
         try:
             requirement = Requirement(text)
         except InvalidRequirement:
-            # Old releases have version specifiers that only old versions of pip accepted.
+            # Some old packages declare version specifiers that only old versions of pip accepted.
+            # Parse only the package name.
             requirement = Requirement(re.split(r"[^\w.-]", text.strip())[0])
         marker = requirement.marker
         if marker is None or any(marker.evaluate({"extra": extra}) for extra in extras):

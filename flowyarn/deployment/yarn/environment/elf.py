@@ -1,10 +1,12 @@
 """Minimal ELF support for reading a binary's dependencies and patching its search path.
 
-The loader searches the DT_RPATH of the binary that needs a library, then those of the binaries that
-loaded it, and finally that of the executable. If the binary has a DT_RUNPATH, the loader ignores
-all DT_RPATH entries. One DT_RPATH in the interpreter therefore serves every extension module and
-library, provided that none has a DT_RUNPATH. `runpath_to_rpath` converts such entries to DT_RPATH.
-Unlike LD_LIBRARY_PATH, this does not affect child processes.
+To find a library, the dynamic loader first searches the DT_RPATH of the binary that needs it. It
+then searches the DT_RPATH of each binary up the loading chain, ending with the executable. One
+DT_RPATH in the Python interpreter therefore applies to every extension module and library. Unlike
+LD_LIBRARY_PATH, it does not affect child processes.
+
+If a binary has a DT_RUNPATH, however, the loader ignores all DT_RPATH entries for that binary.
+`runpath_to_rpath` therefore converts DT_RUNPATH entries to DT_RPATH.
 """
 
 from __future__ import annotations
@@ -76,7 +78,10 @@ def glibc_version(path: Path) -> tuple[int, ...]:
 
 
 def _needed_versions(data: _Data) -> Iterator[bytes]:
-    """Yield the names in the Elf64_Vernaux entries of all Elf64_Verneed entries."""
+    """Yield the symbol versions that an ELF binary requires, such as `GLIBC_2.28`.
+
+    The versions are read from the Elf64_Vernaux entries of all Elf64_Verneed entries.
+    """
     values = {tag: value for _, tag, value in _entries(data)}
     if _DT_VERNEED not in values:
         return
@@ -96,7 +101,8 @@ def _needed_versions(data: _Data) -> Iterator[bytes]:
 def runpath_to_rpath(data: bytes) -> bytes:
     """Return the binary with DT_RUNPATH changed to DT_RPATH.
 
-    Unlike DT_RUNPATH, DT_RPATH does not hide the interpreter's search path.
+    The dynamic loader ignores the Python interpreter's DT_RPATH for a binary that has a DT_RUNPATH.
+    After the change, the loader searches both paths.
     """
     changed = bytearray(data)
     for position, tag, value in _entries(data):
@@ -106,10 +112,11 @@ def runpath_to_rpath(data: bytes) -> bytes:
 
 
 def with_rpath(data: bytes, rpath: str) -> bytes:
-    """Return the executable with `rpath` as its only DT_RPATH.
+    """Return a copy of an ELF executable with `rpath` as its only DT_RPATH.
 
-    The string table is copied to the end of the file, where it can grow. Its new segment replaces a
-    note segment, such as the build ID, which is not read at run time.
+    The string table has no room for `rpath`, so an extended copy is appended to the file. The copy
+    needs a program header. It takes over the header of a note segment, such as the build ID, which
+    is not read at run time.
 
     Raises:
         ValueError: If the executable has no string table or no room for the new entries.
@@ -226,7 +233,8 @@ def _replace_segment(
         _PT_LOAD, _PF_READ, offset, address, address, size, size, _PAGE_BYTES
     )
     headers.insert(loads[-1] + 1, new)
-    # If the old header follows the inserted one, its index has increased by one.
+    # Delete the replaced segment's header. If it is located after the newly inserted header, the
+    # insertion has shifted its index by one.
     index = segments.index(old)
     del headers[index + 1 if index > loads[-1] else index]
     for segment, header in zip(segments, headers, strict=True):

@@ -17,7 +17,9 @@ from flowyarn.deployment.yarn.environment.elf import glibc_version
 
 _FILES_SHOWN: Final = 5
 
-# YARN appends a file with "stderr" in its name to the diagnostics of a failed container.
+# A shell script that fails if the node's glibc is too old. It also writes the error to
+# `glibc.stderr`, because YARN adds log files with "stderr" in their name to the diagnostics of a
+# failed container.
 _CHECK: Final = """\
 glibc=$(getconf GNU_LIBC_VERSION 2>/dev/null) && glibc=${{glibc#glibc }} &&
 if [ "$(printf '%s\\n' {version} "$glibc" | sort -V | head -n 1)" != {version} ]; then
@@ -29,7 +31,10 @@ fi
 
 
 class GlibcRequirement(Struct, frozen=True):
-    """The oldest glibc that can load all binaries, and some of the files that need it."""
+    """The minimum glibc version that the shipped binaries require.
+
+    `files` names some of the binaries that need this version, for the error message.
+    """
 
     version: str = ""
     files: tuple[str, ...] = ()

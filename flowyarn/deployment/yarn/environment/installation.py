@@ -25,7 +25,8 @@ _EXCLUDED_STDLIB_DIRECTORIES: Final = re.compile(
 _EXCLUDED_STDLIB_FILES: Final = re.compile(
     r"(_tkinter|_test\w*|_ctypes_test|_?xx\w+|nis)\..*so|turtle\.py|EXTERNALLY-MANAGED"
 )
-#: Packages that are known to work without their build and test files.
+#: Packages that are shipped without their tests and build files, such as C headers, because they
+#: are known to work without them.
 _TRIMMED: Final = (
     "cryptography", "google", "grpc", "numpy", "pandas", "pyarrow", "scipy", "setuptools",
     "sklearn",
@@ -166,11 +167,15 @@ def _add_pth_file(installation: Installation, pth: Path) -> None:
 
 
 def _add_flowyarn_packages(installation: Installation) -> None:
-    """Add flowyarn if it is not installed but imported from PYTHONPATH or the working directory."""
+    """Add flowyarn's own packages if they were not found among the installed packages.
+
+    This happens if flowyarn is imported from PYTHONPATH or the working directory.
+    """
     import flowyarn.errors
     import flowyarn_engine
 
-    # `flowyarn.__file__` is None if the program is next to a checkout directory named flowyarn.
+    # Locate the package through its submodule `flowyarn.errors`. `flowyarn.__file__` is None if the
+    # user's program is next to a checkout directory named flowyarn.
     for module in (flowyarn.errors, flowyarn_engine):
         name = module.__name__.partition(".")[0]
         if f"{name}/__init__.py" not in installation.sources:

@@ -17,7 +17,8 @@ _PROVIDED_BY_NODE: Final = re.compile(
     r"(ld-linux.*|linux-vdso|lib(c|m|pthread|dl|rt|util|resolv|anl|mvec|nsl|nss_\w+|thread_db"
     r"|BrokenLocale|c_malloc_debug|cuda|nvidia-\S+|GL|EGL|GLX|GLdispatch|OpenGL|drm\S*))\.so\b.*"
 )
-#: libnsl.so.2 and libcrypt are no longer part of the C library, so they are packed.
+#: An exception to `_PROVIDED_BY_NODE`: libnsl.so.2, like libcrypt, is no longer part of the C
+#: library, so it is shipped with the environment.
 _NOT_PROVIDED_BY_NODE: Final = re.compile(r"libnsl\.so\.2")
 _CACHE_LINE: Final = re.compile(r"^\s+(\S+) \(([^)]*)\) => (.*)$")
 _DEFAULT_DIRECTORIES: Final = ("/lib64", "/usr/lib64", "/lib", "/usr/lib", "/usr/local/lib")

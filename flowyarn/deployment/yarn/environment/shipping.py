@@ -39,15 +39,16 @@ if TYPE_CHECKING:
 
     from flowyarn.common.configuration import Configuration
 
-#: The older half of a cache directory is deleted when it exceeds this number of files. The bytecode
-#: of this many files takes about 30 MB.
+#: The maximum number of files in a local cache directory. Above this limit, the older half of the
+#: files is deleted. At the limit, cached bytecode takes about 30 MB.
 _CACHED_FILES_MAX: Final = 3000
 #: The number of archives retained on this machine. An environment takes about 200 MB, and a source
 #: archive about 6 MB.
 _ARCHIVES_MAX: Final = 4
 #: The gzip level for the sources, which are small and are uploaded after each change.
 _SOURCES_LEVEL: Final = 6
-#: Part of every fingerprint. Increment it when the content or format of the archives changes.
+#: The version of the archive format, which is part of every cache key. Increment it when the
+#: content or format of the archives changes, to invalidate cached archives.
 _FORMAT: Final = "2"
 
 
@@ -131,7 +132,9 @@ def ship_environment(
 
 
 class _ArchiveCache:
-    """A local cache that maps fingerprints to archives.
+    """A local cache of packed archives, which avoids packing unchanged files again.
+
+    The cache key is a fingerprint: a digest of the files' names, sizes and modification times.
 
     Args:
         directory: The cache directory, which must exist.
@@ -151,7 +154,7 @@ class _ArchiveCache:
         report: Report,
         level: int = FASTEST,
     ) -> str:
-        """Pack and upload an archive unless the store already has it, and return its SHA-256."""
+        """Pack and upload an archive unless it is already on the cluster; return its SHA-256."""
         metadata_file = self.directory / f"{key}.json"
         try:
             sha256 = str(json.loads(metadata_file.read_text())["sha256"])
@@ -175,7 +178,7 @@ class _ArchiveCache:
         return written.sha256
 
     def glibc(self, key: str, installation: Installation) -> GlibcRequirement:
-        """Return the glibc requirement of the installation with this fingerprint."""
+        """Return the minimum glibc version that `installation` needs, cached under `key`."""
         metadata_file = self.directory / f"{key}.glibc.json"
         with suppress(FileNotFoundError, msgspec.DecodeError):
             return msgspec.json.decode(metadata_file.read_bytes(), type=GlibcRequirement)
@@ -196,7 +199,11 @@ class _ArchiveCache:
             archive.unlink(missing_ok=True)
 
     def _prune(self) -> None:
-        """Evict old files, since each source change leaves bytecode and a metadata file behind."""
+        """Delete the older half of the files in each cache directory that has too many.
+
+        The cache would otherwise grow indefinitely, because each source change adds bytecode and a
+        metadata file.
+        """
         for directory in (self.directory, self.byte_code):
             files = [path for path in directory.iterdir() if path.is_file()]
             if len(files) > _CACHED_FILES_MAX:

@@ -1,1 +1,4 @@
-"""YARN container logs, read from the NodeManagers at run time and from HDFS afterward."""
+"""Readers for YARN container logs.
+
+Logs are read from the NodeManagers while the application runs, and from HDFS after it ends.
+"""

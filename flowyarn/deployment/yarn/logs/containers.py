@@ -1,8 +1,9 @@
-"""Discovery of an application's running and finished containers.
+"""Discovery of a YARN application's running and finished containers.
 
-The ResourceManager lists the running containers, but of the finished containers it lists only the
-ApplicationMasters. Containers are numbered sequentially, so the missing numbers are looked up on
-the nodes that still track the application. Those nodes retain the logs until the application ends.
+The ResourceManager lists all running containers, but omits finished containers other than
+ApplicationMasters. Containers are numbered sequentially, so gaps in the numbers may be finished
+containers. This module looks up these numbers on the NodeManagers that still track the application.
+The NodeManagers retain the logs until the application ends.
 """
 
 from __future__ import annotations
@@ -21,9 +22,11 @@ from flowyarn.errors import ClusterError
 #: A container ID, such as container_e17_1795475686483_0001_01_000002. Its parts are the epoch (only
 #: after a ResourceManager restart), application, attempt and container number.
 _ID = re.compile(r"container_(?:e(\d+)_)?\d+_\d+_(\d+)_(\d+)")
-#: The number of IDs after the last known container that the first refresh probes.
+#: The number of container IDs beyond the highest known ID to look up on the NodeManagers. The first
+#: refresh does this to find finished containers that the ResourceManager no longer lists.
 _LOOKAHEAD: Final = 4
-#: The number of concurrent requests, and the maximum number of requests per search.
+#: Limits for looking up finished containers on the NodeManagers. `_CONCURRENT_REQUESTS` is the
+#: number of parallel requests, and `_SEARCHES_MAX` is the maximum number of requests per search.
 _CONCURRENT_REQUESTS: Final = 16
 _SEARCHES_MAX: Final = 4000
 
@@ -65,17 +68,21 @@ class Container:
 
 
 class ContainerNames:
-    """Assigns roles and names to containers. The first container of each attempt is the JobManager.
+    """Assigns each YARN container a role and a short name, such as "jm" or "tm-2".
 
-    The names become more accurate as more IDs are registered, because containers of later epochs
-    can then be distinguished from those of the first epoch.
+    The first container of each application attempt is the JobManager. However, container numbering
+    starts over after each ResourceManager restart (a new epoch). Names therefore become more
+    accurate as more container IDs are registered, because the IDs reveal which epoch was the first.
     """
 
     def __init__(self) -> None:
         self._first_epochs: dict[int, int] = {}
 
     def register(self, container_ids: Iterable[str]) -> None:
-        """Register container IDs to track the first epoch of each attempt."""
+        """Record the earliest ResourceManager epoch of each attempt in these container IDs.
+
+        The JobManager is container 1 of that epoch.
+        """
         for numbers in map(ContainerNumbers.of, container_ids):
             first_epoch = self._first_epochs.get(numbers.attempt, numbers.epoch)
             self._first_epochs[numbers.attempt] = min(first_epoch, numbers.epoch)
@@ -161,7 +168,11 @@ class Containers:
             )
 
     def _missing(self) -> list[str]:
-        """Return the untried IDs that may belong to finished containers, oldest first."""
+        """Return the IDs that may belong to finished containers, oldest first.
+
+        The IDs are mainly gaps in the numbering of the known containers. IDs that were already
+        looked up are omitted.
+        """
         missing = []
         # Containers are numbered separately for each epoch and attempt.
         stems = {
@@ -181,7 +192,9 @@ class Containers:
         return [name for name in missing if name not in self._tried]
 
     def _search(self, missing: list[str]) -> None:
-        """Look up the IDs on the nodes. The first refresh also probes beyond the last container
+        """Ask the NodeManagers for the `missing` container IDs and record the containers found.
+
+        During the first refresh, the search continues with the IDs after the highest container
         found.
         """
         nodes = [

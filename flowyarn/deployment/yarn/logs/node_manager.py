@@ -27,8 +27,8 @@ TIMEOUT_S: Final = 10.0
 _READ_BYTES: Final = 1 << 18
 #: The maximum number of lines in a log response's header.
 _HEADER_LINES_MAX: Final = 16
-#: The number of bytes requested in addition to the file's known size, to cover lines written in the
-#: meantime.
+#: The number of extra bytes to request when reading the end of a log file. The extra bytes cover
+#: lines that were appended since the file's size was last queried.
 _SLACK_BYTES: Final = 16 * 1024
 
 
@@ -113,8 +113,8 @@ class NodeManager:
             ) as response:
                 length = _length(response)
                 start = max(0, length - tail_size) if offset else 0
-                # The file has grown by more than the slack, so the response starts after `offset`.
-                # Request a larger range.
+                # The file has grown by more than `_SLACK_BYTES`, so the returned tail starts after
+                # `offset` and would leave a gap. Request a longer tail.
                 if start > offset:
                     tail_size = length - offset + 4 * _SLACK_BYTES
                     continue
@@ -122,7 +122,11 @@ class NodeManager:
                 return
 
     def _body(self, response: Response, skip: int, size: int) -> Iterator[bytes]:
-        """Yield the file content after the first `skip` bytes, without the response's trailer."""
+        """Yield a log file's content from a NodeManager response, omitting the first `skip` bytes.
+
+        Reading stops after `size` bytes, which excludes the text that the NodeManager appends to
+        the content.
+        """
         while size > 0:
             data = response.read(min(size, _READ_BYTES))
             if not data:
@@ -133,7 +137,10 @@ class NodeManager:
 
     @contextmanager
     def _request(self, path: str, parameters: dict[str, str]) -> Iterator[Response]:
-        """Yield the response to a GET request, and convert errors in sending or reading it."""
+        """Send a GET request to the NodeManager and yield the response.
+
+        Errors in sending the request or reading the response are converted to flowyarn errors.
+        """
         url = f"{self._url}/{path}?{urlencode({**parameters, 'user.name': self._user})}"
         try:
             with self._client.request("GET", url, TIMEOUT_S, follow_redirects=False) as response:
@@ -207,8 +214,8 @@ def _java_time(text: str) -> tuple[float, int]:
     import datetime
 
     try:
-        # Day and month names are always in English, so the locale-dependent `strptime` cannot parse
-        # them.
+        # Hadoop always writes day and month names in English, but `strptime` expects the current
+        # locale's names. Convert the month to a number first.
         _, month, day, clock, zone, year = text.split()
         number = "JanFebMarAprMayJunJulAugSepOctNovDec".index(month) // 3 + 1
         parsed = datetime.datetime.strptime(

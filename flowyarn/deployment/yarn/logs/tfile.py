@@ -27,8 +27,8 @@ _SPOOL_BYTES: Final = 4 << 20
 _READ_BYTES: Final = 1 << 20
 _BUFFER_BYTES: Final = 1 << 16
 
-#: A function that reads `(offset, length)` from a file. It returns fewer bytes only at the end of
-#: the file, and is called from multiple threads.
+#: A function `(offset, length) -> bytes` that reads a byte range of a file. It returns fewer than
+#: `length` bytes only at the end of the file. It must be thread-safe.
 ReadAt = Callable[[int, int], bytes]
 
 
@@ -77,8 +77,9 @@ class TFile:
         self._blocks = [blocks.region() for _ in range(blocks.vint())]
 
     def records(self) -> Iterator[tuple[bytes, Chunks]]:
-        """Yield the key and value of each record. A value remains readable after iteration
-        continues.
+        """Yield the key and a reader for the value of each record.
+
+        Each reader remains valid after the iteration has moved to later records.
 
         Raises:
             TFileError: If the file is corrupt.
@@ -124,7 +125,10 @@ class TFile:
 
 
 class Chunks:
-    """A sequential reader for a chunk-encoded key or value."""
+    """A sequential reader for one key or value of a TFile record.
+
+    TFile stores each key and value as a sequence of length-prefixed byte strings, called chunks.
+    """
 
     def __init__(self, block: _Block, position: int) -> None:
         self._block = block
@@ -174,7 +178,7 @@ class Chunks:
         return data.decode("utf-8", "replace")
 
     def end(self) -> int:
-        """Skip the remaining chunks and return the end position in the block."""
+        """Skip the rest of this key or value, and return its end offset in the TFile block."""
         while self._more():
             self._cursor.position += self._left
             self._left = 0
@@ -209,7 +213,7 @@ class _Block:
 
 
 class _Cursor:
-    """A position in a block that advances with each read."""
+    """A sequential reader for a byte range of a TFile, which tracks the current offset."""
 
     def __init__(self, block: _Block, position: int) -> None:
         self._block = block
@@ -221,8 +225,10 @@ class _Cursor:
         return data
 
     def vint(self) -> int:
-        """Read a variable-length integer, whose first byte holds a small value or the length and
-        sign.
+        """Read an integer in TFile's variable-length encoding.
+
+        A small value fits in the first byte. For a larger value, the first byte encodes the sign
+        and the number of bytes that follow.
         """
         first = int.from_bytes(self.read(1), "big", signed=True)
         if first >= -32:

@@ -49,19 +49,25 @@ def logs_by_command(application_id: str, user: str, cause: UnknownFormatError) -
 
 
 def parse(output: IO[bytes]) -> list[LogFile]:
-    """Parse the output of `yarn logs`, in which each file follows a header with its length."""
+    """Split the output of `yarn logs` into log files.
+
+    In the output, each log file is preceded by a header that specifies its length.
+    """
     return list(_parse(_Output(output)))
 
 
 class _Output:
-    """The command's output, with a lock so that one thread reads at a time."""
+    """The captured output of `yarn logs`, with a lock so that one thread reads at a time."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self.file = file
         self._lock = threading.Lock()
 
     def read(self, start: int, length: int, offset: int) -> Iterator[bytes]:
-        """Yield the bytes from `offset` of the log file that begins at `start` in the output."""
+        """Yield the content of one log file, starting at `offset` within that file.
+
+        The log file occupies `length` bytes of the `yarn logs` output, beginning at `start`.
+        """
         while offset < length:
             with self._lock:
                 self.file.seek(start + offset)

@@ -21,11 +21,11 @@ from flowyarn.tools.sql.gateway.values import TEXT
 
 logger = logging.getLogger(__name__)
 
-#: Maximum rows per page, and in the buffer for the next page. A client that stops fetching
-#: backpressures the job.
+#: The maximum number of rows in one page of a query result, and in the buffer for the next page. If
+#: a client stops fetching pages, the buffer fills up and backpressures the job.
 PAGE_ROWS: Final = 5_000
-#: Time in seconds to wait for rows, so that clients that poll in a tight loop get fewer empty
-#: pages.
+#: The time in seconds that a fetch request waits for result rows (long polling). Clients that poll
+#: in a tight loop then receive fewer empty pages.
 PAGE_WAIT_S: Final = 0.5
 
 RUNNING, FINISHED, ERROR, CANCELED, CLOSED = "RUNNING", "FINISHED", "ERROR", "CANCELED", "CLOSED"
@@ -50,13 +50,13 @@ class Page(Struct, frozen=True):
 
 
 class Operation:
-    """A statement that runs on its own thread.
+    """A SQL statement that the gateway runs on a dedicated thread.
 
     Args:
         execute: The function that executes the statement.
         is_query: Whether the statement is a query that returns the rows of a table.
-        after: The event of the session's previous statement, which must be executed first. Clients
-            do not wait for a SET to complete.
+        after: The `executed` event of the session's previous statement. This operation waits for
+            it, because a client may send the next statement before a SET has completed.
 
     Attributes:
         executed: Set when the statement has been executed or has failed. Rows may still arrive
@@ -81,7 +81,8 @@ class Operation:
         self._client: JobClient | None = None
         self._rows: deque[Row] = deque()
         self._complete = False
-        #: The most recent page and its number, cached because a client may request it again.
+        #: The most recently fetched page of result rows and its number, cached because a client may
+        #: request the same page again.
         self._page = Page(None)
         self._number = -1
         threading.Thread(target=self._run, name="sql-operation", daemon=True).start()
@@ -94,10 +95,11 @@ class Operation:
         return self._status
 
     def page(self, number: int) -> Page:
-        """Return the next page of the result, or the most recent page again.
+        """Return the page of result rows with this number.
 
-        Waits briefly for rows. If the result is not available yet, returns a placeholder that does
-        not advance the page number.
+        `number` must identify the next page or the most recently returned page. The call waits
+        briefly for rows. If the result is not available yet, it returns a placeholder, and the
+        client must request the same number again.
 
         Raises:
             SqlError: If the page does not exist or is no longer available, or the statement was
@@ -107,7 +109,8 @@ class Operation:
         with self._changed:
             if number == self._number + 1:
                 self._changed.wait_for(lambda: self._rows or self._complete, PAGE_WAIT_S)
-            # A duplicate request from the client may have fetched the page in the meantime.
+            # The requested result page is cached if the client is retrying. A concurrent duplicate
+            # request may also have fetched it during the wait above.
             if number == self._number:
                 return self._page
             if number != self._number + 1 or self._page.is_last:
@@ -170,7 +173,7 @@ class Operation:
         except Exception as raised:  # user code may raise anything; report it to the client
             logger.exception("Statement execution failed")
             error = SqlError(f"the statement failed: {type(raised).__name__}: {raised}")
-        if error is not None:  # the error may quote a URL or a line of the statement
+        if error is not None:  # mask secrets, because the error may quote a URL or the statement
             error.message = without_secrets(error.message)
             error.detail = error.detail and without_secrets(error.detail)
         with self._changed:
@@ -185,8 +188,9 @@ class Operation:
         return self._status in (CANCELED, CLOSED)
 
     def _raise_if_ended(self) -> None:
-        """Raise if canceled or closed, so that a partial result is not mistaken for a complete
-        result.
+        """Raise `SqlError` if the operation was canceled or closed.
+
+        The client could otherwise mistake a partial result for a complete one.
         """
         if self._is_ended:
             raise SqlError(f"the statement was {self._status.lower()} before it completed")

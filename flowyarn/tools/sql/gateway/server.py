@@ -40,7 +40,8 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
         closing.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await closing
-        # Query jobs would otherwise wait indefinitely for a client to fetch their rows.
+        # Close all sessions to cancel their query jobs. Those jobs would otherwise wait
+        # indefinitely for a client to fetch their rows.
         await asyncio.to_thread(sessions.close_all)
 
 

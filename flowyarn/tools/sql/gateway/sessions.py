@@ -26,7 +26,8 @@ from flowyarn.tools.sql.gateway.values import columns, rows_as
 from flowyarn.tools.sql.job_statements import show_jobs, stop_job
 from flowyarn_engine.entrypoint.sql_gateway import Gateway
 
-#: The result types: not ready, a page of rows, and end of stream.
+#: The `resultType` values of a fetch response. `_NOT_READY` means that no result exists yet,
+#: `_PAYLOAD` marks a page of rows, and `_LAST` marks the end of the result.
 _NOT_READY, _PAYLOAD, _LAST = "NOT_READY", "PAYLOAD", "EOS"
 
 
@@ -45,8 +46,8 @@ class SqlSession:
         self._configuration = self._environment.get_config().get_configuration()
         self._cluster = cluster
         self._lock = threading.Lock()
-        #: Held while queuing a statement after the previous statement, and while closing the
-        #: session.
+        #: The lock that keeps the session's statements in submission order. `close` takes it too,
+        #: so that no statement is queued after the session is closed.
         self._order = threading.Lock()
         self._is_closed = False
         self.operations: dict[str, Operation] = {}
@@ -111,7 +112,7 @@ class SqlSession:
                     self._set(before)
 
     def write(self, page: Page, *, text: bool) -> dict[str, Any]:
-        """Serialize a page as the `results` field of a response."""
+        """Serialize a page of result rows as the `results` field of a REST response."""
         zone = time_zone(self._environment.get_config().get_local_timezone())
         write = rows_as(page.fields or (), text=text, zone=zone)
         return {
@@ -221,7 +222,8 @@ class SqlSessions(Gateway):
         response: dict[str, Any]
         if page.fields is None:
             uri = f"{path}/{number}?rowFormat={row_format}"
-            # Some clients read `results` before checking the result type.
+            # Include an empty `results` field, because some clients read it before checking
+            # `resultType`.
             empty_results = {"columns": [], "rowFormat": row_format, "data": []}
             response = {"resultType": _NOT_READY, "results": empty_results, "nextResultUri": uri}
             return encode(response)

@@ -16,14 +16,14 @@ from flowyarn.table.functions.temporal import UTC
 Json = dict[str, Any]
 Convert = Callable[[Any], Any]
 
-#: Flink's type root for each SQL type whose name differs from it.
+#: Maps SQL type names to Flink's `LogicalTypeRoot` names, for the types where the two differ.
 _ROOTS: Final = {
     "INT": "INTEGER",
     "TIME": "TIME_WITHOUT_TIME_ZONE",
     "TIMESTAMP": "TIMESTAMP_WITHOUT_TIME_ZONE",
     "TIMESTAMP_LTZ": "TIMESTAMP_WITH_LOCAL_TIME_ZONE",
 }
-#: The names of each type's parameters, in order.
+#: Maps each parameterized SQL type to the JSON field names of its parameters, in order.
 _PARAMETERS: Final = {
     "DECIMAL": ("precision", "scale"),
     **dict.fromkeys(("TIME", "TIMESTAMP", "TIMESTAMP_LTZ"), ("precision",)),
@@ -135,7 +135,11 @@ def _nullable(data_type: DataType, zone: datetime.tzinfo) -> Convert:
 
 
 def _number(value: float) -> float | str:
-    """Convert non-finite numbers, which JSON lacks, to the strings that Jackson accepts."""
+    """Return a float for JSON, converting NaN and infinities to strings.
+
+    JSON cannot represent these values. The strings are the ones that Jackson, Flink's JSON parser,
+    accepts.
+    """
     if math.isfinite(value):
         return value
     return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"

@@ -18,7 +18,7 @@ class Configuration:
     """A mutable set of configuration keys and values.
 
     Values that are set by key are stored unchanged and converted to the requested type when they
-    are read. They are not validated until a job is submitted (see `check` in `config/options.py`).
+    are read. They are not validated until a job is submitted (see `check` in `config/check.py`).
     Setters return the configuration, so calls can be chained.
 
     Args:

@@ -854,9 +854,9 @@ class Sink(ABC):
     ) -> None:
         """Delete or abort unfinished output that no writer will resume.
 
-        Called for two-phase sinks after a failure and at the end of the job. The call runs on the
-        committer's thread, while no writer is running and after all pending commits have completed.
-        It may be repeated.
+        Called for two-phase sinks on recovery, and at the end of a job that may have left such
+        output. The call runs on the committer's thread, while no writer is running and after all
+        pending commits have completed. It may be repeated.
 
         Args:
             sink_id: The `SinkWriterContext.sink_id` of this sink. Output without this ID belongs to

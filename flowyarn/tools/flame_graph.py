@@ -76,7 +76,7 @@ def svg(profile: Profile, duration_ms: int) -> str:
 def _svg_elements(
     call: Profile, start: float, share: float, depth: int
 ) -> Iterator[tuple[int, str]]:
-    """Yield the depth and the SVG element of a call and each of its descendants."""
+    """Yield the depth and the SVG element of a call and of each visible descendant."""
     waits = 1 - call["cpu"] / call["time"] if call["time"] else 0.0
     tooltip = f"{label(call)}\n{share:.1%} of the time, {waits:.0%} of that waiting"
     yield (

@@ -233,7 +233,10 @@ class Notify(Struct, frozen=True):
 
 
 class Sweep(Struct, frozen=True):
-    """Delete the checkpoints that this checkpoint subsumes. See `retained.superseded`."""
+    """Delete the checkpoints and shared files that this checkpoint subsumes.
+
+    See `retained.superseded`.
+    """
 
     checkpoint_id: int
 

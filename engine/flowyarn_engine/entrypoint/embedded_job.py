@@ -134,7 +134,10 @@ class EmbeddedJobClient(JobClient):
 
 
 class _EndFuture(CompletableFuture[None]):
-    """A future that waits for a canceled job to end and then closes its cluster."""
+    """A future that waits for a canceled or stopped job to end.
+
+    It then closes the job's cluster, unless results remain to be collected.
+    """
 
     def __init__(self, cluster: MiniCluster) -> None:
         super().__init__()

@@ -57,7 +57,7 @@ class DictionaryWriter:
         return len(data)
 
     def flush(self) -> None:
-        """Do nothing; pyarrow's file interface requires this method."""
+        """Do nothing, because written data is never held back."""
 
 
 class DictionaryReader:

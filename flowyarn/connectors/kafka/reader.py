@@ -123,7 +123,7 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
         self._settings = settings
         self._decoder = Decoder(schema, settings.skips_unreadable, context.prefers_columns)
         self._partitions: dict[tuple[str, int], _Partition] = {}
-        # Set while the reader has a single partition, so that messages need no grouping.
+        # Set until the reader is assigned a second partition, so that messages need no grouping.
         self._single_partition: tuple[str, int] | None = None
         #: Queue of the partitions that have messages to emit or have ended.
         self._ready: deque[_Partition] = deque()

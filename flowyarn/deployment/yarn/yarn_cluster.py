@@ -165,7 +165,7 @@ class YarnCluster:
         report = self.running()
         if report.user != self.hadoop.user:
             raise AuthenticationError(
-                f"{self.application_id} belongs to {report.user}",
+                f"application {self.application_id} belongs to user {report.user}",
                 detail=f"the current user is {self.hadoop.user}",
                 hint="run as the user who started the cluster",
             )

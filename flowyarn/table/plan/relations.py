@@ -327,7 +327,7 @@ class StateTtl(SingleRel):
 class WatermarkAssigner(SingleRel):
     """A relation that declares a column as the event-time attribute.
 
-    The watermarks are generated at the source. See `source_time`.
+    The watermarks are generated at the source. See `source_watermarks`.
 
     Attributes:
         delay_ms: The delay of the watermark relative to the largest value, or None if the stream

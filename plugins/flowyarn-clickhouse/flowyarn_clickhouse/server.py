@@ -72,7 +72,7 @@ class ClickHouse:
             settings: ClickHouse settings for this query.
 
         Raises:
-            RefusedError: If the server rejects the query.
+            QueryRejectedError: If the server rejects the query.
             OSError: If the server is unreachable.
         """
         address = urlsplit(self.url)

@@ -89,7 +89,9 @@ class BinlogStream:
         self._connection._write_bytes(struct.pack("<I", len(command)) + command)
 
     def read(self) -> bytes | None:
-        """Return the next event without its checksum, or None if no event is available yet.
+        """Return the next event without its checksum, or None if none is available.
+
+        None also marks the end of the stream; see `has_ended`.
 
         Raises:
             BinlogServerError: If the server terminated the stream with an error.

@@ -105,7 +105,7 @@ def test_cluster_lookup_errors_name_the_cause(cluster: YarnCluster, yarn: Any) -
     with pytest.raises(AuthenticationError, match="the token of"):
         cluster.rest_at(at("https://h:1"))
     yarn.answers[f"/apps/{ID}"] = {"app": {**RUNNING, "user": "you"}}
-    with pytest.raises(AuthenticationError, match="belongs to you"):
+    with pytest.raises(AuthenticationError, match="belongs to user you"):
         cluster.address()
     yarn.answers[f"/apps/{ID}"] = {
         "app": {**RUNNING, "state": "FINISHED", "finalStatus": "FAILED", "diagnostics": "boom"}

@@ -183,7 +183,7 @@ class TtlBuilder:
     def cleanup_incrementally(
         self, cleanup_size: int, run_cleanup_for_every_record: bool
     ) -> TtlBuilder:
-        """Request incremental cleanup of `cleanup_size` entries per state access."""
+        """Check up to `cleanup_size` keys for expiry per state write (hashmap backend only)."""
         self._strategies[TtlStrategies.INCREMENTAL_CLEANUP] = TtlIncrementalCleanup(
             cleanup_size, run_cleanup_for_every_record
         )

@@ -133,4 +133,4 @@ class OperatorCoordinator(ABC):
         then()
 
     def close(self) -> None:  # noqa: B027
-        """Release resources after the job has terminated."""
+        """Release resources at the end of the job or before a full restart."""

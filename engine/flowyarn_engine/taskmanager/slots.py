@@ -24,9 +24,9 @@ from flowyarn_engine.taskmanager.diagnostics.watchdog import mark_blocked
 #: The interval at which cancellation is resent to a task that is still running, because user code
 #: may swallow `TaskCancelled`.
 CANCEL_RESEND_INTERVAL_MS: Final = 250
-#: The time that a canceled task may take to finalize its output, such as open files, before its
-#: process is killed. This time is in addition to the cancellation grace period for user code.
-#: Finalizing a file on HDFS takes half a second.
+#: The time that a canceled or failed task may take to finalize its output, such as open files,
+#: before its process is killed. This time is in addition to the cancellation grace period for user
+#: code. Finalizing a file on HDFS takes half a second.
 COMPLETION_MS_MAX: Final = 10_000
 #: The interval at which running tasks report statistics to the JobManager, in addition to
 #: heartbeats.

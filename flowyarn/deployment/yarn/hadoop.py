@@ -1,6 +1,6 @@
 """The client's Hadoop setup: the XML files in HADOOP_CONF_DIR and the command-line tools.
 
-Only the keys for service addresses and user identity are interpreted.
+Only a few keys are interpreted, mainly those for service addresses, security and the class path.
 """
 
 from __future__ import annotations

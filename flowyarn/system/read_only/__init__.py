@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 #: The environment variable that enables read-only mode. Its value is a JSON list of the hosts,
 #: programs, paths and plugins that are exempt.
 READ_ONLY_VARIABLE: Final = "FLOWYARN_READ_ONLY"
-#: The `--allow` value that lifts all restrictions of read-only mode, except on catalog changes.
+#: The `--allow` value that lifts the restrictions of read-only mode. Catalog changes still stay in
+#: memory, and JDBC sessions stay read-only.
 EVERYTHING: Final = "*"
 
 _guard: Guard | None = None

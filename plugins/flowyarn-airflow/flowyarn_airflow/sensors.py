@@ -49,7 +49,7 @@ class FlowJobSensor(BaseSensorOperator):
             return super().execute(context)
         job = {**asdict(self._job()), "cluster": self.cluster}
         trigger = JobTrigger(job, self.poke_interval, self.states)
-        return self.defer(trigger=trigger, method_name="came")
+        return self.defer(trigger=trigger, method_name="execute_complete")
 
     def poke(self, context: Any) -> bool:
         """Return whether the job is in one of `states`, or raise if it ended in another state."""
@@ -59,7 +59,7 @@ class FlowJobSensor(BaseSensorOperator):
             raise AirflowException(f"job {self.job_id} is {state}\n{job.describe()}")
         return state in self.states
 
-    def came(self, context: Any, event: Mapping[str, str]) -> None:
+    def execute_complete(self, context: Any, event: Mapping[str, str]) -> None:
         """Handle the trigger's event, failing the task unless the job is in one of `states`."""
         if event["state"] not in self.states:
             raise AirflowException(f"job {self.job_id} is {event['state']}\n{event['why']}")

@@ -383,8 +383,8 @@ def test_pausing_partitions_loses_no_records(kafka: KafkaServer) -> None:
         kafka.write(topic, map(str, range(count)), partition=number)
     woken = threading.Event()
     context: Any = SimpleNamespace(
-        rows_wanted=True,
-        columns_wanted=False,
+        prefers_rows=True,
+        prefers_columns=False,
         wake=woken.set,
         metric_group=OperatorMetricGroup(),
     )

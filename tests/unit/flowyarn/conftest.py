@@ -67,8 +67,8 @@ class ReaderContext:
         self.clock = ManualClock()
         self.metric_group = OperatorMetricGroup()
         self.output_type = None
-        self.columns_wanted = columns
-        self.rows_wanted = not columns
+        self.prefers_columns = columns
+        self.prefers_rows = not columns
         self.fields_read = None
         self.asked = 0
         self.woken = threading.Event()

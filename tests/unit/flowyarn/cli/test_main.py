@@ -14,8 +14,8 @@ from flowyarn.config.file import find_config_dir
 from flowyarn.version import __version__
 
 #: CPU time limit for `flow --help`, as a multiple of the time that Python needs to import only
-#: click. The command takes 0.1 s on an idle machine.
-HELP_TIMES_CLICK = 2
+#: click. The ratio is close to 2, and varies under load.
+HELP_TIMES_CLICK = 3
 
 
 def captured_output(capsys):

@@ -28,8 +28,8 @@ class Wire:
     send_watermark = None
     configuration = {}
     output_type = None
-    columns_wanted = False
-    rows_wanted = True
+    prefers_columns = False
+    prefers_rows = True
 
     def __init__(self, job, subtask_index=None):
         self.clock = ManualClock()

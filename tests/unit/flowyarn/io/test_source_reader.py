@@ -18,8 +18,8 @@ from flowyarn.records.batch import RecordBatch
 
 
 class Context:
-    rows_wanted = True
-    columns_wanted = False
+    prefers_rows = True
+    prefers_columns = False
     output_type = None
 
     def __init__(self):

@@ -35,7 +35,7 @@ class Machine:
         raw = data.encode() if isinstance(data, str) else data
         self.files[process, name] = self.files.get((process, name), b"") + raw
 
-    def look(self) -> LogListing:
+    def poll(self) -> LogListing:
         found = []
         for (process, name), data in list(self.files.items()):
             if process in self.silent:
@@ -287,15 +287,15 @@ def test_failed_poll_is_retried() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\n")
     follower = Follower(machine)
-    look = machine.look
+    poll = machine.poll
     fails = [False, True, True, False]
 
     def flaky() -> LogListing:
         if fails and fails.pop(0):
             raise ClusterUnreachableError("the ResourceManager cannot be reached", detail="refused")
-        return look()
+        return poll()
 
-    machine.look = flaky  # type: ignore[method-assign]
+    machine.poll = flaky  # type: ignore[method-assign]
     got = follower.follow_lines(
         lambda: None, lambda: None, lambda: machine.write("a", "x.log", "two\n")
     )
@@ -309,16 +309,16 @@ def test_follow_mode_raises_an_error_if_the_first_poll_fails() -> None:
     def fail() -> LogListing:
         raise ClusterError("there is no such application")
 
-    machine.look = fail  # type: ignore[method-assign]
+    machine.poll = fail  # type: ignore[method-assign]
     with pytest.raises(ClusterError, match="no such application"):
         Follower(machine).follow_lines()
 
 
 def test_log_viewer_waits_for_yarn_log_aggregation() -> None:
     machine = Machine()
-    looks = [LogListing((), False, settling=True)] * 3
-    look = machine.look
-    machine.look = lambda: looks.pop() if looks else look()  # type: ignore[method-assign]
+    polls = [LogListing((), False, settling=True)] * 3
+    poll = machine.poll
+    machine.poll = lambda: polls.pop() if polls else poll()  # type: ignore[method-assign]
     machine.write("a", "x.log", "one\n")
     paused: list[float] = []
     view = LogView(machine, LogFilter(), pytest.fail, paused.append)
@@ -328,7 +328,7 @@ def test_log_viewer_waits_for_yarn_log_aggregation() -> None:
 
 def test_wait_for_log_aggregation_times_out() -> None:
     machine = Machine()
-    machine.look = lambda: LogListing((), False, settling=True)  # type: ignore[method-assign]
+    machine.poll = lambda: LogListing((), False, settling=True)  # type: ignore[method-assign]
     told: list[str] = []
     assert list(LogView(machine, LogFilter(), told.append, lambda _: None).lines()) == []
     assert len(told) == 1 and "try again later" in told[0]

@@ -96,8 +96,8 @@ class Clock:
 
 
 class Context:
-    rows_wanted = True
-    columns_wanted = False
+    prefers_rows = True
+    prefers_columns = False
     clock = Clock()
 
     def __init__(self) -> None:

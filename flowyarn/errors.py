@@ -3,7 +3,7 @@
     FlowyarnError                     message, detail, hint, exit code
     +-- ConfigurationError            invalid option or configuration key            exit 1
     +-- UsageError                    invalid command line                           exit 2
-    +-- ProgramError                  the program cannot be translated into a job    exit 1
+    +-- ProgramError                  the user program is invalid                    exit 1
     |   +-- SerializationError        a user function or object cannot be serialized
     |   +-- TypeMismatchError         a record does not match its declared type
     |   +-- ArgumentTypeError         an API argument has the wrong type
@@ -17,18 +17,17 @@
     +-- ClusterError                  a cluster is unreachable or rejects a request  exit 1
     |   +-- ClusterUnreachableError
     |   +-- NoResourceError           slots, memory or containers are unavailable
-    |   +-- AuthenticationError       a peer failed to authenticate
+    |   +-- AuthenticationError       authentication failed or access was denied
     +-- InputError                    a source cannot read its input                 exit 1
     |   +-- InputLostError            unread input is permanently lost
     +-- OutputError                   a sink cannot write its output                 exit 1
     |   +-- OutputTargetError         the target is permanently unwritable
-    +-- ServiceError                  an external service does not respond           exit 1
-    +-- StateError                    state was used incorrectly                     exit 1
+    +-- ServiceError                  an external service request failed             exit 1
+    +-- StateError                    state is misused or unreadable                 exit 1
 
     TaskCancelled (BaseException)     raised inside user code when its task is cancelled
 
-Errors from third-party libraries (grpc, fsspec, HTTP, skein) are converted to these classes with
-`raise ... from`, in one place per library.
+This tree lists only the classes of this module. Other modules define further subclasses.
 """
 
 from __future__ import annotations
@@ -96,7 +95,11 @@ class UsageError(FlowyarnError):
 
 
 class ProgramError(FlowyarnError):
-    """The user program cannot be translated into a job."""
+    """The user program is invalid.
+
+    This error is raised while the job is built, and also for mistakes that are detected only while
+    the job runs.
+    """
 
 
 class ReadOnlyError(ProgramError):
@@ -143,8 +146,9 @@ class JobError(FlowyarnError):
 class JobFailedError(JobError):
     """A job failed.
 
-    `task` is the name of the failed task. `cause_traceback` is the traceback of the user code in
-    that task, or None if no user code was involved, for example when a process was lost.
+    `task` is the name of the failed task, or None if no task was reported. `cause_traceback` is the
+    traceback of the user code in that task, or None if no user code was involved, for example when
+    a process was lost.
     """
 
     def __init__(
@@ -216,7 +220,7 @@ class ClusterError(FlowyarnError):
 
 
 class ClusterUnreachableError(ClusterError):
-    """The cluster does not respond at its address."""
+    """The cluster, or a service such as ZooKeeper or the Hive Metastore, is unreachable."""
 
 
 class NoResourceError(ClusterError):
@@ -224,7 +228,7 @@ class NoResourceError(ClusterError):
 
 
 class AuthenticationError(ClusterError):
-    """A peer failed to authenticate as a member of this cluster."""
+    """Authentication failed or access was denied, for example with Kerberos or a REST API."""
 
 
 class InputError(FlowyarnError):
@@ -251,11 +255,15 @@ class OutputTargetError(OutputError):
 
 
 class ServiceError(FlowyarnError):
-    """An external service that a job queries, such as a schema registry, does not respond."""
+    """An external service, such as a schema registry, is unreachable or rejected a request."""
 
 
 class StateError(FlowyarnError):
-    """State was used incorrectly or is incompatible with the program."""
+    """State was used incorrectly, cannot be read, or is incompatible with the program.
+
+    This error is also raised for a request that the job's current status does not allow, such as a
+    savepoint of a job that has ended.
+    """
 
     suppresses_restarts = True
 

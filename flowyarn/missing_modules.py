@@ -88,7 +88,8 @@ def explanation(name: str) -> str | None:
 class MissingFinder:
     """An import hook that explains why an unsupported PyFlink module is missing.
 
-    It is last in `sys.meta_path`, so it runs only if no other finder has found the module.
+    It is appended to `sys.meta_path`, so it runs only if Python's standard finders have not found
+    the module.
     """
 
     @staticmethod

@@ -72,7 +72,10 @@ class PatternProcessFunction(Function):
 
         @abstractmethod
         def timestamp(self) -> int:
-            """Return the time at which the match completed or timed out, in milliseconds."""
+            """Return the time at which the match completed or timed out, in milliseconds.
+
+            If the skip strategy delayed the match, this is the time at which the match is emitted.
+            """
 
         @abstractmethod
         def current_processing_time(self) -> int:

@@ -178,7 +178,8 @@ class _Compiler:
         self._stops: dict[str, Node] = {}
         #: Names of the stages that already have a node.
         self._seen_stages: set[str] = set()
-        #: Maps the node after a greedy loop to the node to use once `until` has ended the loop.
+        #: Maps the node after a greedy loop to a copy that can also accept the loop's events. The
+        #: copy is used once the `until` condition has ended the loop.
         self._freed: dict[Node, Node] = {}
 
     def sequence(
@@ -262,7 +263,8 @@ class _Compiler:
     def _node(self, stage: Stage) -> Node:
         """Create a node that waits for an event of the stage.
 
-        As in Flink, the time limit between events applies to all nodes of a stage except the last.
+        As in Flink, a quantifier's time limit between events does not apply to the stage's last
+        node.
         """
         last = stage.name not in self._seen_stages
         self._seen_stages.add(stage.name)
@@ -316,8 +318,8 @@ class _Compiler:
         node.add(Action.TAKE, node, take)
         self._add_following_not(place, node)
         if ignore is not None:
-            # After ignoring an event, the run waits in a separate node without the proceed edges to
-            # `sink`, because another run has already followed them.
+            # After ignoring an event, the partial match waits in a separate node without the
+            # proceed edges to `sink`, because another partial match has already followed them.
             waiting = Node(stage.name)
             waiting.add(Action.TAKE, node, take)
             waiting.add(Action.IGNORE, waiting, ignore)
@@ -349,7 +351,10 @@ class _Compiler:
         optional: bool,
         inner: bool = False,
     ) -> Node:
-        """Build nodes for one event or group iteration, followed by `sink` (`leave` if skipped)."""
+        """Build the nodes for one occurrence of a stage or group and return the first node.
+
+        The nodes lead to `sink`. If `optional` is true, a further edge skips to `leave`.
+        """
         stage = place.stage
         proceed = _proceed_condition(place)
         if stage.group is not None:
@@ -367,8 +372,8 @@ class _Compiler:
         waiting = node
         head = place.head
         if optional or (head is not None and place.first_round and head.optional):
-            # After ignoring an event, the run waits in a separate node, because the stage can no
-            # longer be skipped.
+            # After ignoring an event, the partial match waits in a separate node, because the stage
+            # can no longer be skipped.
             waiting = Node(stage.name)
             waiting.add(Action.TAKE, sink, take)
             waiting.add(Action.IGNORE, waiting, ignore)

@@ -58,7 +58,7 @@ class State(NamedTuple):
 
     next_id: int = 0
     runs: tuple[Run, ...] = (Run(),)
-    #: Complete matches that the skip strategy delays until earlier runs have ended.
+    #: Complete matches that the skip strategy delays until earlier partial matches have ended.
     completed: tuple[Run, ...] = ()
 
     @property
@@ -145,8 +145,10 @@ class NFA:
 
     @property
     def waits_for(self) -> str:
-        """A description of the nodes, in order. `Run.node` is valid only while this is
-        unchanged.
+        """A description of the graph's nodes, in order.
+
+        The node indexes in saved state (`Run.node`) are valid only for an NFA with the same
+        description.
         """
         names = [f"{node.name} {node.kind.name}" if node.name else "end" for node in self._nodes]
         return ", ".join(name.removesuffix(f" {NodeKind.WAITING.name}") for name in names)
@@ -188,7 +190,7 @@ class NFA:
         return Result(state, matches + new_matches, timed_out)
 
     def advance(self, state: State, time: int) -> Result:
-        """Advance time and end the runs that have reached their deadline."""
+        """Advance time and end the partial matches that have reached their deadline."""
         if not any(run.deadline <= time for run in state.runs):
             return Result(state, [], [])
         runs: list[Run] = []
@@ -256,8 +258,8 @@ class NFA:
             _push(waiting, run)
         matches: list[Match] = []
         skips = self._skip.kind is not SkipKind.NO_SKIP
-        # With a skip strategy, delay a match while an earlier run could still produce a match that
-        # discards it.
+        # With a skip strategy, delay a match while an earlier partial match could still complete
+        # and discard it.
         while waiting and not (skips and runs and waiting[0].start > runs[0].start):
             run = _pop(waiting)
             matches.append(_match(run))

@@ -110,9 +110,10 @@ class Stage:
     #: The time limit between the first and last events of a match, in milliseconds.
     within_ms: int | None = None
     #: The time limit between the previous stage's last event and this stage's first event, in
-    #: milliseconds.
+    #: milliseconds. It is ignored if the stage has a quantifier.
     previous_ms: int | None = None
-    #: The time limit between two events of this stage, in milliseconds.
+    #: The quantifier's `window_time`, in milliseconds. See `Pattern.one_or_more` for the events to
+    #: which this limit applies.
     between_ms: int | None = None
 
 
@@ -682,7 +683,8 @@ class Pattern:
     def greedy(self) -> Pattern:
         """Make the last stage accept as many events as possible.
 
-        Events that this stage can accept are not offered to the following stage.
+        Events that this stage can accept are not offered to the following stage. This method has no
+        effect on a stage with an exact number of occurrences.
 
         Returns:
             This pattern, for chaining.

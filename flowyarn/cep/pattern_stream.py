@@ -94,7 +94,8 @@ class PatternStream:
     """A stream of pattern matches, created by `CEP.pattern`.
 
     Call `select`, `flat_select` or `process` to convert the matches to records. A match is a dict
-    that maps each pattern name to the list of events that it matched.
+    that maps each pattern name to the list of events that it matched. Patterns without events are
+    omitted.
 
     Args:
         stream: The stream of input events.
@@ -338,8 +339,8 @@ class _CepFunction(KeyedProcessFunction):
     def open(self, runtime_context: RuntimeContext) -> None:
         """Register the NFA state and the event buffer, and open the user functions."""
         pickled = Types.PICKLED_BYTE_ARRAY()
-        # Savepoints contain the declared type. The type identifies the pattern, so restoring the
-        # state of a different pattern is rejected.
+        # Savepoints contain the declared type, which lists the NFA's nodes. A restore is therefore
+        # rejected if the nodes have changed. Changed conditions are not detected.
         state_type = _StateTypeInfo(self._nfa.waits_for)
         self._state = runtime_context.get_state(ValueStateDescriptor("nfa", state_type))
         waiting = MapStateDescriptor("waiting-events", Types.LONG(), pickled)
@@ -398,7 +399,8 @@ class _CepFunction(KeyedProcessFunction):
             yield from self._feed(events, buffered_time, timers)
             events = []
         yield from self._feed(events, timestamp, timers)
-        # After the last watermark no timers fire, so open deadlines expire now.
+        # In BATCH mode, timers that are registered after the key's last record do not fire. Expire
+        # the remaining partial matches now.
         if timers.over and self._waiting.is_empty():
             yield from self._feed([], MAX_WATERMARK, timers)
 

@@ -117,7 +117,8 @@ def _from_earlier_applications(
     """Look up jobs from jobs.yaml that last ran in a different YARN application.
 
     For each job definition that is not running in the target cluster, return its most recent job if
-    another application ran it. The list is empty if the target is not on YARN.
+    another application ran it. A job that was lost with its application is omitted if it has no
+    state or is configured to be ignored. The list is empty if the target is not on YARN.
     """
     from msgspec.structs import replace as replace_fields
 

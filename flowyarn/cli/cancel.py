@@ -58,10 +58,11 @@ def _with_savepoint(client: RestClient, job_id: str, directory: str | None) -> N
 
 
 def _retained_checkpoint_directory(client: RestClient, path: str) -> str:
-    """Return the directory of the job's retained checkpoints, or "" if there are none.
+    """Return the directory of the job's retained checkpoints, or "" if none is known.
 
     The path of the latest checkpoint is not returned, because another checkpoint may still complete
-    while the job is being canceled.
+    while the job is being canceled. If the latest checkpoint is a savepoint, its own path is
+    returned.
     """
     try:
         externalization = client.get(f"{path}/config")["externalization"]

@@ -22,10 +22,10 @@ from flowyarn.system.text import printable
 from flowyarn.tools.debug.failed_jobs import directory_of
 from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
 
-#: Environment variables for the child process (`flowyarn/tools/debug/process.py`) that replays a
-#: failed call, which is the recorded input of a user function that raised. CALL_VARIABLE holds the
-#: path of the call's file. ALONE_VARIABLE is set to replay without a debugger. TRUSTED_VARIABLE is
-#: set if the call comes from a job, not from a `--case` file.
+#: Environment variables for the child process that replays a failed call, which is the recorded
+#: input of a user function that raised. `flowyarn/tools/debug/process.py` defines the same names.
+#: CALL_VARIABLE holds the path of the call's file. ALONE_VARIABLE is set to replay without a
+#: debugger. TRUSTED_VARIABLE is set if the call comes from a job, not from a `--case` file.
 CALL_VARIABLE, ALONE_VARIABLE = "FLOWYARN_FAILED_CALL", "FLOWYARN_CALL_ALONE"
 TRUSTED_VARIABLE = "FLOWYARN_CALL_TRUSTED"
 #: The environment variable that holds the `--listen` port. `flowyarn/tools/debug/post_mortem.py`
@@ -352,13 +352,15 @@ def _call(
     *,
     unattended: bool = False,
 ) -> int:
-    """Replay a recorded user function call in a child process and return the exit code.
+    """Run a user function call in a child process and return the exit code.
 
     Args:
-        path: The file that contains the call.
+        path: The file that contains the call, which is either a recorded failed call or the record
+            specified with `--record`.
         version: The program from the command line, or the directory of the deployed program.
         allowed: The hosts, programs, paths and plug-ins that are exempt from read-only mode.
-        unattended: Whether to run without an interactive debugger.
+        unattended: Whether to run without an interactive debugger. It is ignored if `version` is a
+            directory.
     """
     from flowyarn.tools.launch import launch
 

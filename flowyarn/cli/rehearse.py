@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 class _RehearseCommand(FlowCommand):
     """The `flow rehearse` command, whose options may precede or follow PROGRAM.
 
-    The options must be either all before PROGRAM or all after it.
+    If `--against` precedes PROGRAM, all arguments after PROGRAM are passed to the program.
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -314,7 +314,7 @@ def _fetch_deployed_job(
         The job ID and that subdirectory.
 
     Raises:
-        FlowyarnError: If the job does not exist.
+        FlowyarnError: If the job does not exist or has terminated.
     """
     from flowyarn.client.failed_calls import fetch_program, find_job
     from flowyarn.tools.targets import cluster_client
@@ -400,8 +400,8 @@ def _promote(
     """Replace the running job `job_id` with a job built from `program`.
 
     Raises:
-        FlowyarnError: If the new job fails to start. The old version of the job is running in that
-            case.
+        FlowyarnError: If the old job cannot be stopped or the new job fails to start. In the second
+            case, the old version is resubmitted from its savepoint with a new job ID.
     """
     from flowyarn.tools.apply.upgrades import Upgrades
     from flowyarn.tools.launch import build_submission

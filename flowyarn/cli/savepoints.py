@@ -160,8 +160,8 @@ def stop(
 
 @click.command("checkpoint", cls=FlowCommand)
 @job_argument
-# `--full` is accepted for compatibility with Flink. It has no effect, because manually triggered
-# checkpoints are always full checkpoints.
+# `--full` is accepted for compatibility with Flink but has no effect. If incremental checkpoints
+# are enabled, a manually triggered checkpoint can be incremental too.
 @click.option("-full", "--full", is_flag=True, hidden=True, expose_value=False)
 @cluster_options
 @application_options

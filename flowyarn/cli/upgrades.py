@@ -30,7 +30,7 @@ def timeout_option(function: F) -> F:
 
 
 def require_session_cluster(cluster: ClusterOptions, yarn: YarnOptions, command: str) -> None:
-    """Check that the target is a session cluster, which outlives the job being replaced.
+    """Check that the target is a session cluster, which outlives the jobs that run on it.
 
     Raises:
         UsageError: If the target is not a standalone, YARN or Kubernetes session cluster.

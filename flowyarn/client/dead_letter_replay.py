@@ -29,8 +29,8 @@ def add_calls(built: BuiltJob, directory: Path) -> None:
 
     Args:
         built: The new job, which is modified in place.
-        directory: The directory in which the earlier job recorded the user function calls that
-            raised. See `flowyarn_engine/jobmanager/storage/failed_call_store.py`.
+        directory: A local copy of the earlier job's dead letters, as returned by
+            `flowyarn.tools.debug.failed_jobs.directory_of`.
 
     Raises:
         ConfigurationError: If the job does not start from a savepoint.

@@ -143,7 +143,7 @@ def _check_time_order(graph: JobGraph) -> None:
 
 
 def _resolve_checkpoint_paths(graph: JobGraph) -> None:
-    """Resolve the checkpoint and savepoint directories and the path to restore from.
+    """Resolve the restore path and the checkpoint, savepoint and dead-letter directories.
 
     Paths are made absolute because the JobManager has a different working directory.
 

@@ -78,7 +78,7 @@ class RestJobClient(JobClient):
                 except ClusterUnreachableError:
                     pass  # keep trying: the JobManager may recover in time
                 except FlowyarnError:
-                    return  # the cluster no longer knows the job
+                    return  # for example, the cluster no longer knows the job
                 self._sleep(interval_s)
 
         threading.Thread(
@@ -154,8 +154,8 @@ class RestJobClient(JobClient):
         response = self._rest.get(self._path)
         count, last = self._restarts
         if response.get("restarts", 0) > count or (last and last[-1].checkpoint_id is None):
-            # Fetch the restart causes in a separate request. The server returns them only to
-            # clients that send the cluster owner's token.
+            # Fetch the restart causes in a separate request. They can quote records, so the server
+            # returns them only to clients that may read the logs.
             restarts = self._rest.get(f"{self._path}/exceptions")["restarts"]
             self._restarts = restarts["count"], tuple(map(_restart, restarts["last"]))
         return JobProgress(

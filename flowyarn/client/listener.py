@@ -35,11 +35,12 @@ class JobListener(Protocol):
     def submitted(self, job_id: str, *cluster: str) -> None:
         """Handle a job that was accepted for execution.
 
-        If the job runs on the submitting thread, this method is called before the job starts.
+        For an embedded (in-process) job, this method is called before the job starts.
 
         Args:
             job_id: The ID of the job.
-            cluster: Lines of text that describe the cluster, if one was started for this job.
+            cluster: Lines of text for the user about where the job runs, such as the address of the
+                web UI.
         """
         ...
 

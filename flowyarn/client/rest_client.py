@@ -5,8 +5,9 @@ converts every HTTP and connection error into a flowyarn error.
 
 The client sends tokens and programs only to an authenticated server, and unpickles results only
 from such a server. A server is authenticated by a Unix socket that the user owns or by a valid
-certificate. With an unauthenticated server, the client is limited to read requests and, if the
-server allows it, to canceling jobs.
+certificate. A plain HTTP server counts as authenticated if the user has declared the network
+trusted by disabling TLS. An unauthenticated server receives only GET and PATCH requests (such as
+canceling or rescaling a job), without a token.
 """
 
 from __future__ import annotations
@@ -173,8 +174,8 @@ class RestClient:
             view: Whether to grant read-only access instead of the user's permissions.
 
         Raises:
-            AuthenticationError: If the user has no token for the cluster, or the server belongs to
-                a different cluster.
+            AuthenticationError: If the user has no token for the cluster.
+            OSError: If an HTTPS server is unreachable or its certificate fails verification.
         """
         from flowyarn_engine.rpc.auth import page_token, view_token
 

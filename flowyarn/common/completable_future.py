@@ -18,8 +18,7 @@ class CancelledFutureError(Exception):
 class CompletableFuture(Generic[T]):
     """The result of an asynchronous operation, which one thread sets and others wait for.
 
-    Only the first completion or cancellation takes effect. This class is used instead of
-    `concurrent.futures.Future` to keep the import time at startup low.
+    Only the first completion or cancellation takes effect.
     """
 
     def __init__(self) -> None:

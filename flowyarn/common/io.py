@@ -1,4 +1,4 @@
-"""The base class of the input formats that file sources use."""
+"""`InputFormat` at the import path that PyFlink uses."""
 
 from __future__ import annotations
 
@@ -8,4 +8,4 @@ __all__ = ["InputFormat"]
 
 
 class InputFormat(JavaObjectWrapper):
-    """Base class of the input formats in `formats`, which define how to read a file."""
+    """A placeholder for PyFlink's base class of input formats. No built-in format extends it."""

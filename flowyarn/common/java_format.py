@@ -1,8 +1,8 @@
 """String formatting that matches Java's `toString` output in Flink.
 
-Sinks that print or collect typed records use this module, so that a program's output matches
-Flink's. A Row is formatted as `+I[a, 1]`, a tuple as `(a,1)`, None as `null`, a list as `[1, 2]`
-and a map as `{k=v}`.
+Code that converts typed records to strings, such as the print sink, uses this module so that a
+program's output matches Flink's. A Row is formatted as `+I[a, 1]`, a tuple as `(a,1)`, None as
+`null`, a list as `[1, 2]` and a map as `{k=v}`.
 """
 
 from __future__ import annotations

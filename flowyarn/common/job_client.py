@@ -25,8 +25,8 @@ class VertexProgress:
 
     Attributes:
         status: The aggregated execution state of the vertex, such as "RUNNING".
-        records_in: The number of records received since the subtasks were deployed, or 0 until the
-            first statistics arrive.
+        records_in: The number of records received (for a source, read) since the subtasks were
+            deployed, or 0 until the first statistics arrive.
         records_out: The number of records emitted, counted like `records_in`.
     """
 
@@ -81,7 +81,7 @@ class JobProgress:
 class JobClient(ABC):
     """A client for monitoring and controlling a submitted job.
 
-    Methods do not block unless their documentation states otherwise.
+    Methods that return a future do not wait for the operation to complete.
     """
 
     @abstractmethod
@@ -97,8 +97,9 @@ class JobClient(ABC):
         """Cancel the job.
 
         Returns:
-            A future that completes when the cluster has accepted the request. The job may still be
-            running at that point.
+            A future that completes when a remote cluster has accepted the request. The job may
+            still be running at that point. For an embedded (in-process) job, the future completes
+            when the job has ended.
         """
 
     @abstractmethod
@@ -129,15 +130,18 @@ class JobClient(ABC):
 
     @abstractmethod
     def get_accumulators(self) -> CompletableFuture[dict[str, Any]]:
-        """Return a future for the current values of the job's accumulators, by name."""
+        """Return a future for the job's accumulators, which are always an empty dict.
+
+        flowyarn has no user accumulators. This method exists for PyFlink compatibility.
+        """
 
     @abstractmethod
     def get_job_execution_result(self) -> CompletableFuture[JobExecutionResult]:
         """Return a future for the result of the job, which completes when the job terminates.
 
-        The future raises `JobFailedError` if the job fails and `JobCancelledError` if it is
-        canceled. On an embedded cluster, waiting for the future may run the job on the calling
-        thread.
+        The future raises `JobFailedError` if the job fails, `JobCancelledError` if it is canceled
+        and `JobSuspendedError` if it is suspended. On an embedded cluster, waiting for the future
+        may run the job on the calling thread.
         """
 
     @abstractmethod

@@ -12,13 +12,14 @@ __all__ = ["JobExecutionResult"]
 
 
 class JobExecutionResult:
-    """The result of a job execution, with the job's runtime and accumulator values.
+    """The result of a job execution, with the job's ID and runtime.
 
     Args:
         job_id: The ID of the job.
         net_runtime_ms: The runtime in milliseconds, or None if the job was submitted in detached
             mode (`flow run -d`).
-        accumulators: The final accumulator values by name.
+        accumulators: The final accumulator values by name. Empty for every executed job, because
+            flowyarn has no user accumulators.
     """
 
     def __init__(
@@ -55,6 +56,8 @@ class JobExecutionResult:
     def get_accumulator_result(self, accumulator_name: str) -> Any:
         """Return the final value of an accumulator, or None if it does not exist.
 
+        flowyarn has no user accumulators, so the result is None for every executed job.
+
         Args:
             accumulator_name: The name of the accumulator.
 
@@ -65,6 +68,8 @@ class JobExecutionResult:
 
     def get_all_accumulator_results(self) -> dict[str, Any]:
         """Return the final values of all accumulators, by name.
+
+        flowyarn has no user accumulators, so the result is empty for every executed job.
 
         Raises:
             JobError: If the job was submitted in detached mode.

@@ -13,10 +13,10 @@ class JobStatus(Enum):
     The names follow Flink's spelling, including `CANCELLING` and `CANCELED`.
     """
 
-    INITIALIZING = "INITIALIZING"  # the job was accepted, and its JobMaster is being created
+    INITIALIZING = "INITIALIZING"  # the job was accepted but has not started yet
     CREATED = "CREATED"  # no task is deployed yet
     RUNNING = "RUNNING"
-    FAILING = "FAILING"  # a task has failed, and the others are being cancelled
+    FAILING = "FAILING"  # the job has failed and will not restart; its tasks are being canceled
     FAILED = "FAILED"
     CANCELLING = "CANCELLING"
     CANCELED = "CANCELED"

@@ -26,7 +26,8 @@ __all__ = [
     "SimpleStringSchema",
 ]
 
-#: Schemas that programs for PyFlink 1.15 and earlier import from this module -> their modules.
+#: Maps each schema name that programs for PyFlink 1.15 and earlier import from this module to the
+#: module that defines it.
 _MOVED: Final = {
     f"{format_name}Row{direction}Schema": f"flowyarn.formats.{module}"
     for format_name, module in (
@@ -95,13 +96,17 @@ class DeserializationSchema(ABC):
     returns_lists = False
 
     def open(self) -> None:  # noqa: B027
-        """Initialize the schema. Called once per subtask, before the first message."""
+        """Initialize the schema. Called before the first message.
+
+        A file source may call this method again for each split.
+        """
 
     @abstractmethod
     def deserialize(self, message: bytes) -> Any:
         """Deserialize a message.
 
-        An exception fails the job. To tolerate invalid input, return None instead of raising.
+        An exception fails the job, unless the source is configured to skip messages that cannot be
+        deserialized. To tolerate invalid input, return None instead of raising.
 
         Args:
             message: The bytes to deserialize.
@@ -139,9 +144,10 @@ class DeserializationSchema(ABC):
         return None
 
     def is_end_of_stream(self, next_element: Any) -> bool:
-        """Return whether a record marks the end of the stream.
+        """Return False. No built-in source supports ending a stream at a record.
 
-        A record that marks the end is not emitted. The default implementation returns False.
+        The Kafka source rejects a schema that overrides this method. Use
+        `KafkaSourceBuilder.set_bounded` instead.
 
         Args:
             next_element: The deserialized record to check.

@@ -1,4 +1,4 @@
-"""Serializers for individual values, used by state and windows."""
+"""Serializer classes for PyFlink compatibility. flowyarn itself does not use them."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class TypeSerializer(ABC, Generic[T]):
 
 
 class VoidNamespaceSerializer(TypeSerializer[bytes]):
-    """Namespace serializer for state without a namespace. Writes nothing and reads `b""`."""
+    """PyFlink's serializer for state without a namespace. Writes nothing and reads `b""`."""
 
     def serialize(self, element: bytes, stream: BytesIO) -> None:
         """Write nothing."""

@@ -26,9 +26,9 @@ _MILLISECOND = datetime.timedelta(milliseconds=1)
 class TypeInformation:
     """Base class for descriptions of the type of a stream's records.
 
-    Typed formats use a plain *internal* representation of each value. For example, a date is
-    represented as days since the epoch. `to_internal_type` and `from_internal_type` convert between
-    the Python and internal representations.
+    As in PyFlink, some types have a plain *internal* representation of their values. For example, a
+    date is represented as days since the epoch. `to_internal_type` and `from_internal_type` convert
+    between the Python and internal representations.
     """
 
     def get_java_type_info(self) -> TypeInformation:
@@ -362,7 +362,10 @@ class TupleTypeInfo(TypeInformation):
 
 
 def field_values(obj: Any, names: Sequence[str]) -> Sequence[Any]:
-    """Return a record's field values, by name if it has field names and otherwise by position.
+    """Return the field values of a record.
+
+    A tuple, a list or a `Row` without field names is read by position. Any other record is read by
+    `names`.
 
     Raises:
         ValueError: If `obj` has no fields, or is a `Row` that lacks a requested field.
@@ -536,7 +539,7 @@ class ExternalTypeInfo(TypeInformation):
 
 
 class Types:
-    """Factory methods for the type information of all supported types.
+    """Factory methods for type information.
 
     Example:
         >>> from flowyarn.common import Types

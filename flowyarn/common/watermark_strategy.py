@@ -1,7 +1,8 @@
 """Timestamp assignment and watermark generation for event time.
 
-A `WatermarkStrategy` is immutable configuration that is shipped to the tasks. Each task calls
-`create_watermark_generator()` to create one `WatermarkGenerator` per subtask or split.
+A `WatermarkStrategy` is immutable configuration that is shipped to the tasks. For a custom
+strategy, tasks call `create_watermark_generator()` once per subtask or split. For the built-in
+strategies, tasks compute the watermarks directly from the timestamps of each batch.
 """
 
 from __future__ import annotations
@@ -36,7 +37,8 @@ class TimestampAssigner(ABC):
     def extract_timestamp(self, value: Any, record_timestamp: int) -> int:
         """Return the event time of a record, in milliseconds since the epoch.
 
-        This method is called once per record, in order.
+        This method is called once per record, in order. If it only returns a field of the record,
+        flowyarn may read that field directly instead.
 
         Args:
             value: The record.
@@ -61,7 +63,7 @@ class WatermarkOutput(Protocol):
     def mark_idle(self) -> None:
         """Mark this input as idle, so that downstream operators do not wait for it.
 
-        The next watermark makes the input active again.
+        A watermark that is higher than the previous watermark makes the input active again.
         """
         ...
 

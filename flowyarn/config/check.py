@@ -1,7 +1,8 @@
 """Validation of configuration keys and values, and masking of secrets.
 
-An unknown key causes a warning that suggests the closest known key. An unsupported Flink option is
-an error. A deprecated key causes a warning and is replaced by the current key.
+An unknown key causes a warning that suggests a similar known key. An unsupported Flink option is an
+error, unless its value is empty or describes what flowyarn does anyway. A deprecated key causes a
+warning and is replaced by the current key.
 """
 
 from __future__ import annotations

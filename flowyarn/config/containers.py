@@ -9,8 +9,8 @@ from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.configuration import Configuration
 from flowyarn.errors import ConfigurationError
 
-#: Names of the environment variables that flowyarn, YARN or skein (the library that launches YARN
-#: applications) set in every container. Users cannot override them.
+#: Names of the environment variables that are reserved for flowyarn, YARN and skein (the library
+#: that launches YARN applications). Users cannot set them for a container.
 _RESERVED: Final = re.compile(
     r"(FLOW|FLOWYARN|SKEIN)_\w*|CLASSPATH|CONTAINER_ID|HADOOP_(CONF_DIR|USER_NAME|TOKEN_\w*)"
 )

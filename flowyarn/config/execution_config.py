@@ -59,7 +59,7 @@ class ExecutionConfig:
     def _get(self, option: ConfigOption[T]) -> T:
         return self._configuration.get(option)
 
-    # --------------------------------------------------------------------- settings with an effect
+    # ---------------------------------------------------------------------------- general settings
 
     def set_parallelism(self, parallelism: int) -> ExecutionConfig:
         """Set the default parallelism of operators.
@@ -108,7 +108,9 @@ class ExecutionConfig:
         return self._get(options.AUTO_WATERMARK_INTERVAL).to_millis()
 
     def set_latency_tracking_interval(self, interval: int) -> ExecutionConfig:
-        """Set the interval at which sources emit latency markers.
+        """Set the interval of latency markers. flowyarn does not support latency tracking.
+
+        Any value other than 0 causes a `ConfigurationError` when the job is submitted.
 
         Args:
             interval: The interval in milliseconds. 0 disables latency tracking.
@@ -119,7 +121,7 @@ class ExecutionConfig:
         return self._set_ms(_LATENCY_INTERVAL, interval)
 
     def get_latency_tracking_interval(self) -> int:
-        """Return the interval at which sources emit latency markers, in milliseconds."""
+        """Return the latency tracking interval in milliseconds. Only 0 (off) is supported."""
         return self._get(_LATENCY_INTERVAL).to_millis()
 
     def set_restart_strategy(
@@ -201,15 +203,17 @@ class ExecutionConfig:
         return self._get(options.GLOBAL_JOB_PARAMETERS) or {}
 
     def set_use_snapshot_compression(self, use_snapshot_compression: bool) -> ExecutionConfig:
-        """Enable or disable checkpoint compression.
+        """Enable or disable checkpoint compression. Has no effect in flowyarn.
+
+        The setting is ignored with a warning when the job is submitted.
 
         Args:
-            use_snapshot_compression: Whether to compress checkpoints.
+            use_snapshot_compression: The value to store.
         """
         return self._set(_SNAPSHOT_COMPRESSION, use_snapshot_compression)
 
     def is_use_snapshot_compression(self) -> bool:
-        """Return whether checkpoint compression is enabled."""
+        """Return whether checkpoint compression was requested. The setting has no effect."""
         return self._get(_SNAPSHOT_COMPRESSION)
 
     # ------------------------------------------------------------------ settings without an effect

@@ -110,7 +110,7 @@ def read_file(path: Path) -> dict[str, Any]:
 
     Raises:
         ConfigurationError: If the file cannot be read or is not a valid YAML mapping. The message
-            names the file and the line.
+            names the file and, for invalid content, the line.
     """
     try:
         text = path.read_text(encoding="utf-8")

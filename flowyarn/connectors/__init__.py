@@ -1,5 +1,5 @@
-"""Connectors to external systems, with one package per system.
+"""Connectors to external systems, usually with one package per system.
 
-A package has the modules `source`, `sink` and, for SQL, `table`. Programs import connectors under
-their PyFlink names from `flowyarn.datastream.connectors`.
+A typical package has the modules `source`, `sink` and, for SQL, `table`. Programs import connectors
+under their PyFlink names from `flowyarn.datastream.connectors`.
 """

@@ -1,6 +1,6 @@
 """The `datagen` connector, which generates rows at a configurable rate.
 
-The options and their defaults are the same as in Flink.
+The options are modeled on those of Flink's `datagen` connector.
 """
 
 from __future__ import annotations
@@ -84,8 +84,8 @@ _UNBOUNDED_ROWS: Final = 2**63
 class RowGenerator(RichParallelSourceFunction, CheckpointedFunction):
     """A parallel source that generates each second's rows in one burst.
 
-    Each subtask starts with one series of row numbers. After a restore with a different
-    parallelism, a subtask may have several series or none.
+    Each subtask starts with one series of row numbers, such as 1, 4, 7, ... for subtask 1 of 3.
+    After a restore with a different parallelism, a subtask may have several series or none.
     """
 
     def __init__(self, columns: list[Make], rows_per_second: int, rows: int | None) -> None:
@@ -167,7 +167,9 @@ def generator(descriptor: TableDescriptor) -> RowGenerator:
     """Create a row generator from the options of a table.
 
     Raises:
-        ConfigurationError: If an option is unknown or has an invalid value.
+        ConfigurationError: If an option is unknown, missing or invalid, or if a column type is not
+            supported.
+        ValueError: If a numeric field option, such as `min` or `length`, is not a number.
     """
     options = {key: value for key, value in descriptor.options.items() if key not in COMMON_OPTIONS}
     rate = _number(options, "rows-per-second", ROWS_PER_SECOND)

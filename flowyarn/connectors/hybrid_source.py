@@ -4,9 +4,9 @@ This module corresponds to PyFlink's module of the same name.
 
 All readers read the same source at any time. Each reader notifies the enumerator when it has
 finished its part. When all readers have finished, the enumerator creates the next source's
-enumerator and instructs every reader to switch. Enumerator events reach a reader after the barrier
-of the latest checkpoint (see `connectors.base`), so the enumerator state and all splits in a
-checkpoint belong to the same source.
+enumerator and instructs every reader to switch. An event that the enumerator sends after its
+snapshot reaches a reader only after that reader's snapshot. The enumerator state and all splits in
+a checkpoint therefore belong to the same source.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ class HybridSource(Source):
         return HybridSource([source.bounded_replay(ends) for source in self.sources])
 
     def get_produced_type(self) -> TypeInformation | None:
-        """Return the record type that all sources declare, or None if they differ."""
+        """Return the record type of the sources, or None if their types differ or are unknown."""
         first, *others = [source.get_produced_type() for source in self.sources]
         return first if all(other == first for other in others) else None
 
@@ -226,9 +226,7 @@ class _Enumerator(SplitEnumerator[HybridSplit]):
         self._enumerator: SplitEnumerator[Any]
 
     def start(self) -> None:
-        """Start the enumerator of the current source: the first, the restored or the next
-        source.
-        """
+        """Create and start the enumerator of the current source."""
         self._inner = _InnerContext(self._context, self._index)
         source, state = self._sources[self._index], self._state
         self._enumerator = source.create_enumerator(self._inner, state)
@@ -248,7 +246,7 @@ class _Enumerator(SplitEnumerator[HybridSplit]):
         self._enumerator.handle_split_request(subtask_index)
 
     def handle_split_watermark(self, timestamp_ms: int) -> None:
-        """Forward a watermark to the current source's enumerator, like a split request."""
+        """Forward a split's watermark to the current source's enumerator."""
         self._enumerator.handle_split_watermark(timestamp_ms)
 
     def handle_source_event(self, subtask_index: int, event: Any) -> None:

@@ -1,4 +1,4 @@
-"""Classification of PostgreSQL connection errors, for the sink and CDC connectors."""
+"""Classification of PostgreSQL connection errors, for the JDBC and CDC connectors."""
 
 from __future__ import annotations
 

@@ -224,8 +224,8 @@ class GroupedDataSet:
         """Apply one or more built-in aggregates to each group.
 
         A single "sum", "min", "max", "min_by" or "max_by" of `field` preserves the structure of the
-        records. A list such as `[("sum", 1), ("max", 2)]` produces the key fields followed by the
-        aggregates.
+        records. Several aggregates, such as `[("sum", 1), ("max", 2)]`, produce the key fields
+        followed by the aggregates.
         """
         if isinstance(kind, (list, tuple)):
             return self._to_data_set(self.stream.aggregate(kind))

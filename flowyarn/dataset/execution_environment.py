@@ -49,8 +49,9 @@ class ExecutionEnvironment:
 
     @staticmethod
     def create_remote_environment(host: str, port: int, *bundles: str) -> ExecutionEnvironment:
-        """Create an environment that runs jobs on a cluster, shipping the Python files in
-        `bundles`.
+        """Create an environment that runs jobs on a cluster.
+
+        The Python files in `bundles` are shipped with each job.
         """
         return ExecutionEnvironment(
             StreamExecutionEnvironment.create_remote_environment(host, port, *bundles)
@@ -68,7 +69,7 @@ class ExecutionEnvironment:
         return self.stream_environment.get_parallelism()
 
     def get_config(self) -> ExecutionConfig:
-        """Return the execution configuration, which is visible to user functions."""
+        """Return the job's execution configuration."""
         return self.stream_environment.get_config()
 
     # ------------------------------------------------------------------- sources

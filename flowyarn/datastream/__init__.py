@@ -1,7 +1,7 @@
 """The DataStream API: streams, functions, state and windows.
 
-Names, parameters and semantics match `pyflink.datastream`. Additional features, such as joins,
-evictors, and split and select, follow Flink unless they are marked as specific to flowyarn.
+Names, parameters and semantics follow `pyflink.datastream`. Additional features, such as joins,
+evictors, and split and select, follow Flink's Java API.
 """
 
 from __future__ import annotations

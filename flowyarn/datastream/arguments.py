@@ -19,7 +19,8 @@ from flowyarn.errors import ProgramError
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
 
-#: Methods of user functions that must return a result, not None.
+#: Methods of user functions that return a single result, so they cannot be generators or
+#: coroutines.
 _SINGLE_RESULT_METHODS: Final = frozenset({"map", "filter", "reduce", "select"})
 
 
@@ -29,11 +30,14 @@ def is_function(value: Any) -> bool:
 
 
 def check_function(function: Any, kind: type[Function], *, plain: bool = True) -> None:
-    """Check that `function` is an instance of `kind` or, if `plain` is true, a plain callable.
+    """Check that `function` can be used as a user function of type `kind`.
+
+    An instance of `kind` is accepted. If `plain` is true, so is a plain callable or an object that
+    has the abstract methods of `kind`.
 
     Raises:
-        ArgumentTypeError: If `function` has another type. The error names the expected type and the
-            value.
+        ArgumentTypeError: If `function` has another type, or cannot return the single result that
+            `kind` requires.
     """
     for method in _SINGLE_RESULT_METHODS & kind.__abstractmethods__:
         _check_returns_single_result(getattr(function, method, function), method)
@@ -114,6 +118,7 @@ def key_spec(
 
     Raises:
         ArgumentTypeError: If `key_selector` is not a supported kind of key.
+        ProgramError: If a `KeySelector` overrides `open`.
     """
     if isinstance(key_selector, KeySelector):
         if type(key_selector).open is not Function.open:

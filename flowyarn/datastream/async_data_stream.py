@@ -28,7 +28,8 @@ class AsyncDataStream:
     """Static methods that apply an async function to a stream.
 
     In every method, `timeout` covers all attempts for a record. When it expires, the function's
-    `timeout` method is called. At most `capacity` records are in flight in each subtask.
+    `timeout` method is called. If the function has no such method, the task fails. At most
+    `capacity` records are in flight in each subtask.
     """
 
     @staticmethod

@@ -218,8 +218,9 @@ class CheckpointConfig:
         return self._set("externalized-checkpoint-retention", retention_mode.name)
 
     def get_externalized_checkpoint_retention(self) -> ExternalizedCheckpointRetention | None:
-        """Return the checkpoint retention mode, or `NO_EXTERNALIZED_CHECKPOINTS` if it is not
-        set.
+        """Return the checkpoint retention mode, or `NO_EXTERNALIZED_CHECKPOINTS` if not set.
+
+        If no mode is set in the job or the cluster, the job runs with `DELETE_ON_CANCELLATION`.
         """
         name = self._configuration.get(options.CHECKPOINT_RETENTION)
         return ExternalizedCheckpointRetention[name or "NO_EXTERNALIZED_CHECKPOINTS"]
@@ -273,7 +274,7 @@ class CheckpointConfig:
     def enable_unaligned_checkpoints(self, enabled: bool = True) -> CheckpointConfig:
         """Set the option for unaligned checkpoints, in which barriers overtake records.
 
-        This setting has no effect, because flowyarn always aligns barriers.
+        This setting has no effect, because flowyarn does not support unaligned checkpoints.
 
         Args:
             enabled: Whether to enable the option.
@@ -288,7 +289,7 @@ class CheckpointConfig:
     def set_alignment_timeout(self, alignment_timeout: Duration) -> CheckpointConfig:
         """Set the time after which an aligned checkpoint switches to unaligned.
 
-        This setting has no effect, because flowyarn always aligns barriers.
+        This setting has no effect, because flowyarn does not support unaligned checkpoints.
 
         Args:
             alignment_timeout: The alignment timeout.
@@ -316,7 +317,7 @@ class CheckpointConfig:
     ) -> CheckpointConfig:
         """Set the option that forces unaligned checkpoints even where they may be unsafe.
 
-        This setting has no effect, because flowyarn always aligns barriers.
+        This setting has no effect, because flowyarn does not support unaligned checkpoints.
 
         Args:
             force_unaligned_checkpoints: Whether to enable the option.

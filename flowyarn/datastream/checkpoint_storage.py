@@ -26,12 +26,13 @@ class CheckpointStorage:
 
 
 class JobManagerCheckpointStorage(CheckpointStorage):
-    """Checkpoint storage in the JobManager's memory, intended for experiments.
+    """Checkpoint storage that sends all state to the JobManager, intended for experiments.
 
     Args:
-        checkpoint_path: The directory for checkpoint metadata, if it should be written.
+        checkpoint_path: The directory to which the JobManager writes checkpoints. If None, the
+            configured or default checkpoint directory is used.
         max_state_size: The maximum total state size of a task, in bytes. Checkpoints fail if the
-            state is larger. The default is 5 MiB.
+            state is larger. The default is 5 MiB, and values above 32 MiB are capped.
 
     Raises:
         ArgumentValueError: If `max_state_size` is not positive.

@@ -1,9 +1,8 @@
 """The execution context: settings that the client passes to a program before it starts.
 
-`flow run` starts the user's program in a separate process. Before the program requests its
-environment, the client either calls `set_context` in that process or sets the environment variable
-FLOWYARN_CONTEXT to the same fields as JSON. A program that is started directly has no such context
-and runs embedded.
+`flow run` starts the user's program in a separate process and passes the context as JSON in the
+environment variable FLOWYARN_CONTEXT. The SQL client and the SQL gateway call `set_context`
+instead. A program that is started directly has an empty context and runs embedded by default.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ class ContextEnvironment:
         python_files, python_archives, python_requirements, python_executable: The values of
             `-pyfs`, `-pyarch`, `-pyreq` and `-pyexec`. The program may add to them.
         executor: The executor to use instead of looking one up by target. Not serialized to JSON.
-        job_ids: The IDs of the jobs submitted so far, in order. Read by the client.
+        job_ids: The IDs of the jobs submitted so far, in order.
         refused: The error from the last failed job submission, if any. Not serialized to JSON.
     """
 

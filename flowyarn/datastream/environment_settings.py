@@ -55,7 +55,7 @@ class EnvironmentSettings:
     # ------------------------------------------------------------------- configuration
 
     def get_config(self) -> ExecutionConfig:
-        """Return the execution config, which contains the settings visible to functions.
+        """Return the job's execution config.
 
         Changes to the returned object apply to this environment.
         """
@@ -85,7 +85,10 @@ class EnvironmentSettings:
     # ------------------------------------------------------------------- parallelism and chains
 
     def set_parallelism(self, parallelism: int) -> Self:
-        """Set the default parallelism for operators that are created after this call.
+        """Set the default parallelism of operators.
+
+        If a default parallelism was already configured, existing operators keep that value.
+        Otherwise, the new value also applies to them.
 
         Args:
             parallelism: The number of subtasks of each operator that does not set its own
@@ -140,7 +143,11 @@ class EnvironmentSettings:
         return self._configuration.get(options.OPERATOR_CHAINING)
 
     def is_chaining_of_operators_with_different_max_parallelism_enabled(self) -> bool:
-        """Return whether operators with different max parallelism can be chained."""
+        """Return Flink's option for chaining operators with different max parallelism.
+
+        The option has no effect, because flowyarn ignores the max parallelism when it chains
+        operators.
+        """
         return self._configuration.get_boolean(
             "pipeline.operator-chaining.chain-operators-with-different-max-parallelism", True
         )
@@ -262,11 +269,11 @@ class EnvironmentSettings:
         return self.get_checkpointing_mode()
 
     def is_unaligned_checkpoints_enabled(self) -> bool:
-        """Return whether checkpoints are unaligned, so that barriers can overtake records."""
+        """Return whether the option for unaligned checkpoints is set. It has no effect."""
         return self.get_checkpoint_config().is_unaligned_checkpoints_enabled()
 
     def is_force_unaligned_checkpoints(self) -> bool:
-        """Return whether unaligned checkpoints are allowed even if they may be unsafe."""
+        """Return whether the option that forces unaligned checkpoints is set. It has no effect."""
         return self.get_checkpoint_config().is_force_unaligned_checkpoints()
 
     def set_state_backend(self, state_backend: StateBackend) -> Self:
@@ -373,7 +380,8 @@ class EnvironmentSettings:
         """Set the Python interpreter that runs the tasks.
 
         Args:
-            python_exec: The path of the interpreter, which must exist on every node.
+            python_exec: The path of an interpreter that exists on every node, or a relative path
+                into an archive added with `add_python_archive`.
         """
         self._configuration.set_string("python.executable", python_exec)
 

@@ -167,7 +167,7 @@ class EnvironmentSources:
 
         Args:
             source_func: The function that emits the records. It runs with parallelism 1 unless it
-                is a `ParallelSourceFunction`.
+                is a `ParallelSourceFunction` or a `FlinkKafkaConsumer`.
             source_name: The operator name shown in plans, metrics and logs.
             type_info: The record type. Defaults to the type that the function reports, if any.
 
@@ -197,7 +197,8 @@ class EnvironmentSources:
         """Read a text file, or all files in a directory, line by line.
 
         Each subtask reads one file at a time and emits its lines in order. A large file is divided
-        among several subtasks only in BATCH mode.
+        among several subtasks only in BATCH mode. If the path does not exist, the job fails with an
+        `InputError`.
 
         Args:
             file_path: The path or URL of the file or directory.
@@ -205,9 +206,6 @@ class EnvironmentSources:
 
         Returns:
             A bounded stream with one string per line.
-
-        Raises:
-            InputError: If the file does not exist.
         """
         from flowyarn.io.file_source import FileSource, StreamFormat
 

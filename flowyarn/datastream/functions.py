@@ -1,9 +1,9 @@
 """The interfaces for user-defined functions in the DataStream API.
 
-Operations accept a plain callable in place of a function object, except for process functions and
-the functions of connected streams. A function class can also take constructor arguments and define
-`open` and `close`, which run once per subtask. Functions are pickled when the job is submitted, so
-create unpicklable objects, such as connections, in `open`.
+Simple operations, such as `map`, `filter` and `reduce`, accept a plain callable in place of a
+function object. A function class can also take constructor arguments and define `open` and `close`,
+which run once per subtask. A `KeySelector` must not define `open`. Functions are pickled when the
+job is submitted, so create unpicklable objects, such as connections, in `open`.
 """
 
 from __future__ import annotations
@@ -238,7 +238,10 @@ class AggregateFunction(Function):
 
     @abstractmethod
     def merge(self, acc_a: Any, acc_b: Any) -> Any:
-        """Merge two accumulators. This method is called when session windows merge.
+        """Merge two accumulators.
+
+        This method is called when windows merge, as session windows do. It may also be called to
+        combine the partial results of a sliding window.
 
         Args:
             acc_a: The first accumulator.
@@ -259,7 +262,8 @@ class KeySelector(Function):
     def get_key(self, value: Any) -> Any:
         """Return the key of a record.
 
-        The key must be hashable, and its type must have a canonical encoding.
+        Supported keys include numbers, strings, bytes, dates, times and enums, as well as tuples,
+        Rows and frozen dataclasses of these types.
 
         Args:
             value: The record.

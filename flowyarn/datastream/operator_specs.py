@@ -36,7 +36,7 @@ class OperatorSpec(Struct, frozen=True, kw_only=True):
 
 
 class SourceSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A FLIP-27 source (`connectors.base.Source`) with an optional watermark strategy."""
+    """A FLIP-27 source (`flowyarn.io.base.Source`) with an optional watermark strategy."""
 
     source: Any
     watermark_strategy: Any = None
@@ -186,11 +186,10 @@ class FieldAggregate(Struct, frozen=True, kw_only=True):
 class AggregateSpec(OperatorSpec, frozen=True, kw_only=True):
     """A rolling built-in aggregation that emits the key's updated result for each record.
 
-    A single aggregate preserves the record's structure, as in Flink. The sum, min and max
-    aggregates replace the field and take the other fields from the key's first record. The min_by
-    and max_by aggregates emit the whole record that contains the extreme value. Multiple aggregates
-    (`.aggregate([...])`) produce the key fields followed by the aggregates. Execution is vectorized
-    for columnar batches.
+    A single sum, min or max replaces the field and takes the other fields from the key's first
+    record, as in Flink. A single min_by or max_by emits the whole record that contains the extreme
+    value. All other cases (count, avg or multiple aggregates) produce the key fields followed by
+    the aggregates. Execution is vectorized for columnar batches.
     """
 
     aggregates: tuple[FieldAggregate, ...]
@@ -229,7 +228,7 @@ class CoFlatMapSpec(OperatorSpec, frozen=True, kw_only=True):
 
 
 class CoProcessSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A `CoProcessFunction`, or a `KeyedCoProcessFunction` if `keyed` is true."""
+    """A `CoProcessFunction` or `KeyedCoProcessFunction`. If `keyed`, both inputs are keyed."""
 
     function: Any
     keyed: bool = False
@@ -318,7 +317,7 @@ class AsyncWaitSpec(OperatorSpec, frozen=True, kw_only=True):
 
 
 class SinkSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A two-phase commit sink (`connectors.base.Sink`)."""
+    """A `flowyarn.io.base.Sink`, which may use two-phase commit."""
 
     sink: Any
 

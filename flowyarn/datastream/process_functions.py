@@ -37,14 +37,16 @@ class Function(ABC):  # noqa: B024
     """
 
     def open(self, runtime_context: RuntimeContext) -> None:  # noqa: B027
-        """Initialize the function. Called once per subtask, before any other method.
+        """Initialize the function. Called once per subtask, before the first record.
+
+        For a `CheckpointedFunction`, `initialize_state` is called first.
 
         Args:
             runtime_context: The context that provides subtask information, metrics and keyed state.
         """
 
     def close(self) -> None:  # noqa: B027
-        """Release resources. Called once after the last record, or when the task fails."""
+        """Release resources. Called once when the task finishes, fails or is canceled."""
 
 
 class RichFunction(Function):
@@ -101,7 +103,7 @@ class _KeyedTimed(_Timed):
 
 
 class ProcessFunction(Function):
-    """A function that processes the records of a non-keyed stream one at a time."""
+    """A function that processes the records of a stream one at a time."""
 
     class Context(_Timed):
         """The context passed to `process_element`."""
@@ -158,7 +160,7 @@ class KeyedProcessFunction(Function):
 
 
 class CoProcessFunction(Function):
-    """A function that processes the records of two connected non-keyed streams."""
+    """A function that processes the records of two connected streams."""
 
     class Context(_Timed):
         """The context passed to `process_element1` and `process_element2`."""
@@ -333,6 +335,10 @@ class KeyedBroadcastProcessFunction(BaseBroadcastProcessFunction, Generic[KEY, I
 
             This is the only way to access keyed state from the broadcast side. The order of the
             keys is undefined.
+
+            Raises:
+                StateError: In BATCH mode, where the broadcast input is processed before any keyed
+                    records.
             """
 
     class ReadOnlyContext(BaseBroadcastProcessFunction.ReadOnlyContext, ABC):

@@ -62,7 +62,7 @@ class SourceFunction(_NoJavaClass):
 
         @abstractmethod
         def mark_as_temporarily_idle(self) -> None:
-            """Mark the source as idle until it emits its next record.
+            """Mark the source as idle until it emits its next record or watermark.
 
             Downstream operators do not wait for the watermark of an idle source.
             """

@@ -83,7 +83,7 @@ class State(ABC):
 
     @abstractmethod
     def clear(self) -> None:
-        """Remove the contents of this state for the current key."""
+        """Remove the contents of this state. Keyed state is cleared only for the current key."""
 
 
 class ValueState(State, Generic[T]):
@@ -333,6 +333,8 @@ class StateDescriptor(ABC):  # noqa: B024
 
     def enable_time_to_live(self, ttl_config: StateTtlConfig) -> None:
         """Enable time-to-live (TTL), so that the entries of this state expire.
+
+        TTL applies only to keyed state. Operator state and broadcast state ignore it.
 
         Args:
             ttl_config: The TTL settings, created with `StateTtlConfig.new_builder`.

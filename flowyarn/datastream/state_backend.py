@@ -182,7 +182,7 @@ class MemoryStateBackend(StateBackend):
         checkpoint_path: The directory for checkpoint metadata, if any.
         savepoint_path: Accepted for PyFlink compatibility and ignored.
         max_state_size: The maximum state size per task, in bytes. Checkpoints of larger state fail.
-            Defaults to 5 MiB.
+            Defaults to 5 MiB and is capped at 32 MiB.
         using_asynchronous_snapshots: Accepted for PyFlink compatibility. Affects only the result of
             `is_using_asynchronous_snapshots`.
 

@@ -50,7 +50,7 @@ class TtlEmptyCleanup(TtlCleanupStrategy):
 
 
 class TtlIncrementalCleanup(TtlCleanupStrategy):
-    """Settings for incremental cleanup, which checks a few entries on each state access."""
+    """Settings for the hashmap backend's incremental cleanup, which runs on state writes."""
 
     def __init__(self, cleanup_size: int, run_cleanup_for_every_record: bool) -> None:
         self._cleanup_size = cleanup_size
@@ -61,12 +61,12 @@ class TtlIncrementalCleanup(TtlCleanupStrategy):
         return self._cleanup_size
 
     def run_cleanup_for_every_record(self) -> bool:
-        """Return whether cleanup is also requested for records that do not access the state."""
+        """Return whether cleanup for every record was requested. The setting has no effect."""
         return self._run_cleanup_for_every_record
 
 
 class TtlRocksdbCleanup(TtlCleanupStrategy):
-    """Settings for deleting expired entries during RocksDB compaction."""
+    """Settings for Flink's RocksDB compaction filter, which have no effect in flowyarn."""
 
     def __init__(
         self, query_time_after_num_entries: int, periodic_compaction_time: Duration | None = None
@@ -174,7 +174,7 @@ class TtlBuilder:
         return self.set_ttl_time_characteristic(TtlTime.ProcessingTime)
 
     def cleanup_full_snapshot(self) -> TtlBuilder:
-        """Request that expired entries be excluded from full snapshots."""
+        """Request that full snapshots exclude expired entries (no effect in flowyarn)."""
         self._strategies[TtlStrategies.FULL_STATE_SCAN_SNAPSHOT] = (
             TtlCleanupStrategies.EMPTY_STRATEGY
         )
@@ -192,14 +192,21 @@ class TtlBuilder:
     def cleanup_in_rocksdb_compact_filter(
         self, query_time_after_num_entries: int, periodic_compaction_time: Duration | None = None
     ) -> TtlBuilder:
-        """Request that expired entries be deleted during RocksDB compaction."""
+        """Request cleanup during RocksDB compaction (no effect in flowyarn).
+
+        The RocksDB backend always deletes expired entries incrementally when it writes state.
+        """
         self._strategies[TtlStrategies.ROCKSDB_COMPACTION_FILTER] = TtlRocksdbCleanup(
             query_time_after_num_entries, periodic_compaction_time
         )
         return self
 
     def disable_cleanup_in_background(self) -> TtlBuilder:
-        """Disable the default background cleanup, leaving only explicitly set strategies."""
+        """Disable the hashmap backend's default cleanup of expired entries that are never read.
+
+        Cleanup that was set with `cleanup_incrementally` still runs. The RocksDB backend ignores
+        this setting.
+        """
         self._is_cleanup_in_background = False
         return self
 

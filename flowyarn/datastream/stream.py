@@ -90,7 +90,8 @@ class DataStream(StreamSettings, Generic[T]):
         env: StreamExecutionEnvironment | DataStream,
         transformation: Transformation | None = None,
     ) -> None:
-        # Programs may wrap the result of `java_names` in a DataStream again.
+        # PyFlink programs wrap Java streams, as in `DataStream(j_env.socketTextStream(...))`. In
+        # flowyarn, such a call already returns a `DataStream` (see `flowyarn.util.java_names`).
         if isinstance(env, DataStream):
             transformation = env._transformation
             env = env._env

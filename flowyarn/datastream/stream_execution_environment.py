@@ -48,8 +48,9 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
     """The context in which a DataStream program creates sources and executes jobs.
 
     The environment records the transformations applied to its streams and executes them as a job.
-    Create it with `get_execution_environment()`. Jobs run embedded if the program was started
-    directly, and on the cluster if it was started with `flow run`.
+    Create it with `get_execution_environment()`. The `execution.target` option determines where
+    jobs run, and `flow run` can set it. By default, a program that was started directly runs its
+    jobs embedded, on a cluster that the program itself starts.
 
     Args:
         configuration: The configuration options for the environment and its jobs.
@@ -60,7 +61,8 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
     def __init__(self, configuration: Configuration, context: ContextEnvironment | None = None):
         super().__init__(configuration)
         self._context = context or ContextEnvironment()
-        #: Command-line options. Warnings about them have already been logged.
+        #: Options from the configuration file and the client. They are not validated again when a
+        #: job is submitted.
         self._client_options: dict[str, str] = {}
         self._warnings: set[str] = set()
         self._transformations: list[Transformation] = []
@@ -92,7 +94,7 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
     def create_local_environment(
         parallelism: int | None = None, configuration: Configuration | None = None
     ) -> StreamExecutionEnvironment:
-        """Return a new environment that runs jobs in this process, however it was started.
+        """Return a new environment that runs jobs embedded, even under `flow run`.
 
         Args:
             parallelism: The default parallelism of operators. If `None`, `parallelism.default` is
@@ -300,7 +302,7 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
 _INCREMENTAL = "execution.checkpointing.incremental"
 
 _NO_TUNING_REASON = "a query has only one plan, and its operators have no tuning options"
-#: Prefixes of Flink's tuning options for table operators. They do not affect query results.
+#: Prefixes of Flink's `table.exec.*` tuning options, which flowyarn ignores.
 _TABLE_TUNING_PREFIXES = (
     "async-lookup.",
     "disabled-operators",
@@ -339,12 +341,12 @@ def effective_options(
 ) -> tuple[dict[str, str], list[str]]:
     """Return the options to submit with a job, and the warnings to log.
 
-    Options that would have no effect are removed.
+    Options for which `ignored_option_reason` returns a reason are removed with a warning.
 
     Args:
         configuration: The environment's configuration.
-        client_options: The options that were already validated before the program started. Their
-            warnings are not repeated.
+        client_options: The options from the configuration file and the client, which are not
+            validated again.
 
     Raises:
         ConfigurationError: If an option is invalid or not supported.

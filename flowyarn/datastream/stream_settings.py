@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-#: The maximum number of key groups. As in Flink, key group IDs have 16 bits.
+#: The maximum number of key groups, as in Flink.
 MAX_PARALLELISM_BOUND = 1 << 15
 
 _UID_HASH = re.compile(r"[0-9A-Fa-f]{32}")

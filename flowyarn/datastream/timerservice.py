@@ -15,9 +15,8 @@ class TimerService(ABC):
     repeatedly.
 
     Attributes:
-        over: Whether time has ended, for example after the last record of a key in BATCH mode.
-            Existing timers still fire, but newly registered timers do not. PyFlink does not have
-            this attribute.
+        over: Whether the input of the current key has ended in BATCH mode. Existing timers still
+            fire, but newly registered timers are ignored. PyFlink does not have this attribute.
     """
 
     over = False

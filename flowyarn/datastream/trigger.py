@@ -422,7 +422,8 @@ class ContinuousEventTimeTrigger(_Continuous):
             The action to take on the window.
         """
         if time < window.max_timestamp() == MAX_WATERMARK == ctx.get_current_watermark():
-            # The stream has ended. Fire the window once instead of once per interval.
+            # The stream has ended, and this window is global. Fire it once at its end, because it
+            # has practically unlimited intervals left.
             return TriggerResult.CONTINUE
         return self._due(time, window, ctx)
 

@@ -212,7 +212,7 @@ class CountSlidingWindowAssigner(WindowAssigner[Any, CountWindow]):
     def assign_windows(
         self, element: Any, timestamp: int, context: WindowAssigner.WindowAssignerContext
     ) -> Collection[CountWindow]:
-        """Return all windows that contain the record's position in its key, newest first.
+        """Count the record for its key and return the windows that contain it, newest first.
 
         Args:
             element: The record to assign.

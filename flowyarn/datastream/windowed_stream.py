@@ -284,7 +284,8 @@ class _Windowed:
             sum.
 
         Raises:
-            ArgumentTypeError: If the record type is known and has no such field.
+            ArgumentTypeError: If the stream has a basic type and the position is not 0.
+            ArgumentValueError: If the stream's row or tuple type has no such field.
 
         Example:
             >>> rows = env.from_collection([("a", 2, "x"), ("a", 1, "y"), ("a", 4, "z")])
@@ -306,7 +307,8 @@ class _Windowed:
             minimum.
 
         Raises:
-            ArgumentTypeError: If the record type is known and has no such field.
+            ArgumentTypeError: If the stream has a basic type and the position is not 0.
+            ArgumentValueError: If the stream's row or tuple type has no such field.
 
         Example:
             >>> rows = env.from_collection([("a", 2, "x"), ("a", 1, "y"), ("a", 4, "z")])
@@ -328,7 +330,8 @@ class _Windowed:
             maximum.
 
         Raises:
-            ArgumentTypeError: If the record type is known and has no such field.
+            ArgumentTypeError: If the stream has a basic type and the position is not 0.
+            ArgumentValueError: If the stream's row or tuple type has no such field.
 
         Example:
             >>> rows = env.from_collection([("a", 2, "x"), ("a", 1, "y"), ("a", 4, "z")])
@@ -351,7 +354,8 @@ class _Windowed:
             A stream of the selected records.
 
         Raises:
-            ArgumentTypeError: If the record type is known and has no such field.
+            ArgumentTypeError: If the stream has a basic type and the position is not 0.
+            ArgumentValueError: If the stream's row or tuple type has no such field.
 
         Example:
             >>> rows = env.from_collection([("a", 2, "x"), ("a", 1, "y"), ("a", 4, "z")])
@@ -374,7 +378,8 @@ class _Windowed:
             A stream of the selected records.
 
         Raises:
-            ArgumentTypeError: If the record type is known and has no such field.
+            ArgumentTypeError: If the stream has a basic type and the position is not 0.
+            ArgumentValueError: If the stream's row or tuple type has no such field.
 
         Example:
             >>> rows = env.from_collection([("a", 2, "x"), ("a", 1, "y"), ("a", 4, "z")])

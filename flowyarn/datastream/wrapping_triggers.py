@@ -111,10 +111,10 @@ class ProcessingTimeoutTrigger(Trigger[Any, Any]):
     Args:
         nested_trigger: The trigger to wrap.
         timeout_ms: The timeout in milliseconds, measured from the window's first record or from the
-            first record after the window has fired.
+            first record after the trigger's state was cleared.
         reset_timer_on_new_record: Whether to restart the timeout on every record.
-        should_clear_on_timeout: Whether to clear the nested trigger's state when the timeout
-            expires.
+        should_clear_on_timeout: Whether to clear the state of this trigger and the nested trigger
+            when the timeout expires.
     """
 
     def __init__(
@@ -142,10 +142,10 @@ class ProcessingTimeoutTrigger(Trigger[Any, Any]):
         Args:
             nested_trigger: The trigger to wrap.
             timeout: The timeout in processing time, measured from the window's first record or from
-                the first record after the window has fired.
+                the first record after the trigger's state was cleared.
             reset_timer_on_new_record: Whether to restart the timeout on every record.
-            should_clear_on_timeout: Whether to clear the nested trigger's state when the timeout
-                expires.
+            should_clear_on_timeout: Whether to clear the state of this trigger and the nested
+                trigger when the timeout expires.
         """
         return ProcessingTimeoutTrigger(
             nested_trigger,

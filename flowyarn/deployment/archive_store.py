@@ -44,13 +44,15 @@ def throttle_reports(report: Report) -> Report:
 
 
 class ArchiveStore:
-    """A `FileStore` backed by the user's `envs/` directory on the cluster.
+    """A `FileStore` that stores archives in `envs/` under `base_url`.
 
-    Unused archives expire (see `flowyarn.hadoop.archive_leases`) and are uploaded again on demand.
+    On YARN, unused archives expire (see `flowyarn.hadoop.archive_leases`) and are uploaded again on
+    demand.
 
     Args:
         filesystem: The cluster's file system.
-        base_url: The URL of the user's flowyarn directory on that file system.
+        base_url: The URL of the user's flowyarn directory (YARN) or of the upload directory
+            (Kubernetes).
         report: The callback that receives upload progress messages.
     """
 
@@ -97,8 +99,8 @@ class ArchiveStore:
     def make_directory(self) -> None:
         """Create the archive directory if necessary and restrict access to its owner.
 
-        The parent directory (the user's flowyarn directory) is restricted too, which protects its
-        other contents, such as checkpoints.
+        The parent directory (`base_url`) is restricted too, which protects its other contents, such
+        as checkpoints.
 
         Raises:
             ClusterError: If the file system is unreachable or currently read-only.

@@ -24,7 +24,7 @@ class LocalExecutor:
     """The executor for `execution.target: local`, which starts one MiniCluster per job."""
 
     def submit(self, pipeline: Pipeline, *, attached: bool) -> JobClient:
-        """Submit a job. At parallelism 1, an attached job runs on the caller's thread."""
+        """Submit a job. An attached job that needs only one slot may run on the caller's thread."""
         from flowyarn_engine.entrypoint.minicluster import MiniCluster
 
         open_missing_streams()

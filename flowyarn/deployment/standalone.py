@@ -5,7 +5,7 @@ Names, files and conventions follow Flink's scripts. These environment variables
     FLOW_CONF_DIR      configuration directory, including the `masters` and `workers` files
     FLOW_LOG_DIR       log directory (default: $FLOW_HOME/log or ~/.flowyarn/log)
     FLOW_PID_DIR       PID file directory (see `system/run_directory.py`)
-    FLOW_JOBS_DIR      job store (default: ~/.flowyarn/jobs); if empty, jobs are not recovered
+    FLOW_JOBS_DIR      job store without HA storage (default: ~/.flowyarn/jobs; empty: none)
     FLOW_IDENT_STRING  identifier in PID and log file names (default: the user name)
     FLOW_SSH_OPTS      ssh options for connecting to other hosts
 """
@@ -231,7 +231,7 @@ def start_cluster(properties: Mapping[str, str], report: MessageCallback = print
 
 
 def stop_cluster(report: MessageCallback = print) -> None:
-    """Stop the daemons that `start_cluster` started.
+    """Stop all JobManagers on the `masters` hosts and all TaskManagers on the `workers` hosts.
 
     The JobManagers are stopped first, so that jobs are suspended before they lose their
     TaskManagers.
@@ -309,7 +309,7 @@ def _environ() -> dict[str, str]:
     environ = dict(os.environ)
     if (directory := find_config_dir(None)) is not None:
         environ["FLOW_CONF_DIR"] = str(directory)
-    with suppress(RuntimeError):  # without a home directory, jobs are not persisted
+    with suppress(RuntimeError):  # without a home directory, there is no default job store
         environ.setdefault("FLOW_JOBS_DIR", str(Path.home() / ".flowyarn" / "jobs"))
     return environ
 

@@ -2,8 +2,8 @@
 
 If that result cannot be guaranteed, evaluation raises an exception. `NotVectorizable` means that
 the expression has no vectorized form for the column types. `RowFallbackRequired` means that the
-types are supported, but for some record in the batch Python would raise an error, return a number
-of more than 64 bits, or round differently. In both cases the caller must call the original function
+values in this batch are the obstacle. For example, a column contains nulls, Python would raise an
+error, or a result might exceed 64 bits. In both cases the caller must call the original function
 for each record. Expressions have no side effects, so the failed attempt is not observable.
 """
 
@@ -279,7 +279,7 @@ class Evaluation:
         if kinds == ("int", "int"):
             return _integer_arithmetic(operator, left, right)
         if operator == "//":
-            raise NotVectorizable("// of floats")  # numpy's result differs for infinities
+            raise NotVectorizable("// of floats")  # numpy's result may differ from Python's
         return _CALCULATE[operator](_floats(left), _floats(right))
 
     @value.register
@@ -481,7 +481,7 @@ def outer_names(function: FunctionType) -> Callable[[str], Any]:
 def evaluate(
     expression: Expression, function: FunctionType, arguments: Sequence[Value], length: int
 ) -> Value:
-    """Return the function's results for a batch, as a column, a constant or a tuple of these.
+    """Return the function's results for a batch, as a `Value` such as a column or a constant.
 
     Raises:
         NotVectorizable: If the expression has no vectorized form for the argument types.

@@ -34,9 +34,10 @@ _NEWER: Final = Argument(2)
 
 
 def merges(function: Any, key_field: int | str | None) -> bool:
-    """Return whether merging partial accumulators equals aggregating all records.
+    """Return whether merging partial accumulators is known to equal aggregating all records.
 
-    Differences in floating-point rounding are ignored.
+    The result is False if the function's methods do not match a known pattern. Differences in
+    floating-point rounding are ignored.
 
     Args:
         function: An `AggregateFunction`.
@@ -50,7 +51,7 @@ def merges(function: Any, key_field: int | str | None) -> bool:
         return False
     if _mentions(created, _SELF):
         return False
-    # `create_accumulator` has no side effects, so it is safe to call.
+    # `create_accumulator` translates to an expression, so calling it has no side effects.
     start = function.create_accumulator()
     if not isinstance(start, tuple):
         return _is_field_mergeable(start, added, merged, None, key_field)
@@ -110,7 +111,8 @@ def _is_field_mergeable(
         )
     if isinstance(added, Call) and added.name in ("min", "max"):
         return (
-            # With the old value as the first argument, `min` and `max` never return a new NaN.
+            # `min` and `max` ignore a NaN as their second argument. The accumulator must therefore
+            # be the first argument, so that it never becomes NaN.
             added.arguments[0] == before
             and not _mentions(added.arguments[1], _ACCUMULATOR)
             and merged == Call(added.name, (older, newer))

@@ -56,7 +56,7 @@ class Integers:
 
 
 #: A column or a constant: `Integers`, a NumPy array of floats or booleans, an Arrow string array, a
-#: Python scalar, a tuple, or `Lists`.
+#: Python scalar, a tuple, `Lists` or a `Record`.
 Value = Any
 
 
@@ -107,8 +107,9 @@ class Record:
     Args:
         fields: One Arrow array or `Value` per field.
         names: The field names if the records are rows, otherwise None.
-        readable: One flag per field that is false if the column is encoded. None means that no
-            column is encoded.
+        readable: One flag per field that is false if expressions must not read the column, for
+            example because it stores big integers as strings. None means that all columns are
+            readable.
     """
 
     def __init__(
@@ -186,7 +187,7 @@ def read_column(column: Value) -> Value:
 
 
 def kind_of(value: Value) -> str:
-    """Return the type name of a value: `int`, `float`, `bool`, `str`, `tuple` or `list`."""
+    """Return the type name of a value, such as `int`, `float`, `bool`, `str` or `list`."""
     if isinstance(value, Integers):
         return "int"
     if isinstance(value, Lists):
@@ -254,7 +255,10 @@ def chosen(value: Value, selection: Array) -> Value:
 
 
 def merged(mask: Array, yes: Value, no: Value) -> Value:
-    """Interleave two columns, taking from `yes` where `mask` is true and `no` elsewhere."""
+    """Interleave two columns, taking from `yes` where `mask` is true and `no` elsewhere.
+
+    Each column contains only the values for its own positions.
+    """
     if isinstance(yes, tuple) and isinstance(no, tuple) and len(yes) == len(no):
         return tuple([merged(mask, a, b) for a, b in zip(yes, no, strict=True)])
     value_kind = kind_of(yes)

@@ -164,7 +164,9 @@ class ColumnFileReader(FileSplitReader):
         return read or (in_file or schema.names)[:1]
 
     def columns_of(self, schema: pa.Schema) -> list[str | None]:
-        """Return the file's name for each declared column, or None if `absent` supplies it.
+        """Return the name that each declared column has in the file.
+
+        A subclass may return None for a column. The `absent` method then supplies its values.
 
         Raises:
             InputError: If the file lacks a required column.

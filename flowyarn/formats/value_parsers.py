@@ -1,4 +1,4 @@
-"""Parsers that convert strings to values of a declared type, shared by untyped formats."""
+"""Parsers that convert strings to values of a declared type, such as the fields of a CSV line."""
 
 from __future__ import annotations
 
@@ -23,7 +23,8 @@ from flowyarn.common.typeinfo import (
 )
 from flowyarn.common.types import Row
 
-#: Converts a string to a value. Raises `ValueError` or a subclass if the string is invalid.
+#: Converts a string to a value. An invalid string raises `ValueError`, or `ArithmeticError` for
+#: some types, such as decimals.
 Parse = Callable[[str], Any]
 
 

@@ -82,8 +82,8 @@ class JobManagerAddress:
         attempt: The application attempt number, starting at 1. Each attempt has its own address.
         epoch: The leader epoch, an ID that changes with each new JobManager.
         mode: "session", "per-job" or "application".
-        rest: The direct URL of the REST server, as "http://host:port". The server requires the
-            token that is stored in `credentials/token`.
+        rest: The direct URL of the REST server, as "http://host:port" or "https://host:port". The
+            server requires the token that is stored in `credentials/token`.
         rpc: The RPC address, as "host:port".
         proxy: The URL of the web UI through the ResourceManager's proxy, or "".
         job_id: The job ID if the cluster runs a single job, or "".
@@ -130,9 +130,13 @@ class JobManagerAddress:
 class JobResult:
     """The outcome of a job, stored in `results/<job id>.json`.
 
+    The outcome of a user's program that did not succeed is stored in the same way, with the
+    application ID as `job_id`.
+
     Attributes:
         status: "FINISHED", "FAILED" or "CANCELED".
-        result: The "job-execution-result" object of the REST API.
+        result: The "job-execution-result" object of the REST API. For a program, it contains only
+            "diagnostics".
     """
 
     job_id: str
@@ -228,7 +232,8 @@ class ApplicationDirectory:
 
         Args:
             token: The token that the server requires.
-            authority: PEM certificates that include the server's certificate or its issuer.
+            authority: PEM certificates that include the server's certificate or its issuer. Empty
+                if the server does not use TLS.
         """
         for name, data in ((_AUTHORITY_FILE, authority), (_TOKEN_FILE, token.encode())):
             path = self._path("credentials", name)
@@ -250,7 +255,9 @@ class ApplicationDirectory:
         self.write(address.to_json().encode(), "jobmanager.json")
 
     def read_address(self) -> JobManagerAddress | None:
-        """Return the JobManager's address, or `None` before startup and after the application ends.
+        """Return the JobManager's address, or `None` if `jobmanager.json` does not exist.
+
+        The file may be stale, for example after the application was killed.
 
         Raises:
             ClusterError: If HDFS is unreachable or the file is malformed.
@@ -372,7 +379,7 @@ def read_failed_calls(filesystem: AbstractFileSystem, base: str, job_id: str) ->
 
 
 def remove_results(filesystem: AbstractFileSystem, base: str, before_ms: int) -> None:
-    """Delete the job results in `base` that were written before `before_ms`.
+    """Delete all files in `results/` under `base` that were written before `before_ms`.
 
     Raises:
         ClusterError: If HDFS is unreachable.

@@ -392,7 +392,10 @@ def _once(request: Callable[[], T]) -> T:
 
 
 def _translating(method: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap a method so that it waits during safe mode and raises flowyarn errors."""
+    """Wrap a method so that it waits during safe mode and raises flowyarn errors.
+
+    Every method except `mv` is also retried once after an I/O error.
+    """
     send = _once if method.__name__ == "mv" else retry_once
 
     @functools.wraps(method)

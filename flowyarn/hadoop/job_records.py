@@ -1,4 +1,4 @@
-"""Persistent records of checkpointed jobs, used to resume them in a new YARN application.
+"""Persistent records of jobs, used to resume them in a new YARN application.
 
 Each record is a file that remains after the job's application has ended:
 
@@ -11,8 +11,8 @@ A job is *lost* if its application has ended, its record has no final status, an
 checkpoint or savepoint. Starting such a job from scratch would repeat its output, so the user must
 choose between resuming and starting over.
 
-After a job has ended, its record is retained only if the job has an entry, or if it has failed and
-can be resumed.
+When a job reaches a final status, its record is retained only if the job has an entry, or if it
+failed or was suspended and can be resumed.
 """
 
 from __future__ import annotations
@@ -45,9 +45,10 @@ class JobRecord(Struct, frozen=True, kw_only=True, rename="kebab"):
             `flow apply` did not start the job.
         checkpoints: The job's own checkpoint directory, or "".
         restored_from: The savepoint or checkpoint that the job started from, or "".
-        replaces: The IDs of earlier jobs that this job resumes, because their application ended
-            while they were running.
-        status: The final status, or "" if the job has not ended.
+        replaces: The IDs of earlier, interrupted jobs that this job supersedes, whether or not it
+            restores their state.
+        status: The final status, or "" if the job is running or was interrupted by the end of its
+            application.
         final_state: The last savepoint or checkpoint of a job that has ended, or "".
     """
 
@@ -87,7 +88,7 @@ class LostJob(Struct, frozen=True):
 class JobRecords:
     """The store for one user's job records, which are used to resume interrupted jobs.
 
-    All methods perform blocking I/O and raise `FlowyarnError` if it fails.
+    All methods perform blocking I/O. HDFS failures are raised as `FlowyarnError`.
 
     Args:
         base: The URL of the user's `.flowyarn` directory.
@@ -184,7 +185,7 @@ def lost_jobs(
 
 
 def current(records: Sequence[JobRecord]) -> list[JobRecord]:
-    """Return the job records, except for jobs that a later job has already resumed."""
+    """Return the job records, except for jobs that a later job has superseded."""
     replaced = {job_id for record in records for job_id in record.replaces}
     return [record for record in records if record.job_id not in replaced]
 

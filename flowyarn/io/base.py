@@ -10,21 +10,25 @@ configuration object that is pickled and shipped. The lifecycle of a split is:
 
 A checkpoint contains the enumerator's state (unassigned splits and discovery progress) and each
 reader's splits, *positioned after the last emitted record*. A split is stored in only one of these
-places. After a failure, the enumerator and all readers are restored from the same checkpoint.
-Splits are therefore never returned to a running enumerator, and Flink's `add_splits_back` is not
-needed.
+places. After a global failover, the enumerator and all readers are restored from the same
+checkpoint. If only some readers restart, the engine resends the splits that were assigned to them
+since that checkpoint. Splits are therefore never returned to a running enumerator, and Flink's
+`add_splits_back` is not needed.
 
 **A sink** creates one `SinkWriter` per subtask. A sink that must not expose partial results also
 has a `Committer`. Writers hand over finished work as *committables* (`prepare_commit`). These are
-stored in the next checkpoint and committed when it completes. Without checkpoints, they are
-committed when the input has ended and all subtasks have finished. Thus no output is visible that a
-failure could roll back. The recovery order is:
+stored in the next checkpoint and committed when it completes. Without checkpoints, the committables
+of a bounded stream are committed when all subtasks have finished. In both cases, no output is
+visible that a failure could roll back. The recovery order is:
 
     the checkpoint's committables are committed (again) --> `Sink.clean_up` --> new writers
 
 One committer serves all subtasks. It runs in the job's coordinator process, next to the JobManager,
 not in a slot. Committables must therefore be plain data that can be committed from any machine,
 after a delay, and more than once.
+
+An unbounded stream without checkpoints has no safe commit point. Each subtask then creates its own
+committer and commits while it runs (see `SinkWriterContext.at_once`).
 
 Most sources need only a `SplitReader` and `SourceReaderBase` (`flowyarn.io.source_reader`), which
 handle positions, threads and pausing. `FixedSplitEnumerator` assigns a fixed set of splits.
@@ -159,7 +163,7 @@ class SplitEnumeratorContext(Protocol):
     clock: Clock
 
     def registered_readers(self) -> list[int]:
-        """Return the indexes of the subtasks whose readers are currently running."""
+        """Return the indexes of the subtasks whose readers have registered with this enumerator."""
         ...
 
     def assign_split(self, split: Any, subtask_index: int) -> None:
@@ -318,13 +322,13 @@ class SplitEnumerator(ABC, Generic[S]):
 
         Args:
             finished: True if all splits were read or the job was stopped with a savepoint. False if
-                the job was canceled or failed.
+                the job was canceled, failed or was suspended.
             checkpoint_retained: Whether the last completed checkpoint, if any, is retained after
-                the job ends.
+                the job ends. Always false if `finished` is true.
         """
 
     def close(self) -> None:
-        """Close the enumerator when the job has ended.
+        """Close the enumerator when the job ends or restarts after a global failover.
 
         This method may be called at any time. It is not called if the process dies.
         """
@@ -485,7 +489,8 @@ class Source(ABC):
     #: Whether the source is bounded or unbounded.
     boundedness: Boundedness = Boundedness.BOUNDED
     #: Whether reading leaves the external system unchanged: no acknowledgments, no committed
-    #: offsets, no replication slots. `flow rehearse` rejects other sources; see `bounded_replay`.
+    #: offsets, no replication slots. `flow rehearse` rejects other sources, unless they override
+    #: `bounded_replay` or are named with `--allow`.
     side_effect_free: bool = False
 
     @abstractmethod
@@ -533,7 +538,7 @@ class Source(ABC):
         return False
 
     def bounded_replay(self, ends: dict[str, Any]) -> Source:
-        """Return a bounded copy of this source that is free of side effects, for rehearsals.
+        """Return a bounded copy of this source that has no side effects, for `flow rehearse`.
 
         By default, a bounded source that declares `side_effect_free` returns itself. Override this
         method to rehearse other sources. The copy must end where the input ends now and must leave
@@ -618,12 +623,14 @@ class SinkWriterContext(Protocol):
         input_type: The type of the records, or None if it is unknown.
         bounded: Whether the input stream is bounded.
         checkpointed: Whether the job takes periodic checkpoints. Savepoints are always possible.
-        at_once: Whether results are committed immediately, which is the case if `bounded` and
-            `checkpointed` are both false. Remaining results are committed when the job ends for any
-            reason. State is restored only from savepoints.
+        at_once: Whether each subtask commits its own results without waiting for a checkpoint,
+            which is the case if `bounded` and `checkpointed` are both false. Remaining results are
+            committed when the task ends, unless the writer has failed. State is restored only from
+            savepoints.
         restored_checkpoint_id: The ID of the restored checkpoint, or None for a fresh start.
         metric_group: The group for custom sink metrics, which are reported as operator metrics.
-        checkpoint_id: The ID of the current or most recent checkpoint, or 0 if there has been none.
+        checkpoint_id: The ID of the current or most recent checkpoint, or 0 if this attempt has not
+            taken part in a checkpoint yet.
     """
 
     job_id: str
@@ -654,15 +661,16 @@ class SinkWriterContext(Protocol):
     def commit_soon(self) -> None:
         """Notify the engine that results are ready to be committed.
 
-        If `at_once` is true, `prepare_commit` is called immediately. Otherwise it is called at the
-        next checkpoint as usual.
+        If `at_once` is true, `prepare_commit` is called after the current batch or timer callback.
+        Otherwise this method has no effect.
         """
         ...
 
     def user_code(self) -> AbstractContextManager[None]:
         """Return a context manager inside which cancellation can interrupt the writer.
 
-        Wrap long waits in it. Cancellation does not interrupt the writer anywhere else.
+        Wrap long waits in it. If a two-phase sink commits without checkpoints (`at_once`),
+        cancellation does not otherwise interrupt writing, flushing or committing.
         """
         ...
 
@@ -717,20 +725,23 @@ class SinkWriter(ABC):  # noqa: B024 (write or write_batch, one of them)
         """Flush buffered records before a checkpoint or at the end of the input.
 
         After this call, an at-least-once sink must not buffer any records that a failure could
-        lose.
+        lose. If a two-phase sink commits without checkpoints (`SinkWriterContext.at_once`), this
+        method is also called every `sink.commit-interval` and before the writer is closed.
 
         Args:
-            end_of_input: True if the input has ended, false if a checkpoint barrier is about to
-                pass.
+            end_of_input: True if the writer will receive no more records.
         """
 
     def prepare_commit(self) -> list[Any]:
         """Return the picklable committables that are ready to be committed.
 
-        Called between `flush` and `snapshot_state`, and after `context.commit_soon()`. The
-        committer takes ownership of the committables, and the writer must not access them again.
-        Their data must outlive the writer, so files must be closed and sent data must have been
-        acknowledged.
+        Called only for two-phase sinks: at each checkpoint and at the end of the input, after
+        `flush`. If `context.at_once` is true, it is also called periodically and after
+        `context.commit_soon()`.
+
+        The committer takes ownership of the committables, and the writer must not access them
+        again. Their data must outlive the writer, so files must be closed and sent data must have
+        been acknowledged.
         """
         return []
 
@@ -753,7 +764,9 @@ class SinkWriter(ABC):  # noqa: B024 (write or write_batch, one of them)
 class Committer(ABC):
     """Makes the output that writers prepared visible after a checkpoint completes.
 
-    All methods are called on one thread. They may block without delaying other work.
+    All methods of a committer are called on one thread. Normally this is a dedicated thread, so the
+    methods may block. If `SinkWriterContext.at_once` is true, each subtask also runs a committer on
+    its writer's thread.
     """
 
     @abstractmethod
@@ -772,7 +785,10 @@ class Committer(ABC):
         """
 
     def hurry(self) -> None:  # noqa: B027
-        """Skip slow work in the remaining commits, because the job is being canceled."""
+        """Skip slow work in the remaining commits, because the job is stopping early.
+
+        Called only if commits that `Sink.defer_commit` postponed are still pending.
+        """
 
     def close(self) -> None:  # noqa: B027
         """Release all resources."""
@@ -788,9 +804,9 @@ class Sink(ABC):
     target: str | None = None
     #: Whether prepared work must be committed, by the committer that `create_committer` returns.
     two_phase: bool = False
-    #: Whether the sink supports immediate commits (see `SinkWriterContext.at_once`). If false,
-    #: source functions that declare themselves bounded also count as bounded input, and the sink
-    #: waits for their end.
+    #: Whether the sink is suited to commits without checkpoints (see `SinkWriterContext.at_once`).
+    #: If false, source functions that declare themselves bounded count as bounded input, so the
+    #: sink waits for their end. The flag has no other effect.
     commits_at_once: bool = True
     #: Whether the sink implements `defer_commit` to postpone some commits.
     holds_back: bool = False
@@ -823,9 +839,10 @@ class Sink(ABC):
     def defer_commit(self, committables: Sequence[Any], checkpoint_id: int) -> Sequence[bool]:
         """Select the committables to postpone so that they are committed together with later ones.
 
-        Called on the coordinator's thread when a checkpoint completes, and must not block. Deferred
-        committables are stored in the job's checkpoints and passed again with the next checkpoint.
-        Commits are not deferred after a failure or at the end of the job.
+        Called only if `holds_back` is true. The method runs on the coordinator's thread when a
+        checkpoint completes, and must not block. Deferred committables are stored in the job's
+        checkpoints and passed again with the next checkpoint. Commits are not deferred after a
+        failure or at the end of the job.
 
         Args:
             committables: The checkpoint's committables and all previously deferred committables.
@@ -871,21 +888,22 @@ class Sink(ABC):
 
 
 class StreamTransformer(ABC):
-    """Transforms a stream before it reaches a sink (see `SupportsPreprocessing`)."""
+    """A transformation of a sink's input stream (see `SupportsPreprocessing`)."""
 
     @abstractmethod
     def apply(self, ds: DataStream) -> DataStream:
-        """Return the transformed stream that the sink consumes.
+        """Return the transformed stream.
 
         Args:
-            ds: The stream on which `sink_to` was called.
+            ds: The sink's input stream.
         """
 
 
 class SupportsPreprocessing(ABC):
-    """Mixin for sinks that transform their input stream before writing it.
+    """PyFlink's mixin for sinks that transform their input stream before writing it.
 
-    `DataStream.sink_to` calls `get_transformer` and applies the result.
+    `DataStream.sink_to` does not call `get_transformer`. Apply the transformer to the stream
+    yourself before you call `sink_to`.
     """
 
     @abstractmethod

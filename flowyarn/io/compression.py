@@ -25,7 +25,10 @@ def is_compressed(path: str) -> bool:
 
 
 def decompressed(path: str, file: BinaryIO) -> BinaryIO:
-    """Return a stream of the file's decompressed content, including concatenated members."""
+    """Return a stream of the file's decompressed content.
+
+    Concatenated members are read too, except in a `.deflate` file.
+    """
     ending = path.lower().rpartition(".")[2]
     if ending in ("gz", "gzip"):
         import gzip

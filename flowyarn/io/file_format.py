@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 #: Files are read in blocks of this size, as with Flink's `source.file.stream.io-fetch-size`.
 BLOCK_BYTES: Final = 1 << 20
 
-#: The block size for compressed files. It is smaller so that a read fits in one time slice.
+#: The block size for compressed files. It is smaller so that decompressing a block does not delay
+#: other tasks on the same thread for long.
 COMPRESSED_BLOCK_BYTES: Final = 1 << 18
 
 #: The maximum line length in bytes. A file with a longer line is rejected as not being text.
@@ -58,7 +59,7 @@ class FileFormat(ABC):
     def is_splittable(self, path: str) -> bool:
         """Return whether a file can be divided into several splits.
 
-        Called once per file. The default is false.
+        Called only for files that the source would otherwise split. The default is false.
 
         Args:
             path: The path or URL of the file.

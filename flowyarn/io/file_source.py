@@ -88,8 +88,8 @@ class FileEnumeratorProvider:
         Event time follows the slowest reader only if the source generates the watermarks.
         Watermarks that are generated downstream cause much of the file to be treated as late.
 
-        Files that are not splittable (compressed files, Avro, CSV with quotes) are still read
-        whole.
+        Files that are not splittable, such as compressed files, Avro files and CSV files that may
+        contain quotes, are still read whole.
         """
         return FileEnumeratorProvider(True)
 
@@ -281,7 +281,7 @@ class FileSource(Source):
         """Return a bounded copy of this source that reads the files that currently exist.
 
         Args:
-            ends: The file lists from earlier runs of the rehearsal, by path. Missing paths are
+            ends: The file lists from earlier runs of `flow rehearse`, by path. Missing paths are
                 listed and added, so that all runs read the same files.
 
         Raises:

@@ -1,8 +1,9 @@
 """File access by path or URL, using the operating system for local files and fsspec otherwise.
 
 A path is local unless it has a scheme such as `hdfs://`, `s3://` or `memory://`. `file:` URLs are
-also local. fsspec is slow to import, so it is imported only for URLs. Errors from fsspec and the
-operating system are translated to `InputError` or `OutputError` only in this module.
+also local. fsspec is slow to import, so it is imported only for URLs. Most functions translate an
+`OSError` to `InputError` or `OutputError`. Wrap calls on open files in `reading` or `writing` for
+the same translation.
 """
 
 from __future__ import annotations
@@ -93,8 +94,8 @@ def is_inside(path: str, directory: str) -> bool:
 def from_directory(directory: str, path: str) -> str:
     """Resolve a relative path against `directory` if it exists there.
 
-    The path is returned unchanged if it exists in a different current working directory, or if it
-    does not exist in `directory`.
+    If this process runs in another working directory and the path exists relative to that
+    directory, the path is returned unchanged.
     """
     if not is_local(path) or (exists(path) and os.getcwd() != directory):
         return path

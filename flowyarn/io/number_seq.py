@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 __all__ = ["NumberSequenceSource"]
 
-#: The number of values per block, which equals the maximum size of a row batch.
+#: The number of values per block, which equals the default of `task.batch.max-rows`.
 BLOCK_ROWS: Final = 1_024
 
 

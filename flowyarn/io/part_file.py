@@ -1,8 +1,8 @@
-"""In-progress files and their commit protocol, shared by all file sinks.
+"""In-progress files and their commit protocol, for `FileSink` and the text sinks.
 
 Writers write to hidden files whose names include the job, sink, subtask and attempt, so two writers
-never use the same file. A commit renames the file to its final name. A file with its final name is
-always complete.
+never use the same file. A commit renames the file to its final name, so readers never see a
+partially written file.
 
 A file may stay open across checkpoints. A checkpoint records a prefix of the file, which later
 writes do not change. After a failure, the prefix is copied and the original file is never appended
@@ -184,10 +184,11 @@ def _rename_to_target(path: str, file: Pending) -> None:
 
 
 def check_directory(file: Pending) -> None:
-    """Check that a file with missing parts was written to the directory seen here.
+    """Check that this machine sees the same directory as the writer of the file's parts.
 
     Raises:
-        OutputError: If the file was written on another machine.
+        OutputError: If the directory differs, which indicates that the file was written on another
+            machine.
     """
     directory = _directory_of(file.parts[0])
     if fs.directory_id(directory) != file.directory_id:

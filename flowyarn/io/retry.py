@@ -15,7 +15,7 @@ E = TypeVar("E", bound=BaseException)
 #: wrong address is reported quickly.
 START_RETRY_TIMEOUT_S: Final = 60.0
 #: The time to wait for a server that stops responding after startup, in seconds. A crashed node
-#: restarts in less time.
+#: usually restarts in less time.
 RETRY_TIMEOUT_S: Final = 300.0
 
 #: The interval between log messages about an outage, in seconds.

@@ -36,9 +36,9 @@ __all__ = ["Block", "ConvertingReader", "PositionedSplit", "SourceReaderBase", "
 #: consumed while the next is read. Flink's queue also holds 2.
 FETCHED_BLOCKS_MAX: Final = 2
 
-#: Size limits for a columnar batch when all downstream operators are vectorized. Kernels are more
-#: efficient on large batches, so the row limit is multiplied by the factor. The maximum ensures
-#: that a barrier is delayed by only a few milliseconds.
+#: Size limits for a columnar batch when the operators chained to the source are all vectorized.
+#: Kernels are more efficient on large batches, so the requested row count is multiplied by the
+#: factor. The maximum limits how long a batch delays a checkpoint barrier.
 COLUMN_ROWS_FACTOR: Final = 64
 COLUMN_ROWS_MAX: Final = 65_536
 

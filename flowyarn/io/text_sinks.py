@@ -9,10 +9,12 @@ the directory `path`.
   output.
 * An unbounded stream is written directly to the target, which can be read while it grows. After a
   failure, the file is truncated to its length at the last checkpoint and writing resumes there.
+  Without checkpointing, the earlier output is retained.
 * All subtasks write directly to devices and pipes, such as /dev/null.
 
-A restored unbounded stream continues in `<path>.<checkpoint>-<job>` if the target is on HDFS (where
-the sink cannot append), the parallelism has changed, or the checkpoint belongs to another job.
+A restored unbounded stream continues in `<path>.<checkpoint>-<job>` if the target is not local (the
+sink appends only to local files), the parallelism has changed, or the checkpoint belongs to another
+job.
 """
 
 from __future__ import annotations
@@ -84,7 +86,8 @@ class _OneFileSink(Sink, ABC):
             opened = self._open_growing(prefixes, context)
             return _GrowingWriter(*opened, context, make_text, replaces or is_restored)
         if is_restored and (fs.exists(target) or _is_file(target.rpartition("/")[0])):
-            # The existing file was written with a different parallelism.
+            # Output already exists at this path, for example from a run with a different
+            # parallelism. Use a new name to preserve it.
             target = self._target_after_restore(context)
         parts = [part for state in recovered if isinstance(state, Pending) for part in state.parts]
         if not all(is_own(part, context.sink_id) for part in parts):

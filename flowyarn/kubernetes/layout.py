@@ -25,9 +25,9 @@ PROGRAM_DIRECTORY: Final = "program"
 #: The default ports, as in Flink.
 REST_PORT: Final = 8081
 RPC_PORT: Final = 6123
-#: The port of the REST server that listens on the loopback address of the JobManager's pod. Only
-#: users with Kubernetes permission to port-forward to the pod can reach it, so the server requires
-#: no access token.
+#: The port of the REST server that listens on the loopback address of the JobManager's pod.
+#: Reaching it from outside the pod needs Kubernetes permission to port-forward, so the server
+#: requires no access token.
 OWNER_PORT: Final = 18081
 
 

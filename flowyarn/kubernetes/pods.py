@@ -42,7 +42,7 @@ def end_reason(pod: Mapping[str, Any]) -> str:
 
 
 def waiting_reason(pod: Mapping[str, Any]) -> str:
-    """Return the reason why a pod is not running yet, or "" if it is running."""
+    """Return the reason why a pod is not ready yet, or "" if it is running and ready."""
     status = pod.get("status") or {}
     for condition in status.get("conditions") or ():
         if condition["type"] == "PodScheduled" and condition["status"] == "False":

@@ -57,7 +57,7 @@ class MetricGroup(ABC):
 
         Args:
             name: The name of the group, or its key if `extra` is set.
-            extra: The value for the key. If set, the group is `name.extra`.
+            extra: The value for the key. If set, the group appears in metric names as `name:extra`.
         """
 
     @abstractmethod

@@ -1,8 +1,8 @@
 """Loads flowyarn's compiled extension if it is available.
 
-A slower pure Python implementation is used in two cases. Either no compiler was available at
-installation, or the client shipped the package to a cluster node that runs a different Python
-version.
+Otherwise, a slower pure Python implementation is used. This happens if no compiler was available at
+installation, or if the client shipped the package to a cluster node that runs a different Python
+version. Setting the environment variable `FLOW_PYTHON_ONLY` also disables the extension.
 """
 
 from __future__ import annotations

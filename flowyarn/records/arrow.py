@@ -1,9 +1,9 @@
 """Conversion between records and Arrow columns, based on type information.
 
 A Row or a tuple has one column per field (f0, f1, ... for tuples). Any other type has the single
-column `f0`. Values are preserved exactly in a round trip. BIG_INT and BIG_DEC are unbounded in
-Python, so they are stored in string columns. Objects of unknown type are pickled individually into
-binary columns.
+column `f0`. FLOAT values are narrowed to 32 bits. BIG_INT and BIG_DEC are unbounded in Python, so
+they are stored in string columns. Objects of unknown type are pickled individually into binary
+columns.
 
 Columns from other producers, such as Parquet files, may have different Arrow types. They are read
 according to their actual type.

@@ -8,8 +8,8 @@ A batch also carries optional metadata that is aligned with its records:
 
 * `timestamps`: Event times in epoch milliseconds, as an `array('q')`. NO_TIMESTAMP indicates a
   record without a timestamp. `None` means that no record has a timestamp.
-* `keys`: The key of each record. The partitioner computes the keys once, so that the downstream
-  keyed operator does not call the user's key selector again.
+* `keys`: The key of each record. The partitioner attaches keys that are not plain fields, so that
+  the downstream keyed operator does not call the user's key selector again.
 * `key_numbers`: The IDs that the partitioner assigned to the keys of a columnar batch, so that the
   downstream keyed operator does not look them up again.
 * `watermarks`: Watermarks inside the batch, as `(offset, timestamp)` pairs. Each precedes the

@@ -211,10 +211,11 @@ def _holds_objects(type_info: TypeInformation) -> bool:
 
 
 def _scalars(name: str, exact_types: set[type], convert: Callable[[Any], Any] | None) -> Column:
-    """Return a column function that passes values of the `exact_types` types and converts others.
+    """Return a function that converts the values of a field to one of `exact_types`.
 
-    `convert` raises TypeError or ValueError for an unsupported value. If `convert` is None, only
-    the `exact_types` types and their subclasses are accepted.
+    Values that already have such a type are left unchanged. `convert` converts any other value, and
+    raises TypeError or ValueError if the value is unsupported. If `convert` is None, only
+    `exact_types` and their subclasses are accepted.
     """
     passing = frozenset(exact_types | {_NONE})
     bases = tuple(exact_types)
@@ -275,7 +276,7 @@ def wrapped(number: int, bits: int) -> int:
 
 
 def _integers(name: str, bits: int, code: str) -> Callable[[], Column]:
-    """Return a column function factory for `bits`-bit integers with `struct` format `code`."""
+    """Return a factory for a converter of `bits`-bit integers with `struct` format `code`."""
     limit = 1 << (bits - 1)
 
     def convert_value(value: Any) -> int:

@@ -21,7 +21,7 @@ from flowyarn.errors import InputError, OutputError, UsageError
 from flowyarn.records.literals import check_literals, format_literals, read_literals
 from flowyarn.records.mask import Mask
 
-#: Fields with records and state, which may be confidential.
+#: The fields of a failed call that contain records or state, which may be confidential.
 _DATA: Final = (
     "arguments",
     "record",
@@ -146,15 +146,16 @@ class FailedCall:
     def masked(self, fields: tuple[str, ...]) -> FailedCall:
         """Return a copy of the call in which confidential values are replaced by placeholders.
 
-        The values are replaced wherever they occur in the call's data. The error message is
-        removed, because it may quote them.
+        Other occurrences of these values in the call's data are replaced too, except that values
+        shorter than three characters may remain. The error message is removed, because it may quote
+        the values.
 
         Args:
             fields: The names of the fields, attributes and arguments to mask.
 
         Raises:
             UsageError: If the call has no such field.
-            OutputError: If a masked value would remain in the call.
+            OutputError: If a masked value occurs in a place where it cannot be replaced.
         """
         mask, data = self._apply(fields)
         if missing := set(fields) - mask.matched_fields:
@@ -224,7 +225,10 @@ class FailedCall:
 
 
 def record_of(call: dict[str, Any]) -> Any:
-    """Return the literal of the record, or of the timer's timestamp, in a dead-letter call."""
+    """Return the record that a dead-lettered function call processed, as a Python literal.
+
+    For a call of `on_timer`, the result is the timer's timestamp.
+    """
     return call["record"] if "record" in call else call["arguments"][0]
 
 

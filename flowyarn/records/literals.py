@@ -1,10 +1,10 @@
 """Encoding of values as Python literals, which are readable and run no code when parsed.
 
-Numbers, strings, lists, tuples and dicts represent themselves. Any other value is encoded as a dict
-whose first key is a tag that starts with "$" and names the type, such as `{"$Decimal": "0.10"}`. An
-object is encoded as its class name and attributes, and is restored without calling its constructor.
-A value that cannot be encoded this way, such as an open file, is reduced to its `repr` and restored
-as an `OpaqueValue`.
+Numbers, strings, lists, tuples and dicts usually represent themselves. Any other value is encoded
+as a dict whose first key is a tag that starts with "$" and names the type, such as `{"$Decimal":
+"0.10"}`. An object is encoded as its class name and attributes. It is restored without calling its
+constructor, unless it is a msgspec struct. A value that cannot be encoded this way, such as an open
+file, is reduced to its `repr` and restored as an `OpaqueValue`.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class OpaqueValue:
 
 
 def plain(value: Any, values_max: int = VALUES_MAX, parts: Mapping[str, Any] = NO_PARTS) -> Any:
-    """Encode a value as literals. The only user code that this calls is `repr`.
+    """Encode a value as literals, without calling its pickling methods.
 
     Args:
         value: The value to encode.
@@ -232,7 +232,8 @@ def _class_name(kind: type[Any]) -> str:
 # ---------------------------------------------------------------------------------------- decoding
 
 
-#: Tag -> the types of the keys of a tagged literal. Only the tag and `_REQUIRED_KEYS` must occur.
+#: The keys that a dict with a type tag, such as "$Row", may have, and the types of their values.
+#: The tag and the keys that are in `_REQUIRED_KEYS` are mandatory.
 _SHAPES: Final[dict[str, dict[str, Any]]] = {
     **{f"${name}": {f"${name}": str} for name in _TYPES_BY_NAME},
     **{f"${name}": {f"${name}": list} for name in _COLLECTION_TYPES},

@@ -9,20 +9,25 @@ from typing import Any, Final
 from flowyarn.errors import InputError
 from flowyarn.records.literals import restored
 
-#: A shorter value is replaced only where it is the whole value, since it would match everywhere.
+#: Masked values shorter than this are not replaced inside longer strings, because they would match
+#: too often.
 _WORD_LENGTH_MIN: Final = 3
-#: A shorter value is replaced within a string only where it is a whole word or number.
+#: Masked values shorter than this are replaced inside a longer string only where they form a whole
+#: word or number.
 _SUBSTRING_LENGTH_MIN: Final = 6
-#: The keys of a tagged literal that describe its type instead of holding data.
+#: The keys of an encoded value, such as `{"$object": ...}`, that describe its type and hold no
+#: data.
 _TYPE_KEYS: Final = ("$object", "$enum", "$part", "names", "kind", "dtype", "default", "as")
-#: The tags whose content is data that any string or list can replace.
+#: The type tags of encoded values whose content has no fixed format and can therefore hold
+#: placeholders.
 _CONTAINERS: Final = ("$Row", "$dict", "$set", "$frozenset", "$deque", "$text")
 
 
 class Mask:
     """Replaces the values of named fields, and their other occurrences, with placeholders.
 
-    Strings become "card-1", "card-2", and numbers become 1, 2. Equal values stay equal.
+    Strings in a field named `card` become "card-1", "card-2" and so on. Numbers become 1, 2 and so
+    on. Equal values stay equal.
 
     Args:
         fields: The names of fields, attributes and arguments.
@@ -47,7 +52,7 @@ class Mask:
         return {name: self._replace(tree, is_key=name == "key") for name, tree in masked.items()}
 
     def apply_to_text(self, text: str) -> str:
-        """Replace the values that `apply` has masked wherever they occur in a string."""
+        """Replace the values that `apply` has masked in a string, except very short values."""
         return self._pattern.sub(lambda match: self._spellings.get(match[0].lower(), "*"), text)
 
     def occurs_in(self, tree: Any) -> bool:
@@ -65,7 +70,8 @@ class Mask:
             boundary = r"\d" if text.isdecimal() else r"[^\W_]"
             return rf"(?<!{boundary}){re.escape(text)}(?!{boundary})"
 
-        # Placeholders replace themselves, so a value that is part of one does not count.
+        # Map each placeholder to itself, so that a masked value that happens to be a substring of a
+        # placeholder is not replaced there.
         self._spellings |= {text.lower(): text for text in self._strings.values()}
         spellings = sorted(self._spellings, key=len, reverse=True)
         patterns = [pattern(text) for text in spellings if len(text) >= _WORD_LENGTH_MIN]
@@ -113,7 +119,11 @@ class Mask:
         return placeholder
 
     def _replace(self, tree: Any, *, is_key: bool) -> Any:
-        """Replace masked values outside their fields. Small numbers are replaced only in keys."""
+        """Replace the occurrences of masked values outside the fields that they came from.
+
+        Numbers shorter than three characters are replaced only if `is_key` is true, which indicates
+        that `tree` is the record's key.
+        """
         if isinstance(tree, _Placeholder):
             return tree.value
         if type(tree) is str:
@@ -168,7 +178,8 @@ def _scalars(tree: Any, fields: frozenset[str], *, with_field_names: bool = True
     if type(tree) is dict:
         is_tagged = _is_tagged(tree)
         for key, value in tree.items():
-            # The keys of a mapping are data. Only plain words are treated as field names.
+            # Dict keys can be data too. Unless `with_field_names` is set, skip keys that consist of
+            # letters and underscores, which are assumed to be field names.
             if not is_tagged and (with_field_names or not str(key).replace("_", "").isalpha()):
                 yield key
             if not (is_tagged and key in _TYPE_KEYS):

@@ -42,7 +42,7 @@ _UTC: Final = pa.timestamp("us", "UTC")
 _INT64: Final = range(-(2**63), 2**63)
 _LISTS: Final = (list, set, frozenset, deque)
 
-#: Dicts with more different keys than this are exported as maps, not as records.
+#: Dicts with more distinct keys than this are exported as Arrow maps, not as structs.
 _FIELDS_MAX: Final = 100
 
 _Convert = Callable[[Any], Any]
@@ -246,7 +246,10 @@ def _struct(fields: dict[str, Column]) -> tuple[pa.DataType, _Convert]:
 
 
 def _unwrap(value: Any) -> Any:
-    """Unwrap records and convert tuples to numbered fields, as `Column.observe` does."""
+    """Replace a `Record` (a stand-in for a pickled object) with its data.
+
+    A tuple is converted to the fields `f0`, `f1` and so on, as in `Column.observe`.
+    """
     while isinstance(value, Record):
         value = value.value()
     return numbered(value) if isinstance(value, tuple) else value

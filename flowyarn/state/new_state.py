@@ -1,4 +1,4 @@
-"""Conversion of tables to state pieces, in the format of a job's snapshot."""
+"""Conversion of Arrow tables to serialized state, in the format of a job's snapshot."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ class NewState:
         return reader
 
     def pieces(self, reader: pa.RecordBatchReader, max_parallelism: int) -> Iterator[Piece]:
-        """Yield the serialized pieces of the state.
+        """Yield the state as `Piece` objects, which are serialized chunks of its entries.
 
         Raises:
             TypeMismatchError: If a value does not match its type or cannot be used as a key.
@@ -185,7 +185,7 @@ def _read(columns: pa.RecordBatch, *, as_dicts: bool) -> list[Any]:
     from flowyarn_engine.operators.arrow_types import type_of
 
     arrays = [
-        # Pandas timestamps are in nanoseconds, but savepoints use microseconds.
+        # Pandas timestamps are in nanoseconds, but Python's `datetime` has only microseconds.
         column.cast(pa.timestamp("us", column.type.tz), safe=False)
         if pa.types.is_timestamp(column.type)
         else column
@@ -204,7 +204,7 @@ def _read(columns: pa.RecordBatch, *, as_dicts: bool) -> list[Any]:
 
 
 def _key(key: Any) -> Any:
-    """Normalize a key as a job would. A Row without field names becomes a tuple."""
+    """Normalize a key as a job would. A Row with the fields f0, f1, ... becomes a tuple."""
     if isinstance(key, Row) and key._fields == [f"f{index}" for index in range(len(key))]:
         key = tuple(key)
     return normalize_key(key)

@@ -1,4 +1,4 @@
-"""Reading of state pieces from the files of a savepoint."""
+"""Reading of serialized chunks of state (pieces) from the files of a savepoint."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ from flowyarn_engine.checkpoint.sections import from_message
 from flowyarn_engine.checkpoint.store import METADATA
 from flowyarn_engine.state.snapshot import Piece, check_header, read_pieces
 
-#: The possible values of `StateInfo.content`. Checkpoints may have more than savepoints.
+#: The values of `StateInfo.content` that occur in savepoints. Checkpoints in a state backend's
+#: native format have other values.
 _CONTENTS: Final = frozenset(("value", "list", "map", "reducing", "aggregating", "timers", "items"))
 
 
@@ -37,7 +38,7 @@ def check_readable(directory: str, sections: Iterable[StateSection]) -> None:
 
 
 def pieces_of(directory: str, sections: Iterable[StateSection]) -> Iterator[Piece]:
-    """Yield the raw pieces of the sections, in order.
+    """Yield the serialized chunks of state that `sections` refer to, without unpickling them.
 
     Tasks restore state through a separate code path that loads pickles. Inspecting a savepoint must
     never reach that path, regardless of the savepoint's metadata.

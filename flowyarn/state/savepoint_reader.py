@@ -151,7 +151,7 @@ def _unknown(message: str, name: str, available: list[str]) -> StateError:
 
 
 def _by_state(operator: OperatorMetadata) -> Iterator[list[StateSection]]:
-    """Yield the sections of each state, collected from all subtasks."""
+    """Yield each state's sections (the locations of its data), collected from all subtasks."""
     by_state: dict[tuple[str, int], list[StateSection]] = {}
     for subtask in operator.subtasks:
         subtask_sections: dict[tuple[str, int], list[StateSection]] = {}

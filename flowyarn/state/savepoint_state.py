@@ -23,7 +23,8 @@ from flowyarn_engine.state.snapshot import Piece, StateInfo
 if TYPE_CHECKING:
     import pyarrow as pa
 
-#: A batch ends with the first piece that brings it to at least this many rows.
+#: The target number of rows per batch. A batch can be larger, because the chunks in which state is
+#: stored are not split.
 BATCH_ROWS: Final = 65_536
 _BATCH_BYTES: Final = 16 << 20
 
@@ -35,9 +36,9 @@ class SavepointState:
     """A single state of a savepoint, exposed as a table that is read in batches.
 
     Get instances from `SavepointReader.state` or `SavepointReader.states`. The table has one row
-    per key, or one row per item for non-keyed list state. It can be passed to anything that accepts
-    an Arrow stream, such as `pyarrow.table(state)`, `polars.DataFrame(state)` or
-    `SavepointWriter.with_state`.
+    per key, or per key and window for window state. For timers and non-keyed list state, it has one
+    row per timer or item. The table can be passed to anything that accepts an Arrow stream, such as
+    `pyarrow.table(state)`, `polars.DataFrame(state)` or `SavepointWriter.with_state`.
 
     Args:
         directory: The savepoint directory.
@@ -221,7 +222,7 @@ def _column_names(section: StateSection) -> tuple[str, ...]:
 
 
 def _parts(piece: Piece) -> Iterator[tuple[list[Any], ...]]:
-    """Yield the entries of a piece as tuples of columns."""
+    """Yield the entries of a serialized chunk of state as tuples of columns."""
     state = piece.state
     for read in records_in(piece.data):
         if state.distribution in ("list", "union"):

@@ -343,7 +343,7 @@ def _files_of(content: CheckpointMetadata) -> list[str]:
 def _write_state(
     operator: OperatorMetadata, state: NewState, table: Any, directory: str
 ) -> list[StateSection]:
-    """Write a state to a new file and return its sections."""
+    """Write a state to a new file and return the metadata that locates it in that file."""
     name = f"{token_hex(16)}.state"
     path = join(directory, name)
     written: list[Section] = []

@@ -1,8 +1,7 @@
-"""Clocks. This is the only module that reads the wall clock.
+"""Clocks for wall-clock time and monotonic time.
 
-Every component takes a `Clock` in its constructor, so that tests and the simulator can substitute
-their own. Network timeouts and code that measures durations for self-tuning read the monotonic
-clock directly.
+Components that take a `Clock` allow tests and the simulator to substitute their own. Network
+timeouts and code that measures durations for self-tuning read the monotonic clock directly.
 """
 
 from __future__ import annotations

@@ -22,13 +22,13 @@ from typing import Any
 from flowyarn.errors import SerializationError
 from flowyarn.system.moved_modules import home_of
 
-#: The pickle protocol for all data that is sent or stored. It supports out-of-band buffers and
-#: requires Python 3.8 or later.
+#: The pickle protocol for user objects and state. It supports out-of-band buffers and requires
+#: Python 3.8 or later.
 PROTOCOL = 5
 
-#: Serializes unpickling, which imports user modules. Concurrent imports can make Python report a
-#: deadlock. This happens when one thread imports a package while another thread imports a submodule
-#: that the package also imports.
+#: Allows only one thread at a time to unpickle, because unpickling imports user modules. Concurrent
+#: imports can make Python report a deadlock. This happens when one thread imports a package while
+#: another thread imports a submodule that the package also imports.
 _loading = threading.RLock()
 
 #: The maximum nesting depth to search for the object that made pickling fail. At this depth, the
@@ -79,8 +79,8 @@ def dumps(
 def pickled_plain(obj: Any) -> bytes | None:
     """Pickle an object with pickle's memo disabled, or return None if pickling fails.
 
-    Disabling the memo is four times as fast if no object occurs twice. Data with shared references
-    is still pickled correctly, but a circular reference causes a failure.
+    Disabling the memo is four times as fast if no object occurs twice. An object that occurs more
+    than once is unpickled as separate copies, and a circular reference causes a failure.
     """
     file = io.BytesIO()
     pickler = pickle.Pickler(file, PROTOCOL)

@@ -13,7 +13,7 @@ import mmh3
 
 #: The number of hex digits of ids in Flink's REST API.
 ID_HEX_DIGITS: Final = 32
-#: The number of digits of an ID that are shown in logs and in the web UI.
+#: The number of digits of a shortened ID, which is also the minimum length of an ID prefix.
 SHORT_ID_HEX_DIGITS: Final = 8
 
 RandomBytes = Callable[[int], bytes]

@@ -6,9 +6,9 @@ newer row with an older one. External systems cannot distinguish old tasks from 
 long pause, the process therefore asks the JobManager whether it is still needed before it writes
 again.
 
-Code that writes to an external system must call `before_writing`. The engine calls it around all
-user code, once per batch. Connectors also call it if they write on their own threads, or delete
-data that other processes may have written in the meantime.
+Code that writes to an external system must call `before_writing`. The engine calls it before a task
+enters user code, once per batch. Connectors also call it if they write on their own threads, or
+delete data that other processes may have written in the meantime.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Lookup of plugins by name: connectors, formats and executors.
+"""Lookup of plugins by name: connectors, formats, catalog types and executors.
 
 A package registers a plugin as an entry point:
 

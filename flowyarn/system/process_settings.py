@@ -1,8 +1,8 @@
 """Copies a program's process-wide Python settings to the processes that run its functions.
 
-Examples are the recursion limit, the decimal context and log levels. At parallelism 1, user
-functions run in the program's own process. With the same settings, they produce the same results
-and log output in another process.
+Examples are the recursion limit, the decimal context and log levels. A job that runs without a
+cluster at parallelism 1 calls user functions in the program's own process. With the same settings,
+the functions produce the same results and log output in another process.
 """
 
 from __future__ import annotations

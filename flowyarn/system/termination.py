@@ -1,9 +1,9 @@
 """Handling of termination signals, which distinguishes Ctrl-C from the other signals.
 
 `kill`, a service manager, a reboot, a closed terminal or the death of `flow run` terminates the
-program, but does not mean that the user wants to end its job. A job is therefore canceled on
-KeyboardInterrupt and suspended on `Terminated`. `Terminated` is a subclass of KeyboardInterrupt, so
-cleanup code for Ctrl-C handles both.
+program, but does not mean that the user wants to end its job. An embedded job, which runs without a
+cluster, is therefore canceled on KeyboardInterrupt and suspended on `Terminated`. `Terminated` is a
+subclass of KeyboardInterrupt, so cleanup code for Ctrl-C handles both.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ def interrupt(signum: int) -> KeyboardInterrupt:
 def detach_from_terminal(signum: int) -> None:
     """On SIGHUP, redirect the standard streams from the terminal to /dev/null.
 
-    Every termination handler calls this function first, because writing to a closed terminal would
-    fail before cleanup is complete.
+    Call this first in a SIGHUP handler, because writing to a closed terminal would fail before
+    cleanup is complete.
     """
     if signum != signal.SIGHUP:
         return

@@ -77,6 +77,9 @@ class Catalog:
     def add_to(self, catalogs: Catalogs, name: str) -> None:
         """Register this catalog in another session.
 
+        The sessions share the catalog's databases and the tables of an external system. Tables and
+        views that are stored only in the memory of the original session are not carried over.
+
         Args:
             catalogs: The catalog registry of the other session.
             name: The name to register the catalog under.
@@ -170,8 +173,8 @@ class HiveCatalog(Catalog):
         catalog_name: The name of the catalog.
         default_database: The database in which unqualified table names are resolved. Defaults to
             `default`.
-        hive_conf_dir: The directory that contains `hive-site.xml`. Defaults to HIVE_CONF_DIR, then
-            HADOOP_CONF_DIR.
+        hive_conf_dir: The directory that contains `hive-site.xml`. By default, the file is searched
+            for in `hadoop_conf_dir`, then in HIVE_CONF_DIR, then in HADOOP_CONF_DIR.
         hadoop_conf_dir: A fallback directory to search for `hive-site.xml`. If it configures an
             HDFS cluster, that cluster must be the same as in HADOOP_CONF_DIR.
         hive_version: Ignored. Hive 2.3 to 4.0 are supported.

@@ -13,10 +13,11 @@ from flowyarn.table.table_descriptor import TableDescriptor
 
 
 class CatalogBackend(Protocol):
-    """The tables of an external catalog.
+    """The interface through which a catalog reads the tables of an external system.
 
     Set the class attribute `side_effect_free = True` if the constructor and these three methods
-    leave the external system unchanged. Read-only mode rejects catalogs without it.
+    leave the external system unchanged. Read-only mode rejects a catalog without this attribute,
+    unless `--allow` exempts the catalog.
     """
 
     def databases(self) -> list[str]:

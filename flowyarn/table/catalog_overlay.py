@@ -17,11 +17,12 @@ _catalogs: dict[tuple[str, frozenset[tuple[str, str]]], CatalogBackend] = {}
 
 
 def open_read_only(name: str, options: Mapping[str, str]) -> CatalogBackend:
-    """Open an external catalog so that no change reaches it.
+    """Open an external catalog for read-only mode, in which DDL is applied only in memory.
 
     Raises:
         SqlError: If the type or an option is invalid.
-        ReadOnlyError: If the catalog does not declare `side_effect_free`.
+        ReadOnlyError: If the catalog neither declares `side_effect_free` nor is exempted with
+            `--allow`.
     """
     key = name, frozenset(options.items())
     if key not in _catalogs:
@@ -34,7 +35,10 @@ def open_read_only(name: str, options: Mapping[str, str]) -> CatalogBackend:
 
 
 class _CatalogView:
-    """The read operations of a catalog. The guard allows connections made from this module."""
+    """A wrapper that lets a catalog without DDL support connect in read-only mode.
+
+    Read-only mode allows network connections in code that this module calls.
+    """
 
     side_effect_free = True
 
@@ -52,7 +56,7 @@ class _CatalogView:
 
 
 class CatalogOverlay(WritableCatalogBackend):
-    """A catalog as it would be after the program's DDL statements."""
+    """A catalog wrapper that applies DDL in memory and leaves the real catalog unchanged."""
 
     side_effect_free = True
 
@@ -62,7 +66,8 @@ class CatalogOverlay(WritableCatalogBackend):
         self._catalog = catalog
         #: Created and altered tables. None marks a dropped table.
         self._tables: dict[tuple[str, str], TableDescriptor | None] = {}
-        #: Created (True) and dropped (False) databases. Neither has tables in the real catalog.
+        #: Created (True) and dropped (False) databases. Tables that the real catalog has in these
+        #: databases are hidden.
         self._databases: dict[str, bool] = {}
 
     def databases(self) -> list[str]:
@@ -130,7 +135,8 @@ class CatalogOverlay(WritableCatalogBackend):
             )
 
     def _report(self, statement: str, *names: str) -> None:
-        # `flow apply` allows everything while it compares jobs, and executes the DDL afterwards.
+        # `flow apply` allows everything while it compares jobs. Omit the note then, because the DDL
+        # of the changed jobs is executed afterwards.
         if not is_allowed(EVERYTHING):
             path = ".".join([self._name, *names])
             print_to_stderr(printable(f"note: not executed in read-only mode: {statement} {path}"))

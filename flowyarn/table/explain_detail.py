@@ -12,7 +12,7 @@ class ExplainDetail(Enum):
 
     Attributes:
         CHANGELOG_MODE: Show the row kinds that each operator emits.
-        PLAN_ADVICE: Show advice for the author of the query.
+        PLAN_ADVICE: Add only a note that no advice is available.
         ESTIMATED_COST: Add only a note that costs are not estimated, because each query has a
             single plan.
         JSON_EXECUTION_PLAN: Append the physical execution plan in JSON format.

@@ -256,7 +256,7 @@ class Queried(ABC):
 
 
 class _OptionalParentheses(Generic[P]):
-    """A decorator for a method that is also an expression when it is not called: `a.floor`."""
+    """A decorator that makes a method's parentheses optional: `a.floor` means `a.floor()`."""
 
     def __init__(self, method: Callable[Concatenate[Expression, P], Expression]) -> None:
         self.__func__ = method
@@ -1632,7 +1632,7 @@ class Expression:
         return self.made(Call(function, (self.node, *map(node_of, operands))), *operands)
 
     def _function(self, function: str) -> _CallableExpression[...]:
-        """Return a call of a SQL function that can be called again with further arguments."""
+        """Return a SQL function call on this expression, usable as `a.f` or as `a.f(args)`."""
         return _CallableExpression(partial(self._call, function))
 
     def _interval(self, unit: str) -> Expression:
@@ -1668,7 +1668,7 @@ class _Chain(Expression):
 
 
 class _CallableExpression(Expression, Generic[P]):
-    """A function call without arguments that is also callable: `a.round` and `a.round(2)`."""
+    """An expression that can be called to add arguments: `a.round` or `a.round(2)`."""
 
     def __init__(self, build: Callable[P, Expression]) -> None:
         default = build()  # type: ignore[call-arg]  # all parameters are optional
@@ -1691,5 +1691,8 @@ def method_names() -> list[str]:
 
 
 def named_functions(expressions: Sequence[Expression]) -> dict[str, Any]:
-    """Return the user-defined functions that the expressions call, by lowercase inline name."""
+    """Return the user-defined functions that the expressions call, by generated name.
+
+    Each key is the function's `inline_name` in lowercase.
+    """
     return {inline_name(function).lower(): function for function in _functions_of(expressions)}

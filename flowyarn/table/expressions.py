@@ -83,7 +83,7 @@ def with_all_columns() -> Expression:
     return col("*")
 
 
-#: Functions that expand to multiple columns in `select` and `group_by`.
+#: Functions that expand to multiple columns in `Table.select`, `group_by` and `drop_columns`.
 COLUMN_FUNCTIONS: Final = ("$WITH_COLUMNS", "$WITHOUT_COLUMNS")
 
 
@@ -576,7 +576,8 @@ def rand(seed: Any = None) -> Expression:
     """Return a pseudorandom DOUBLE from 0 (inclusive) to 1 (exclusive).
 
     Args:
-        seed: An optional integer seed that makes the result reproducible.
+        seed: An optional integer seed. Rows with the same seed get the same value, so a constant
+            seed produces a constant column.
     """
     return _call("RAND", *([] if seed is None else [seed]))
 
@@ -586,7 +587,7 @@ def rand_integer(bound: Any, seed: Any = None) -> Expression:
 
     Args:
         bound: The exclusive upper bound.
-        seed: An optional integer seed that makes the result reproducible.
+        seed: An optional integer seed. Rows with the same seed and bound get the same value.
     """
     return _call("RAND_INTEGER", *([bound] if seed is None else [seed, bound]))
 

@@ -79,7 +79,7 @@ def _with_local_times(
 
 
 def _computed(session: TableSession, rows: Sequence[Expression], schema: Any) -> Table:
-    """Create a table from row expressions such as `row(1, col(...))`."""
+    """Create a table from row expressions such as `row(1, lit(2) + 3)`."""
     nodes = [row.node for row in rows]
     values = Values(
         tuple(

@@ -138,7 +138,8 @@ def preview(result: TableResult) -> str:
     contents = Contents(result.fields)
     reader = _Reader(contents, result.collect(), CHANGES_MAX)
     try:
-        # A batch result is not valid until the job finishes, so wait without a timeout.
+        # The time limit applies only to streaming queries. Wait for a batch query without a
+        # timeout.
         is_over = _preview_stream(reader, result) if result.with_kinds else reader.ended(None)
     except KeyboardInterrupt:
         _end(result)

@@ -6,7 +6,7 @@ __all__ = ["SqlDialect"]
 
 
 class SqlDialect(Enum):
-    """The SQL dialects that Flink defines."""
+    """The SQL dialects that Flink defines. Only `DEFAULT` is supported."""
 
     DEFAULT = 0
     HIVE = 1

@@ -218,7 +218,10 @@ def _applied(value: Node, method: str, arguments: Sequence[Node]) -> Node:
 
 
 def with_method_calls(node: N, functions: Mapping[str, Any]) -> N:
-    """Rewrite calls such as `upperCase(a)` to `a.upperCase`, unless a UDF has that name."""
+    """Rewrite calls such as `upperCase(a)` as the `Expression` method of that name.
+
+    Calls of user-defined functions and of built-in SQL functions are left unchanged.
+    """
 
     def change(candidate: Node) -> Node | None:
         if not isinstance(candidate, Call) or candidate.name.lower() in functions:

@@ -143,8 +143,8 @@ class TableEnvironment:
     def execute_sql(self, stmt: str) -> TableResult:
         """Execute a single SQL statement, such as a query, INSERT, CREATE, DROP or SHOW.
 
-        An INSERT starts a job and returns immediately. Call `wait()` on the result to block until
-        the job finishes.
+        An INSERT starts a job and returns immediately, unless `table.dml-sync` is enabled. Call
+        `wait()` on the result to block until the job finishes.
 
         Args:
             stmt: The SQL statement.
@@ -838,8 +838,9 @@ class TableEnvironment:
 
         Args:
             path: The case-insensitive function name. A catalog or database prefix is ignored.
-            function: A function created with `udf`, `udtf`, `udaf` or `udtaf`, or a function class
-                or instance that declares its result type.
+            function: A function created with `udf`, `udtf`, `udaf` or `udtaf`. An
+                `AggregateFunction` or `TableAggregateFunction` class or instance is also accepted
+                if it implements `get_result_type`.
 
         Raises:
             ProgramError: If the function does not declare its result type.
@@ -941,7 +942,7 @@ class TableEnvironment:
 
     def list_functions(self) -> list[str]:
         """Return the sorted, lowercase names of all built-in and user-defined functions."""
-        # Names that begin with $ are internal functions, which no query can call.
+        # Names that begin with $ are internal functions.
         built_in_names = [name.lower() for name in built_ins() if not name.startswith("$")]
         return sorted({*built_in_names, *self._catalogs.function_names()})
 
@@ -963,8 +964,8 @@ class TableEnvironment:
             elements: Tuples, lists or `Row` objects of equal length, or expressions. Any other
                 value becomes a row with a single column.
             schema: A `DataTypes.ROW` type or the column names. By default, the columns are named
-                `_1`, `_2` and so on. Without a row type, the column types are inferred from the
-                values.
+                `_1`, `_2` and so on, or `EXPR$0`, `EXPR$1` and so on if the elements are
+                expressions. Without a row type, the column types are inferred from the values.
             verify_schema: Ignored. Values are always converted to the column types.
 
         Returns:
@@ -1031,7 +1032,8 @@ class StreamTableEnvironment(TableEnvironment):
         Args:
             stream_execution_environment: The environment that runs the jobs. If `None`, an
                 environment is created from the configuration in `environment_settings`.
-            environment_settings: The settings. `None` uses the default settings (streaming mode).
+            environment_settings: Optional settings. If an environment is passed, the settings can
+                only switch it to batch mode, and their other options are ignored.
 
         Returns:
             The new table environment.
@@ -1052,8 +1054,8 @@ class StreamTableEnvironment(TableEnvironment):
         """Convert a data stream to an insert-only table.
 
         Args:
-            data_stream: The stream to convert. Each field of a tuple or `Row` becomes a column. Any
-                other record becomes a row with a single column.
+            data_stream: The stream to convert. If the stream's type is a tuple or row type, each
+                field becomes a column. Otherwise, the table has a single column.
             *fields_or_schema: The column names, as in `"a, b"` or `col("a")`, or a single `Schema`.
                 One column may be declared as the event time attribute with `col("ts").rowtime`.
 
@@ -1243,8 +1245,8 @@ class BatchTableEnvironment(TableEnvironment):
             execution_environment: The DataSet API environment that runs the jobs. If `None`, an
                 environment is created from the configuration in `environment_settings`.
             table_config: Optional configuration to add to the new table environment.
-            environment_settings: Optional settings. Batch mode is used regardless of the mode that
-                they specify.
+            environment_settings: Optional settings, which are ignored if `execution_environment` is
+                passed. Batch mode is used regardless of the mode that they specify.
 
         Returns:
             The new table environment.

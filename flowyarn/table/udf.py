@@ -604,7 +604,10 @@ def unnest(collection_type: DataType, numbered: bool = False) -> _Unnest | None:
 
 
 def wrapped(function: Any) -> FunctionWrapper:
-    """Return a `FunctionWrapper` for a function, using the result type that it declares itself.
+    """Return a function as a `FunctionWrapper`, unless it already is one.
+
+    Only aggregate and table aggregate functions can be wrapped here, because only they declare a
+    result type, with `get_result_type`.
 
     Raises:
         ProgramError: If the function does not declare a result type.

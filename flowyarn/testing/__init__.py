@@ -1,4 +1,4 @@
-"""Test harnesses that run functions and operators without a cluster, threads or waiting.
+"""Test harnesses that run functions and operators without a cluster.
 
 Test a single function with `OperatorHarness`:
 

@@ -29,7 +29,8 @@ from flowyarn_engine.state.snapshot import write_snapshot
 #: The fraction of checks of keyed operators that also test rescaling.
 RESCALED_SHARE: Final = 0.25
 
-#: The fraction of batches passed to functions one record at a time, as is done for slow calls.
+#: The fraction of batches that `check_operator` passes to functions one record at a time. A real
+#: task does the same when function calls may be slow.
 SINGLE_RECORD_SHARE: Final = 0.25
 
 
@@ -229,7 +230,7 @@ class _Checkpoint:
         self._writing = write_snapshot(self._file, pieces)
 
     def write(self, pieces_max: int) -> bool:
-        """Write up to `pieces_max` pieces, and return whether the snapshot is complete."""
+        """Write up to `pieces_max` chunks of state; return whether the snapshot is complete."""
         return len(list(islice(self._writing, pieces_max))) < pieces_max
 
     def fail(self) -> int:
@@ -243,7 +244,7 @@ class _Checkpoint:
 def _play_with_failures(
     harness: OperatorHarness, groups: Sequence[Any], play: Callable[[Any], None], rng: random.Random
 ) -> None:
-    """Run all groups, taking and restoring checkpoints at random."""
+    """Play each group of script steps, taking and restoring checkpoints at random."""
     step, checkpoint = 0, None
     while step < len(groups):
         play(groups[step])

@@ -1,6 +1,7 @@
-"""Local replay of a failed call in a standalone operator with the recorded state.
+"""Local replay of a user function call that failed in a job, with the recorded state.
 
-A replay needs the program, in either its deployed or its current version.
+The call runs in a standalone operator. A replay needs the program, in either its deployed or its
+current version.
 """
 
 from __future__ import annotations
@@ -137,7 +138,9 @@ class FailedCallReplay:
         The callable returns the function's result, converting an iterator to a list.
 
         Raises:
-            ProgramError: If the function or a recorded class no longer exists in the program.
+            ProgramError: If the function no longer exists in the program.
+            StateError: If a recorded class no longer exists or is not permitted.
+            InputError: If a recorded value cannot be restored for another reason.
         """
         call_data, operator = self._call_data, self._operator
         if call_data["function"][0].endswith(".open"):

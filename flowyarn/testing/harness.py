@@ -51,7 +51,7 @@ Snapshot = dict[str, list[Piece]]
 
 
 def read_snapshot(file: BinaryIO) -> Snapshot:
-    """Read the pieces of a state file, grouped by operator ID."""
+    """Read the chunks of state (`Piece`) in a state file, grouped by operator ID."""
     snapshot: Snapshot = {}
     for section in read_index(file):
         snapshot.setdefault(section.operator_id, []).extend(read_pieces(file, section))
@@ -130,7 +130,7 @@ class OperatorHarness:
 
     Create a harness with `of`, `process`, `keyed_process`, `co_process` or `broadcast_process`. Use
     it as a context manager, which opens and closes the functions. On exit, the harness also checks
-    that no record was mutated after it was emitted.
+    that no record of the main output was mutated after it was emitted.
 
     Args:
         *specs: One operator spec, or several that form a chain.
@@ -496,7 +496,7 @@ class OperatorHarness:
         self.drain()
 
     def _wait_for_room(self) -> None:
-        """Block, as a task would, while an operator is full and waits for mail to free capacity."""
+        """Block, as a task would, while a full operator waits for a mailbox action."""
         self.drain()
         while self._waits_for_mail(full=True):
             self.mailbox.wait()
@@ -562,10 +562,14 @@ class OperatorHarness:
         return ran
 
     def drain(self) -> None:
-        """Resume suspended work until none is left, waiting for mail if necessary.
+        """Resume the operators' suspended work, waiting for mailbox actions if necessary.
+
+        An operator suspends its work when it cannot continue, for example under backpressure. This
+        method returns once no suspended work is left.
 
         Raises:
-            AssertionError: If an operator waits for mail and none arrives within 10 seconds.
+            AssertionError: If an operator waits for a mailbox action and none arrives within 10
+                seconds.
         """
         while self.chain.suspended:
             if self.chain.available():
@@ -576,7 +580,10 @@ class OperatorHarness:
                 self.mailbox.mail.popleft()()
 
     def _waits_for_mail(self, full: bool = False) -> bool:
-        """Return whether any operator waits for mail. With `full`, consider only full operators."""
+        """Return whether any operator waits for a mailbox action.
+
+        With `full`, consider only operators that cannot accept more records.
+        """
         return any(
             getattr(operator, "waits_for_mail", False) and (operator.full or not full)
             for operator in self.chain.operators.values()

@@ -120,7 +120,7 @@ class _Coordination:
     operator_id = _OPERATOR
     operator_name = "Sink"
     batch = False
-    keeps_checkpoints = True  # the job is stopped, and another one continues from its checkpoint
+    keeps_checkpoints = True  # a later job resumes from the last checkpoint
 
     def __init__(self, job_id: str, run: str, parallelism: int) -> None:
         self.job_id = job_id
@@ -324,7 +324,10 @@ class SinkRun:
                 writer.chain.close()
 
     def _resume_paused_leaders(self) -> None:
-        """Resume the stale leaders, which still assume leadership, end the job and clean up."""
+        """Let the coordinator of each replaced leader end the job and clean up.
+
+        These coordinators still assume leadership, although a newer coordinator has taken over.
+        """
         for coordinator, context in self._paused_leaders:
             coordinator.end(finished=False)
             context.settle(coordinator)

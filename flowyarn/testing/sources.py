@@ -29,7 +29,7 @@ FAILURE_STEPS: Final = 400
 #: duplicates.
 MORE_STEPS: Final = 100
 PARALLELISM_MAX: Final = 3
-#: The time without a record after which the remaining records count as lost, in seconds.
+#: The time without progress after which the source counts as stalled, in seconds.
 RETRY_TIMEOUT_S: Final = 30.0
 #: The duration of one wait for a reader's background thread, in seconds.
 _WAIT_S: Final = 0.002
@@ -39,9 +39,9 @@ def check_source(source: Source, expected: Iterable[Any], seed: int = 0) -> None
     """Check that a source emits each record exactly once across failures and rescaling.
 
     Up to three subtasks read the source in small batches. Between any two batches, a checkpoint may
-    be taken and the job may be killed or stopped. The job then restarts with a random parallelism
-    from its last checkpoint, or from the beginning if it has none. One to five hundred records are
-    enough. Run the check with several seeds, for example with `pytest.mark.parametrize`.
+    be taken and the job may be killed. The job then restarts with a random parallelism from its
+    last checkpoint, or from the beginning if it has none. A few hundred records are enough. Run the
+    check with several seeds, for example with `pytest.mark.parametrize`.
 
     Args:
         source: The source to check. It is pickled, as it would be for a cluster.
@@ -125,7 +125,8 @@ class SourceRun:
         self.calls: list[tuple[Callable[[], Any], Callable[..., None], bool]] = []
         self.ended = [False] * parallelism
         self._before = [] if last is None else last.records
-        #: The in-flight events of each reader, as (ID of the preceding checkpoint, event).
+        #: The events in flight to each reader, as (ID of the preceding checkpoint, event). An event
+        #: of None represents the checkpoint barrier.
         self._down: list[deque[tuple[int, bytes | None]]] = [deque() for _ in range(parallelism)]
         self._up: list[deque[bytes]] = [deque() for _ in range(parallelism)]
         self._deferred_events: list[list[tuple[int, bytes | None]]] = [
@@ -260,7 +261,11 @@ class SourceRun:
                 self.calls.append((work, handler, is_periodic))
 
     def _deliver_to_reader(self, index: int) -> None:
-        """Deliver an event or the barrier, which may arrive after post-snapshot events."""
+        """Deliver the next enumerator event or checkpoint barrier to a reader.
+
+        An event that was sent after the enumerator's snapshot is deferred until the barrier
+        arrives.
+        """
         if index in self._untriggered and self.rng.random() < 0.3:
             self._untriggered.discard(index)
             self._down[index].append((self._checkpoint_id, None))

@@ -1,1 +1,1 @@
-"""The implementation of `flow apply`, `flow sql`, `flow debug` and `flow rehearse`."""
+"""The implementation of `flow` commands such as `run`, `apply`, `sql` and `debug`."""

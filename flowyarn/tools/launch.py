@@ -1,4 +1,4 @@
-"""Launching of a program in a child process, shared by `flow run` and `flow info`."""
+"""Launching of a program in a child process, for commands such as `flow run`."""
 
 from __future__ import annotations
 

@@ -6,7 +6,8 @@
 
 Each line of a `.records` file holds the recorded arguments of a user function that raised
 (`flowyarn.records.failed_call`). The checkpoint ID in the file name identifies the last checkpoint
-before those records. `job.zip` contains the job's program, for `flow debug`.
+before those records. A file is deleted if the job will process its records again after a restart.
+`job.zip` contains the job's program, for `flow debug`.
 """
 
 from __future__ import annotations

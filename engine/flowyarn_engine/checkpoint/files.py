@@ -33,8 +33,8 @@ PRIVATE: Final = 0o700
 class Files(Protocol):
     """The file system operations that checkpoints need.
 
-    All methods except `make_directories` require the parent directory to exist. A new file or
-    directory takes its permissions from its parent directory.
+    Except for `make_directories`, a method that creates a path requires the parent directory to
+    exist. On file systems with permissions, such a method derives them from the parent directory.
 
     All methods raise `FlowyarnError` if the operation fails or its outcome is unknown.
     """

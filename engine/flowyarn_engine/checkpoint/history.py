@@ -56,7 +56,8 @@ class CheckpointRecord(Struct, eq=False):
 
     Attributes:
         job: The participating tasks and coordinators.
-        savepoint: The savepoint request, if a copy of the checkpoint was requested.
+        savepoint: The savepoint request, or None if the checkpoint is not written to a savepoint
+            directory.
         directory_created, coordinators, parts: The responses so far. `parts` is keyed by attempt
             ID.
         state_bytes: The state size of all tasks that have acknowledged the checkpoint.

@@ -13,13 +13,15 @@ from flowyarn_engine.rpc.control_pb2 import CheckpointStatistics
 
 
 class Savepoint(Struct, frozen=True):
-    """A request for a savepoint or a manually triggered checkpoint.
+    """A request for a savepoint, a manually triggered checkpoint or a rescaling checkpoint.
 
     Attributes:
         request_id: The ID that identifies the request in the response.
         directory: The directory for a user-owned copy of the checkpoint, or "" for no copy.
-        stop: Whether the job stops with the savepoint. Tasks pause after their snapshot.
-        drain: Whether the sources end first, and the savepoint waits until all input is processed.
+        stop: Whether the job stops with the savepoint without draining. Tasks pause after their
+            snapshot.
+        drain: Whether the job stops after draining. The sources end first, and the savepoint waits
+            until all input is processed.
         cancel: Whether a job that stops with the savepoint is then canceled.
         parallelism: If not 0, the job resumes with this parallelism instead of terminating.
         reason: The reason for the change of parallelism.
@@ -52,8 +54,8 @@ class Started(Struct, frozen=True):
 
     Attributes:
         tasks: The task names by attempt ID, in graph order.
-        sources: The attempts without inputs, on which checkpoints are triggered.
-        coordinators: The names of the operators with a stateful coordinator, by operator ID.
+        sources: The attempt IDs of the source tasks, which emit the checkpoint barriers.
+        coordinators: The names of the operators that have an operator coordinator, by operator ID.
         parallelism: The number of tasks of each vertex, in graph order.
         restored_id: The checkpoint of this job that the tasks were restored from, or 0 for none.
     """
@@ -255,10 +257,12 @@ class SavepointEnded(Struct, frozen=True):
 
 
 class EndJob(Struct, frozen=True):
-    """Close the job's tasks, because this checkpoint covers all of the job's work.
+    """End the job's tasks, because the input has ended or a savepoint has stopped the job.
 
     Attributes:
-        savepoint: The request that stops the job, if any.
+        checkpoint_id: The final checkpoint, or 0 if the job ends without one.
+        savepoint: The request that stops the job, if any. It may specify that the job is canceled
+            or rescaled instead of finishing.
     """
 
     checkpoint_id: int
@@ -266,7 +270,7 @@ class EndJob(Struct, frozen=True):
 
 
 class FailJob(Struct, frozen=True):
-    """Fail the job because more checkpoints have failed than are tolerated.
+    """Fail the job because too many checkpoints or a stop-with-savepoint with drain failed.
 
     Attributes:
         late: The attempts that had not acknowledged the last checkpoint when it timed out.

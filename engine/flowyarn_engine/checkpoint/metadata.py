@@ -49,7 +49,8 @@ def read(data: bytes, path: str) -> pb.CheckpointMetadata:
 
     Raises:
         DamagedCheckpointError: If the data is truncated, corrupt or not checkpoint metadata.
-        StateError: If the format version is not supported.
+        StateError: If the format version is not supported, or the metadata refers to a file outside
+            of the checkpoint's directory.
     """
     if len(data) < _HEADER.size or not data.startswith(_MAGIC):
         raise DamagedCheckpointError(

@@ -45,8 +45,9 @@ class StoredCheckpoint(Struct, frozen=True, order=True):
 def next_id(stored: Iterable[StoredCheckpoint]) -> int:
     """Return the next unused checkpoint ID.
 
-    `stored` always contains the highest ID ever used, for two reasons. A checkpoint's directory is
-    created before any task learns the ID. The newest directory is never deleted while the job runs.
+    `stored` always contains the highest ID that was triggered on the tasks, for two reasons. A
+    checkpoint's directory is created before the checkpoint is triggered. The newest directory is
+    never deleted while the job runs.
     """
     return max((checkpoint.checkpoint_id for checkpoint in stored), default=0) + 1
 

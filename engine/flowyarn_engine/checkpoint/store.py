@@ -9,10 +9,10 @@
                                         jobmanager/storage/failed_call_store.py
 
 The leader directory acts as a fencing token. It is created once, at job submission, and a new
-leader takes it over by renaming it. Files and directories are added to the job directory by
-renaming them out of the leader directory, and removed by renaming them into it. A former leader's
-directory no longer exists, so the file system rejects both operations, however late they arrive.
-For this to work, the store must never recreate a missing directory.
+leader takes it over by renaming it. Checkpoint directories and `_metadata` files are added by
+renaming them out of the leader directory. Checkpoints and shared files are removed by renaming them
+into it. A former leader's directory no longer exists, so the file system rejects both operations,
+however late they arrive. For this to work, the store must never recreate a missing directory.
 
 After an error or a timeout, the outcome is unknown because the request may still be executed (see
 `settle`). Calls to one store are made sequentially and block on the file system.

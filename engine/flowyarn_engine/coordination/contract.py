@@ -5,15 +5,16 @@ It runs in the job's coordinator process or, in embedded mode, on a thread of th
 All calls are made from one thread. Events are delivered to one attempt of a subtask in order, or
 not at all. After `subtask_failed`, no more events from that attempt arrive.
 
-The lifecycle is as follows. Calls marked with * occur only in jobs with checkpointing:
+The lifecycle is as follows. Calls marked with * occur only in jobs that can take or restore
+checkpoints or savepoints, which includes all streaming jobs:
 
     start(restored)
     recover(committables, committed)                          * before any task of the job starts
     subtask_ready, handle_event, subtask_failed
     snapshot(id)                                              * before that checkpoint's barrier
     notify_checkpoint(id, completed), commit(committables)    * when the checkpoint completes
-    end(finished)                             after all tasks have stopped permanently
-    close()                                   always, even after a failure
+    end(finished)                             in a graceful shutdown, after all tasks have stopped
+    close()                                   even after a failure, unless the process is killed
 
 `start`, `recover`, `commit` and `end` may delegate work to other threads. `when_settled` reports
 the completion of that work.
@@ -118,7 +119,7 @@ class OperatorCoordinator(ABC):
 
         Args:
             committables: The committables of all subtasks.
-            savepoint: Whether the checkpoint may outlive the job.
+            savepoint: Whether the checkpoint is a savepoint, which outlives the job.
         """
         assert not committables, f"{type(self).__name__} does not support committables"
 
@@ -133,4 +134,7 @@ class OperatorCoordinator(ABC):
         then()
 
     def close(self) -> None:  # noqa: B027
-        """Release resources at the end of the job or before a full restart."""
+        """Release resources at the end of the job or before a full restart.
+
+        This method may not be called if the coordinator's process is killed.
+        """

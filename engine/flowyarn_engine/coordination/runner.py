@@ -35,7 +35,7 @@ from flowyarn_engine.taskmanager.diagnostics import task_logging
 from flowyarn_engine.taskmanager.failures.error_report import failure_of
 from flowyarn_engine.taskmanager.process import slot_environment
 
-#: Timeout for closing the coordinators when their process exits (s).
+#: Timeout for closing each job's coordinators when their process exits (s).
 CLOSE_S: Final = 5.0
 
 #: Maximum number of coordinator events per subtask that are retained for replay after the subtask

@@ -1,7 +1,9 @@
-"""The coordinator of a two-phase commit sink, which performs all of the sink's commits.
+"""The coordinator of a two-phase commit sink, which commits the results of its subtasks.
 
 With checkpointing, committables are committed once they are part of a completed checkpoint or
-savepoint. Without checkpointing, they are committed once all subtasks have processed their input.
+savepoint. Without checkpointing, a bounded stream's committables are committed once all subtasks
+have processed their input. In an unbounded stream without checkpointing, the subtasks commit their
+results themselves.
 
 Commits run in order on a dedicated thread, because a committer may block on a server. Pending
 committables are part of the coordinator's state and are committed when that state is restored.
@@ -54,8 +56,8 @@ class SinkCoordinator(OperatorCoordinator):
         #: committables of a restored checkpoint are included, because that checkpoint may be a
         #: savepoint.
         self._savepoint_committables: list[bytes] = []
-        #: Whether the job was restored or restarted, so that earlier attempts may have left
-        #: uncommitted output to clean up.
+        #: Whether earlier attempts may have left uncommitted output to clean up. Set when a subtask
+        #: restarts, and by `recover`, which also runs on the first start of a streaming job.
         self._has_earlier_attempts = False
         #: Used only without checkpointing. `_sent` holds the committables received from each
         #: subtask. `_finished_subtasks` holds the subtasks that have sent all of their
@@ -295,7 +297,7 @@ class _CommitterThread:
         return self._committer
 
     def hurry(self) -> None:
-        """Ask the committer to skip slow work, because the job is being canceled."""
+        """Ask the committer to skip slow work, because the job is stopping without finishing."""
         self._get_committer().hurry()
 
     def clean_up(self, name: str, referenced: Sequence[bytes], run: str) -> None:

@@ -72,7 +72,8 @@ class EmbeddedJobClient(JobClient):
     def get_job_execution_result(self) -> CompletableFuture[JobExecutionResult]:
         """Return a future for the job's result.
 
-        At parallelism 1, waiting for the future on the main thread runs the job on that thread.
+        If the job has an in-process slot (see `minicluster.py`), waiting for the future on the main
+        thread runs the job on that thread.
         """
         return _ResultFuture(self._cluster, self._job_id)
 
@@ -155,7 +156,10 @@ class _EndFuture(CompletableFuture[None]):
 
 
 class _ResultFuture(CompletableFuture[JobExecutionResult]):
-    """A future that waits for the job's result and then closes its cluster."""
+    """A future that waits for the job's result.
+
+    It then closes the job's cluster, unless results remain to be collected.
+    """
 
     def __init__(self, cluster: MiniCluster, job_id: str) -> None:
         super().__init__()

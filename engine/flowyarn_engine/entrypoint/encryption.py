@@ -58,8 +58,8 @@ def internal_certificates(
     return Certificates(authorities, certificate, key, certificate_name(certificate))
 
 
-#: The placeholder `host` for `internal_certificates` when a process may run on any machine. It is
-#: not a loopback address, so TLS is enabled by default.
+#: The bind address for all network interfaces. It is also the placeholder `host` for a peer that
+#: may run on any machine. It is not a loopback address, so TLS is enabled by default.
 ANYWHERE: Final = "0.0.0.0"
 
 

@@ -31,8 +31,8 @@ from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_registry import JobRegistry
 from flowyarn_engine.jobmanager.storage.job_store import JobStore
 
-#: The name of the lock file in the cluster's HA storage directory. The leading JobManager locks it
-#: if the directory is on a local file system.
+#: The name of the lock file in the cluster's HA storage directory. A JobManager without leader
+#: election locks it if the directory is on a local file system.
 _LOCK: Final = "lock"
 
 

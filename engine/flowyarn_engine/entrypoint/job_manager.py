@@ -104,12 +104,12 @@ class LeaderContext(NamedTuple):
 
 
 class Framework(Protocol):
-    """A deployment framework, such as YARN or Kubernetes, that manages cluster processes.
+    """A deployment framework, such as Kubernetes, that manages cluster processes.
 
-    A standalone cluster uses the start scripts instead.
+    A standalone cluster uses the start scripts instead, and YARN has its own entry point.
 
     Attributes:
-        election: Opens a leader election session. If None, this process is always the leader.
+        election: Opens a leader election session. If None, the framework provides no election.
     """
 
     election: Callable[[], AbstractAsyncContextManager[Leadership]] | None
@@ -225,7 +225,7 @@ async def _lead(
         directory = default_directory(configuration)
     with contextlib.ExitStack() as resources:
         blobs = resources.enter_context(tempfile.TemporaryDirectory(prefix="flowyarn-blobs-"))
-        # Open the ports first. If another JobManager uses one of them, this process must fail
+        # Open the REST ports first. If another JobManager uses one of them, this process must fail
         # before it takes over the jobs.
         listeners = [resources.enter_context(listener) for listener in rest_sockets(configuration)]
         if directory is not None:

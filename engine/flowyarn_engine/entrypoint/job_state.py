@@ -50,7 +50,7 @@ _WINDOWS_SHOWN_MAX: Final = 4
 
 
 def last_checkpoint(graph: JobGraph) -> str | None:
-    """Return the path of the job's latest checkpoint on this machine, or None."""
+    """Return the path of the job's latest completed checkpoint, or None if none is found."""
     configuration = Configuration(dict(graph.configuration))
     settings = checkpoint_settings(configuration, graph, temporary_storage(configuration, True))
     try:

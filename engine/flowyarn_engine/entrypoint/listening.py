@@ -23,7 +23,7 @@ _LOCALHOST: Final = ("127.0.0.1", "::1")
 def rest_sockets(configuration: Configuration) -> list[socket.socket]:
     """Return sockets that listen on the first free REST port.
 
-    A loopback bind address in any notation binds both 127.0.0.1 and ::1. Clients resolve
+    A bind address of `localhost`, 127.0.0.1 or ::1 binds both 127.0.0.1 and ::1. Clients resolve
     `localhost` to either address, so a process that bound the other address could impersonate this
     server.
 

@@ -3,9 +3,10 @@
 Both run on an asyncio loop in a dedicated thread and communicate through direct calls. A cluster
 runs one job.
 
-If the parallelism is 1 and the program waits for the result on its main thread, the job's only slot
-runs on that thread. Otherwise, each slot is a process forked from a zygote (a pre-started template
-process).
+If the job needs only one slot and the program executes it synchronously on its main thread, the
+slot runs in-process on that thread. A job with its own Python files, archives, requirements or
+interpreter is an exception. In all other cases, each slot is a process forked from a zygote (a
+pre-started template process).
 """
 
 from __future__ import annotations

@@ -148,8 +148,6 @@ class PerJob:
 class Application:
     """Application mode, which runs the user's program in the JobManager's container.
 
-    The program is the JobManager's only client.
-
     Args:
         program: The `program` and `context` values that `flow run` passes to its child process.
         directory: The container's working directory, in which the program runs.

@@ -1,8 +1,8 @@
 """Shared code of cluster processes: arguments, configuration, logging, readiness and shutdown.
 
-A process that cannot start prints a one-line error to standard error and exits with code 1. SIGTERM
-and SIGINT trigger a graceful shutdown. `FLOW_READY_FILE`, `FLOW_LOG_FILE` and `FLOW_PID_DIR` are
-set by `flowyarn/deployment/standalone.py`.
+A process that cannot start prints the error to standard error and exits with a nonzero code.
+SIGTERM and SIGINT trigger a graceful shutdown. `FLOW_READY_FILE`, `FLOW_LOG_FILE` and
+`FLOW_PID_DIR` are set by `flowyarn/deployment/standalone.py`.
 """
 
 from __future__ import annotations

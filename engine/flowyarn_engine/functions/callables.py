@@ -25,7 +25,11 @@ Place = tuple[str, int]
 
 
 def callables_in(*roots: Any) -> Iterator[tuple[Place, Callable[..., Any]]]:
-    """Yield each user function reachable from `roots` with its identifier, breadth first."""
+    """Yield the functions, methods and classes reachable from `roots`, breadth first.
+
+    Each is yielded with its identifier. Callables that flowyarn defines are skipped, and the search
+    stops after `OBJECTS_MAX` objects.
+    """
     counts: dict[str, int] = {}
     for name, function in _named(roots):
         number = counts[name] = counts.get(name, -1) + 1

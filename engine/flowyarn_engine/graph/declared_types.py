@@ -1,12 +1,13 @@
 """Rules that decide at which operator outputs records are converted to their declared types.
 
-Records that pass directly from one Python function to the next are not converted, regardless of the
-declared type. This matches PyFlink, where consecutive functions share a process. On all other
+Records that pass directly from a Python function to its only consumer, another Python function, are
+not converted. This matches PyFlink, where consecutive functions share a process. On all other
 edges, PyFlink serializes records according to their type, so flowyarn converts them.
 
 The downstream operator determines what happens to a record that cannot be converted. Sinks,
 vectorized operators and built-in aggregates require the declared type, so the job fails. A user
-function receives the record unchanged.
+function receives the record unchanged, unless a source or a vectorized operator emitted it. Their
+output must always have the declared type.
 
 The rules depend only on the program. Chaining and parallelism are settings and must not affect
 results.

@@ -2,8 +2,7 @@
 
 The execution plan has the same nodes as PyFlink's, including two operators that do not exist in
 flowyarn, where the partitioner computes the key. The first is a map that computes the key of a
-`key_by`. The second drops the key again when a non-keyed operator consumes a keyed stream. Both are
-listed because tools that read these plans expect them.
+`key_by`. The second drops the key again when a non-keyed operator consumes a keyed stream.
 """
 
 from __future__ import annotations
@@ -89,8 +88,7 @@ def _predecessor(edge: StreamEdge, nodes: dict[tuple[int, int], dict[str, Any]])
 
 
 def _entry(place: tuple[int, int], strategy: str) -> dict[str, Any]:
-    # Flink's plan sets "side" to "second" for every predecessor, and tools that read plans expect
-    # that value.
+    # Flink's plan sets "side" to "second" for every predecessor.
     return {"id": place, "ship_strategy": strategy, "side": "second"}
 
 

@@ -123,7 +123,8 @@ def build_stream_graph(pipeline: Pipeline) -> StreamGraph:
     Raises:
         ProgramError: If the program has no operators or has conflicting settings, or the job name
             is too long.
-        ConfigurationError: If an option that affects the graph has an invalid value.
+        ConfigurationError: If an option that affects the graph has an invalid value, or an
+            operator's parallelism or maximum parallelism is out of range.
     """
     if not pipeline.sinks:
         raise ProgramError(

@@ -230,6 +230,8 @@ class JobManager:
     ) -> None:
         """Suspend all jobs, disconnect or shut down the TaskManagers, and stop.
 
+        After `abandon`, the jobs are not suspended.
+
         Args:
             reason: The reason sent to the TaskManagers.
             grace_s: The time to wait for the jobs to terminate.
@@ -425,7 +427,7 @@ class JobManager:
         return views.task_manager_views(self._plane)
 
     async def wait_changed(self, job_id: str) -> None:
-        """Wait until a job's status changes or results for the client arrive.
+        """Wait for a change to a job, such as a new status or new results for the client.
 
         Raises:
             JobNotFoundError: If the job does not exist.

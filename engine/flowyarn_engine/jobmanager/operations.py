@@ -11,8 +11,8 @@ from typing import Any, Final
 #: outcome by the time it is evicted is assumed to have stopped polling.
 ENDED_MAX: Final = 100
 
-#: The key of an asynchronous operation: the job ID ("" if there is no job) and the operation ID
-#: that the client assigned.
+#: The key of an asynchronous operation: the job ID ("" if there is no job) and the trigger ID of
+#: the REST API.
 Key = tuple[str, str]
 
 

@@ -97,8 +97,9 @@ class Savepoints:
             The savepoint directory, once the job has terminated.
 
         Raises:
-            FlowyarnError: If the savepoint fails as in `take`, which leaves the job running, or if
-                the job fails or restarts instead of stopping.
+            FlowyarnError: If the savepoint fails as in `take`, or if the job fails or restarts
+                instead of stopping. A failed savepoint leaves the job running, unless the sources
+                were already drained.
         """
         path = self._directory(job_id, directory)
         master = self._master(job_id)
@@ -137,7 +138,8 @@ class Savepoints:
             reason: The reason shown in the job's restart history, or "" for a manual request.
 
         Raises:
-            FlowyarnError: If the job cannot be rescaled. The job then continues unchanged.
+            FlowyarnError: If the job cannot be rescaled. A job that is still running keeps its
+                previous parallelism, but may restart.
         """
         self._checked(job_id)
         request = Savepoint(token_hex(8), stop=True, parallelism=parallelism, reason=reason)

@@ -68,8 +68,8 @@ class TaskManagerConnections:
         self._links[connection] = link
         try:
             async for message in link:
-                # Ignore messages during shutdown. Their only effect would be that the control plane
-                # replaces slots that are no longer needed.
+                # Ignore messages during shutdown. Otherwise, the control plane would replace slots
+                # that are no longer needed.
                 if not self._closing:
                     await self._receive(connection, message, link)
         finally:

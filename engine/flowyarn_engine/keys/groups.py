@@ -39,8 +39,8 @@ if TYPE_CHECKING:
 #: The maximum number of key groups in a job (2**15, as in Flink).
 MAX_PARALLELISM_MAX: Final = 1 << 15
 
-#: The minimum default number of key groups, so that a small job can scale up without a new
-#: savepoint.
+#: The minimum default number of key groups. It leaves a small job room to scale up, because the
+#: number cannot change once the job has state.
 MAX_PARALLELISM_DEFAULT_MIN: Final = 128
 
 #: The number of keys that a KeyGrouper caches before it clears its cache (about 10 MiB for short
@@ -279,10 +279,10 @@ class KeyGrouper:
         self._subtask_of: np.ndarray[Any, Any]
 
     def subtasks(self, keys: Iterable[Any]) -> list[int]:
-        """Return the subtask index of each key.
+        """Return the subtask index of each key. A list is treated as a tuple.
 
         Raises:
-            TypeMismatchError: If a key is not hashable or its type has no encoding.
+            TypeMismatchError: If a key contains another mutable value or its type has no encoding.
         """
         keys = keys if isinstance(keys, list) else list(keys)
         cache = self.subtask_cache

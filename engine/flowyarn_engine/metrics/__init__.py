@@ -1,1 +1,1 @@
-"""Metric registry and reporters."""
+"""The registry of user-defined metrics."""

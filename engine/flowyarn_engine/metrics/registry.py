@@ -1,8 +1,8 @@
 """Per-operator metrics: registration by user functions and collection for reports.
 
-User code updates metrics on the task's thread and reports read them on the same thread, so no locks
-are needed. A metric's full name is `<group>.<group>.<name>`, which the report prefixes with the
-operator's name. A key-value group appears in the name as `<key>:<value>`.
+Reports read the metrics on the task's thread, where most user code also runs. Updates are not
+guarded by a lock. A metric's full name is `<group>.<group>.<name>`, which the report prefixes with
+the operator's name. A key-value group appears in the name as `<key>:<value>`.
 """
 
 from __future__ import annotations

@@ -2,9 +2,9 @@
 
 A checkpoint barrier must wait behind all in-flight records, which takes long if the task is slow.
 Their number is therefore limited by the time needed to process them. All channels of an input gate
-together hold as many records as the task consumed in the last `DEBLOAT_TARGET_S` seconds, and
-producers size their batches to match. Credit-based flow control separately limits the bytes, and
-thus the memory use.
+together hold about as many records as the task can process in `DEBLOAT_TARGET_S` seconds, and
+backpressured producers size their batches to match. Credit-based flow control separately limits the
+bytes, and thus the memory use.
 
 This module only computes record limits from record counts and durations, and performs no I/O.
 """
@@ -61,7 +61,7 @@ class BufferDebloater:
             return
         self._rows += rows
         self._seconds += seconds
-        if self._seconds > DEBLOAT_TARGET_S:  # scale older measurements down to the window
+        if self._seconds > DEBLOAT_TARGET_S:  # reduce the weight of older measurements
             self._rows *= DEBLOAT_TARGET_S / self._seconds
             self._seconds = DEBLOAT_TARGET_S
         if self._seconds > 0:

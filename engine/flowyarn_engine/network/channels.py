@@ -195,7 +195,10 @@ class InputChannel(Protocol):
         ...
 
     def take(self) -> Element | None:
-        """Return the next element, or None for metadata such as a schema. Main thread only."""
+        """Return the next element. Only the consuming task's thread may call this method.
+
+        Return None for metadata such as a schema, or if the producer has discarded its output.
+        """
         ...
 
     def release(self) -> None:

@@ -94,8 +94,7 @@ MEMORY: Final = 20
 MAPPED: Final = 21
 BLOCK: Final = 22
 
-# Frame flags. Bits 8 to 15 are reserved for the row kind (insert, update, delete) of changelog
-# streams.
+# Frame flags.
 TIMESTAMPS: Final = 1
 MARKS: Final = 2
 BUFFERS: Final = 4

@@ -63,7 +63,7 @@ class RemoteChannel:
         credit_bytes: The maximum number of bytes that the producer may send ahead.
         pace: The consuming task's debloater, which also limits in-flight data.
         on_element: Called in the I/O loop for each queued frame.
-        on_lost: Called in the I/O loop when the producer becomes unreachable.
+        on_lost: Called in the I/O loop when the producer becomes unreachable or reports an error.
     """
 
     def __init__(

@@ -11,8 +11,8 @@ larger window stays valid. The consumer therefore buffers at most that amount pl
 
 The protocol cannot deadlock. Whenever a frame is consumed, either more than half a window of credit
 remains or the credit is topped up to a full window. A window is at least one byte. Once all frames
-are consumed, the balance is therefore positive and another frame may be sent. Each grant wakes an
-idle producer.
+are consumed, the balance is therefore positive and another frame may be sent. A grant that unblocks
+a channel wakes its producer.
 """
 
 from __future__ import annotations

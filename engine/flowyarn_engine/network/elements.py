@@ -1,10 +1,10 @@
 """Control elements of channels, and the interfaces of the data plane.
 
 A channel carries an ordered sequence of RecordBatch, Watermark, StreamStatus and Barrier elements,
-terminated by EndOfInput. If the job uses checkpoints, EndOfData is sent before EndOfInput, and
-barriers may follow it. A task reads elements from its `InputGate` and writes them to its
-`ResultPartition`s. Neither interface reveals whether the peer is in the same process, on the same
-host or on another host.
+terminated by EndOfInput. If the job uses checkpoints, a producer that reaches the end of its data
+first sends EndOfData, and barriers may follow it. A task reads elements from its `InputGate` and
+writes them to its `ResultPartition`s. Neither interface reveals whether the peer is in the same
+process, on the same host or on another host.
 
 This module is independent of sockets and encodings.
 """
@@ -20,7 +20,7 @@ from flowyarn.records.batch import RecordBatch
 
 
 class Watermark(Struct, frozen=True):
-    """No record older than or equal to `timestamp_ms` follows on this channel."""
+    """A watermark. Subsequent records with timestamps up to `timestamp_ms` are late."""
 
     timestamp_ms: int
 
@@ -59,7 +59,8 @@ class EndOfInput(Struct, frozen=True):
     """The last element of a channel.
 
     Attributes:
-        drain: True if the input reached its end, false if it was stopped permanently.
+        drain: Currently always true, even if the job is stopped without draining. Tasks ignore this
+            field.
     """
 
     drain: bool = True
@@ -98,7 +99,7 @@ class InputGate(Protocol):
         ...
 
     def block(self, channel: int) -> None:
-        """Stop reading from a channel until `unblock` is called, for barrier alignment."""
+        """Stop reading from a channel until `unblock` is called, as in barrier alignment."""
         ...
 
     def unblock(self, channel: int) -> None:
@@ -120,7 +121,7 @@ class InputGate(Protocol):
 class ResultPartition(Protocol):
     """One output edge of a subtask, with its partitioner, buffers and channels.
 
-    Only the main thread may use the partition. Emitting never blocks and never drops data: elements
+    Only the task thread may use the partition. Emitting never blocks and never drops data: elements
     are queued while a channel has no credit. Backpressure is signaled through `available`, and the
     task stops reading input while that method returns False.
     """
@@ -162,9 +163,9 @@ class ResultPartition(Protocol):
         ...
 
     def next_flush_ms(self) -> float | None:
-        """Return the monotonic time in ms at which the buffer timeout requires a `flush`.
+        """Return the monotonic time in ms at which `flush` is due, or None if none is pending.
 
-        Return None if no flush is pending.
+        A flush is due when the buffer timeout expires or when a deferred flush may be repeated.
         """
         ...
 

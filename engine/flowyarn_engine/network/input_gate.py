@@ -1,10 +1,10 @@
 """The input gate, which merges a subtask's input channels in order of arrival.
 
-The thread that fills a channel (the task thread for a local channel, the I/O loop for a remote
-channel) first appends the element to the channel's queue and then appends the channel's index to
-the gate's queue. Both queues are deques with atomic appends, so no lock is needed. The gate's queue
-contains a channel's index once per queued element. Entries of a blocked channel are counted and
-requeued when the channel is unblocked.
+The thread that fills a channel (the producer's thread for a local channel, the I/O loop for a
+remote channel) first appends the element to the channel's queue and then appends the channel's
+index to the gate's queue. Both queues are deques with atomic appends, so the gate needs no lock.
+The gate's queue contains a channel's index once per queued element. Entries of a blocked channel
+are counted and requeued when the channel is unblocked.
 """
 
 from __future__ import annotations
@@ -58,7 +58,8 @@ class ChannelInputGate:
         """Return the next element of an unblocked channel, or None if none is available.
 
         Raises:
-            ClusterError: If the connection to a producer was lost.
+            ClusterError: If the connection to a producer failed or was lost.
+            FlowyarnError: If a remote producer reported that it could not send an element.
         """
         turns = self._turns
         while True:

@@ -2,8 +2,8 @@
 
 The slot's main thread runs the loop between batches and while it is idle. Incoming records
 therefore do not have to wake a second thread, which would contend with the main thread for the GIL.
-A background thread takes over only while the main thread is busy in user code. This keeps serving
-the peers that wait for credit, connections or the remainder of a large frame.
+A background thread takes over while the main thread is busy elsewhere, for example in user code.
+This keeps serving the peers that wait for credit, connections or the remainder of a large frame.
 
 Callbacks run on the thread that currently runs the loop, never concurrently. They must be short and
 must not block.
@@ -13,7 +13,7 @@ correctness depends on the order of reads and writes.
 
 - `_turn` (lock): Held by the thread that runs the loop. Only the holder waits for I/O and runs
   callbacks.
-- `_selecting`: Written by the thread that runs the loop. While it is set, `_interrupt_select`
+- `_selecting`: Set by the thread that runs the loop. While it is set, `_interrupt_select`
   interrupts the wait for I/O.
 - `_woken`: Set by any thread through `wake`. The main thread does not block until it has checked
   for work.
@@ -330,4 +330,4 @@ class IoLoop:
         try:
             self._rest.release()
         except RuntimeError:
-            pass  # the background thread is not sleeping
+            pass  # already released, so a wakeup is pending

@@ -3,15 +3,15 @@
 A buffered batch is sent in these cases:
 
 - The batch is full (see batch_buffer.py). Several full batches may be sent together.
-- The edge's buffer timeout has expired since the batch's first record.
+- The edge's buffer timeout has expired. All channels share one deadline.
 - A control element, such as a checkpoint barrier, is about to be sent.
-- The task is idle and calls `flush`.
+- The task is idle and calls `flush`, unless the buffer timeout is disabled.
 
-Two flushes are at least 0.5 ms apart (the idle linger time), and an earlier flush is delayed.
-Otherwise a slow stream would produce one network frame per record, and a frame costs far more than
-a record.
+Two flushes are at least `network.idle-linger` apart (0.5 ms by default), and an earlier flush is
+delayed. Otherwise a slow stream would produce one network frame per record, and a frame costs far
+more than a record.
 
-Only the main thread may use a partition, except for the callbacks from channels.
+Only the task's thread may use a partition, except for the callbacks from channels.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ FIRST_ROWS: Final = 2
 #: caught up.
 BACKPRESSURE_EXPIRY_MS: Final = 1000
 
-#: The value of `execution.buffer-timeout.interval` with which only full buffers (and control
-#: elements) are sent.
+#: The value of `buffer_timeout_ms` that disables the timeout. A buffer is then sent only when it is
+#: full, before a control element, or at the end of the output.
 NO_TIMEOUT: Final = -1
 
 
@@ -173,7 +173,8 @@ class ChannelResultPartition:
     def flush(self, until_ms: float = 0.0) -> None:
         """Send the buffered data, unless the previous flush was too recent.
 
-        If the flush is deferred, `next_flush_ms` returns the time at which it is due.
+        If the flush is deferred, `next_flush_ms` returns the time at which it is due. This method
+        does nothing if the buffer timeout is disabled.
 
         Args:
             until_ms: The monotonic time until which the caller may be too busy to call again. A

@@ -22,8 +22,7 @@ import secrets
 import threading
 from typing import Any, Final
 
-#: The number of shared memory blocks that a slot has for sending to all of its peers. This is more
-#: blocks than two channels can have in flight at once.
+#: The number of shared memory blocks that a slot has for sending to all of its peers.
 BLOCKS: Final = 8
 
 #: The size of a shared memory block, which is also the maximum payload size. Only written pages

@@ -42,8 +42,8 @@ class TlsSocket:
         """Continue the TLS handshake, which is complete when this method returns.
 
         Raises:
-            ssl.SSLWantReadError, ssl.SSLWantWriteError: If the call must be repeated when the
-            socket is ready.
+            ssl.SSLWantReadError: If the call must be repeated when the socket is readable.
+            ssl.SSLWantWriteError: If the call must be repeated when the socket is writable.
             OSError: If the peer does not belong to the cluster or does not use TLS.
         """
         self._tls.do_handshake()

@@ -1,13 +1,13 @@
 """Connection setup between slots: listening, connecting and the handshake.
 
 A consumer's slot connects to its producer's slot, and the connection then carries channels in both
-directions. If two slots read from each other, as in every all-to-all exchange, the slot with the
-smaller ID connects, so each pair has one connection. Everything except `listen`, `request` and
-`release` runs in the I/O loop.
+directions. If two slots read from each other in an all-to-all exchange, the slot with the smaller
+ID connects, so that the pair shares one connection. Connections are opened and closed in the I/O
+loop.
 
 Slots of the same TaskManager use a Unix socket in a directory that only its owner can access. So do
-all slots of a cluster that is bound to loopback, which therefore has no data ports. Connections
-between machines use TCP, with TLS if the slot has certificates.
+all slots of a cluster that is bound to loopback without TLS, which therefore has no data ports.
+Other connections use TCP, with TLS if the slot has certificates.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Inference of record types from Arrow schemas, for streams without a declared type."""
+"""Inference of record types from Arrow schemas, if no matching type was declared."""
 
 from __future__ import annotations
 

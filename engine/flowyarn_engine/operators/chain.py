@@ -1,16 +1,19 @@
 """Operator chain: the tree of operators of one vertex, driven by a task as a unit.
 
-The chain builds the operators of a `JobVertex` from their blobs, connects their outputs and
-forwards the task's calls. Between two operators, it does the following once per batch:
+The chain builds the operators of a `JobVertex` from their blobs (serialized definitions), connects
+their outputs and forwards the task's calls. Between two operators, it does the following once per
+batch:
 
 * Converts records to the declared output type where required (see `conversion`).
 * Splits a batch at its inline watermarks, unless the operator handles them itself.
-* Queues input for a suspended operator, in order. A full operator still accepts input.
+* Queues input, in order, for an operator that is suspended (has unfinished work). An operator that
+  only signals backpressure (`Operator.full`) still receives its input.
 * Holds back input that must be sorted (BATCH mode) until all of it has arrived.
 * Ensures that an operator that may mutate records receives unshared records.
 * Records which operator raised an exception (`failed_operator`).
 
-The chain is unaware of threads, mailboxes and sub-batches. The task creates the sub-batches.
+The chain is unaware of threads and mailboxes. The task slices large input batches before it passes
+them to the chain.
 """
 
 from __future__ import annotations
@@ -47,7 +50,7 @@ PartitionBinding = tuple[int, str, ResultPartition]
 class Chain:
     """The chained operators of one subtask.
 
-    While `suspended` is true, the task passes no input to the chain and only calls `resume()`,
+    While `suspended` is true, the task passes no input to the chain. It calls `resume()` instead,
     whenever `available()` is true. `finish()` can also suspend the chain.
 
     Args:
@@ -86,8 +89,8 @@ class Chain:
             if descriptor.parent >= 0:
                 self._nodes[descriptor.parent].output.connect(descriptor.parent_tag, node)
         self._partitions = [partition for _, _, partition in partitions]
-        #: The outputs whose records leave the vertex, for its metrics. A vertex that ends in a sink
-        #: has no such output, so the sink's own is counted.
+        #: The outputs that determine the vertex's output watermark metric. These are the outputs
+        #: that feed an edge, or the last operator's output if the vertex has no output edges.
         self._last = [self._nodes[index].output for index, _, _ in partitions]
         self._last = self._last or [self._nodes[-1].output]
         for index, tag, partition in partitions:
@@ -122,7 +125,7 @@ class Chain:
 
     @property
     def suspended(self) -> bool:
-        """Whether any operator has unfinished work, so that only `resume` may be called."""
+        """Whether any operator has unfinished work, which `resume` must complete first."""
         return any([node.stuck for node in self._nodes])
 
     @property
@@ -142,7 +145,7 @@ class Chain:
     def is_flushing(self) -> bool:
         """Whether the chain is flushing pending work before a barrier or at the end of input.
 
-        The amount of pending work is small, so even full operators accept it.
+        During a flush, the chain ignores backpressure from its operators (`Operator.full`).
         """
         return self._preparing is not None or self._finishing is not None
 
@@ -324,7 +327,7 @@ class Chain:
                 yield
 
     def snapshot(self, checkpoint: CheckpointRequest) -> dict[str, Iterator[Piece]]:
-        """Snapshot every operator and return the lazily produced pieces by operator ID."""
+        """Snapshot every operator and return lazy iterators over their state, by operator ID."""
         self._preparing = None
         return {
             node.id: self._guarded(node, node.guard(node.operator.snapshot, checkpoint))

@@ -118,7 +118,7 @@ class ChainOutput:
                 return
             self.watermark = max(self.watermark, batch.watermarks[-1][1])
         if not self._main:
-            # The operator is a sink, so its records are counted but not forwarded.
+            # The main output has no consumer, as with a sink, so the records are only counted.
             self.records_out += len(batch)
         self._send(self._main, self._convert.main, batch)
 

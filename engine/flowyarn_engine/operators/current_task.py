@@ -21,8 +21,8 @@ class _Current(threading.local):
         _by_thread[threading.get_ident()] = vars(self)
 
 
-#: The task running on this thread, set by the task loop. If the process runs several jobs, this
-#: also holds the tag that labels the job's output.
+#: Thread-local state. `task` is the task that runs on this thread. `job` is a tag that identifies
+#: the job in log records, and is set only on a thread that runs coordinators.
 current: Final = _Current()
 
 

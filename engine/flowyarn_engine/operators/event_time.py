@@ -1,9 +1,9 @@
 """Timestamp assignment and watermark generation according to a `WatermarkStrategy`.
 
 Used by the `assign_timestamps_and_watermarks` operator and, once per split, by sources. The
-built-in strategies need no call per record because only the maximum timestamp of a batch matters. A
-user-defined generator is called for every record. The watermarks that it emits from `on_event` are
-stored inline in the batch, which avoids single-record batches.
+built-in periodic strategies need no generator call per record, because only the maximum timestamp
+of a batch matters. A user-defined generator is called for every record. The watermarks that it
+emits from `on_event` are stored inline in the batch, which avoids single-record batches.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ from flowyarn.system.text import short
 #: The number of timestamps from which numpy finds the maximum faster than Python.
 _NUMPY_ROWS_MIN: Final = 512
 
-#: A periodic call delayed by at least this many ms indicates that the task was busy or
-#: backpressured. Smaller delays are caused by timers and by other tasks' time slices.
+#: If the periodic watermark timer fires at least this many ms late, the task is assumed to have
+#: been busy or backpressured. Smaller delays are caused by timers and by other tasks' time slices.
 _LATE_MS_MIN: Final = 100
 
 
@@ -97,7 +97,7 @@ class EventTime:
         return max(self.watermark, self._greatest - self._bound_ms - 1)
 
     def stay_active(self) -> None:
-        """Prevent idleness while records are absent only because none are requested."""
+        """Reset the idle timeout, because the caller is not reading records at the moment."""
         self._active = True
 
     def assign(self, batch: RecordBatch) -> RecordBatch:

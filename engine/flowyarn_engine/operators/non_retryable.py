@@ -16,7 +16,10 @@ def is_programming_error(error: Exception) -> bool:
 
 @contextmanager
 def flag_programming_errors() -> Iterator[None]:
-    """Flag programming errors raised in the block as permanent if they keep recurring."""
+    """Set `persists` on an exception raised in the block, to true for a programming error.
+
+    The JobMaster stops restarting a job whose flagged error keeps recurring.
+    """
     try:
         yield
     except Exception as error:

@@ -7,13 +7,13 @@ thread from `open` to `close`, so operators need no locks. The lifecycle is:
     restore(pieces)                 before `open`, only if there is state to restore
     open()                          once, last operator first; opens user functions
     process_batch(batch, input)     for each sub-batch, in arrival order per channel
-    process_watermark(ms, input)    after all preceding records; monotonic per input
-    process_status(idle, input)     when the input becomes idle or active
+    process_watermark(ms)           after all preceding records; the minimum over all inputs
+    process_status(idle)            when all inputs become idle or one becomes active
     advance_processing_time(ms)     when a registered processing-time timer is due
     prepare_barrier(checkpoint)     emits pending records that no snapshot covers
     snapshot(checkpoint)            between batches; captures state, written in pieces
     notify_checkpoint(id, completed)    at any time
-    end_input(input)                when an input ends, after its MAX_WATERMARK
+    end_input(input)                when an input ends, after its last record
     finish()                        after all inputs end, head first; emits remaining output
     close()                         exactly once, even after failure or cancellation
 
@@ -22,22 +22,22 @@ records that `sorted_input` accepts until the input ends, and delivers the recor
 
     process_sorted(batch, input)    instead of process_batch, before finish
 
-Time slices. A call must return within the task's time slice (10 ms). The task sizes sub-batches (1
-to 1,024 rows) accordingly. An operator that can emit many results per record must check
-`output.available()` between records. If it is false, the operator must retain the remaining work,
-set `suspended` and return. The task then calls `resume()` until `suspended` is false before it
-passes anything else to the chain. Barriers wait for that, too. If all pending work can be stored in
-a snapshot, such as records awaiting a server's response, the operator sets `full` instead, which
-does not delay barriers.
+Time slices. A call should return within the task's time slice (10 ms by default). The task sizes
+sub-batches accordingly, up to 1,024 records for rows and 131,072 for columnar batches. An operator
+that can emit many results per record must check `output.available()` between records. If it is
+false, the operator must retain the remaining work, set `suspended` and return. The task then calls
+`resume()` until `suspended` is false before it passes more input to the chain. Barriers wait for
+that, too. If all pending work can be stored in a snapshot, such as records awaiting a server's
+response, the operator sets `full` instead, which does not delay barriers.
 
 Checkpoints. Before a barrier passes, `prepare_barrier` is called on each operator once its upstream
 operators have nothing left to emit. An operator that is not ready sets `suspended` and continues in
 `resume`. After a wait, all operators are called again for the same checkpoint. An operator without
 new work must not suspend again. Immediately afterward, `snapshot` is called on all operators.
 
-Errors. Exceptions from user code propagate unchanged, and the task wraps them with the operator's
-name. User code runs inside `with context.user_code():`, entered once per batch, where cancellation
-may interrupt it.
+Errors. Exceptions from user code propagate unchanged unless the record is dead-lettered, and the
+task wraps them with the operator's name. User code runs inside `with context.user_code():`, entered
+once per batch, where cancellation may interrupt it.
 
 Common mistakes are retaining and mutating a batch's `rows()`, emitting a batch whose timestamps are
 not aligned with its rows, and calling user code outside `user_code()`.
@@ -71,7 +71,7 @@ class Output(Protocol):
     """
 
     def emit(self, batch: RecordBatch) -> None:
-        """Send records on the main output. Empty batches are dropped."""
+        """Send records on the main output. For an empty batch, only the watermark is sent."""
         ...
 
     def emit_side(self, tag: str, batch: RecordBatch) -> None:
@@ -189,7 +189,8 @@ class OperatorContext(Protocol):
             error: The exception that the function raised.
 
         Returns:
-            False if the task must fail because the dead letter limit does not allow another record.
+            False if the task must fail, because the dead letter limit is reached or the record
+            cannot be captured without loss.
         """
         ...
 
@@ -198,7 +199,7 @@ class OperatorContext(Protocol):
         ...
 
     def warn(self, text: str) -> None:
-        """Warn the user about the program. Only the first such warning of a job is logged."""
+        """Warn the user about the program. Each TaskManager logs only a job's first warning."""
         ...
 
 
@@ -207,7 +208,8 @@ class CheckpointRequest(Struct, frozen=True):
 
     Attributes:
         timestamp_ms: The time at which the checkpoint was triggered.
-        ended: Whether the operator has finished, so that only pending commits matter.
+        ended: Whether the operator has finished, so that only pending commits matter. False for a
+            savepoint that drains the job, which must contain all state.
         as_files: Whether file-based state may be snapshotted as its files (incremental
             checkpoints).
     """
@@ -239,10 +241,11 @@ class Operator(ABC, Generic[S]):
     #: Whether the operator handles the inline watermarks of a batch. Otherwise the chain splits
     #: batches at their watermarks.
     handles_watermarks: bool = False
-    #: Whether the operator is vectorized. If so, upstream sources produce large columnar batches.
+    #: Whether the operator is vectorized. If so, the chain passes batches to it without slicing
+    #: them, and a source that is chained directly to it is asked to produce columnar batches.
     takes_columns: bool = False
     #: Whether the operator is vectorized for some batches. If so, `process_columns` is tried first
-    #: for columnar batches, and upstream sources produce large batches.
+    #: for columnar batches, and a source that is chained directly to it is asked to produce them.
     tries_columns: bool = False
     #: Whether the operator neither mutates its input records nor calls functions that may mutate or
     #: retain them. All other operators receive unshared records. The output of a read-only operator
@@ -271,8 +274,9 @@ class Operator(ABC, Generic[S]):
         self.output = output
 
     def restore(self, pieces: Iterable[Piece]) -> None:
-        """Restore state from the pieces, of any number of subtasks, that may concern this
-        subtask.
+        """Restore this subtask's state from the pieces (chunks) of a snapshot.
+
+        The pieces may come from several previous subtasks and may include other subtasks' state.
         """
         for _ in pieces:
             raise AssertionError(f"{type(self).__name__} has no state to restore")
@@ -323,10 +327,10 @@ class Operator(ABC, Generic[S]):
         """Emit the records that must precede the barrier. See the module docstring."""
 
     def snapshot(self, checkpoint: CheckpointRequest) -> Iterator[Piece]:
-        """Capture the current state immediately and return its pieces (none if stateless).
+        """Capture the current state immediately and return it in chunks (none if stateless).
 
-        The pieces are produced lazily, on the task's thread between batches, until the next
-        checkpoint notification.
+        The task consumes the iterator later, on its own thread between batches. It may abandon the
+        iterator if the checkpoint is aborted.
         """
         return iter(())
 
@@ -365,11 +369,14 @@ class SourceOperator(Operator[S]):
 
     @abstractmethod
     def poll(self, max_rows: int) -> str:
-        """Emit up to `max_rows` records (or slightly more) and return a `PollStatus`."""
+        """Emit up to about `max_rows` records and return a `PollStatus`.
+
+        A columnar batch may be much larger than `max_rows`.
+        """
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Sources have no input."""
         raise AssertionError("a source has no input")
 
     def stop(self) -> None:
-        """Stop emitting and end as if the input had ended (stop-with-savepoint)."""
+        """Stop emitting and end as if the input had ended (stop-with-savepoint with drain)."""

@@ -22,9 +22,7 @@ if TYPE_CHECKING:
 
 
 def reuses_objects(context: OperatorContext) -> bool:
-    """Return whether object reuse is enabled, meaning that no function mutates inputs or
-    results.
-    """
+    """Return whether `pipeline.object-reuse` is enabled, so that records need no copies."""
     return Configuration(context.configuration).get(options.OBJECT_REUSE)
 
 

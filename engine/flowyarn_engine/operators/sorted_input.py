@@ -4,9 +4,10 @@ The records of a key are ordered by timestamp, then by input index, then by arri
 therefore needs the state and timers of only one key at a time. Keys are ordered by their canonical
 encoding, regardless of arrival order.
 
-Records are buffered in arrival order, each with the number of its key. When they exceed the memory
-limit, they are sorted and spilled to disk. The spilled runs are merged at the end
-(`sorted_runs.py`). The operator's owner executes this work in steps.
+Records are buffered in arrival order, each with an integer ID for its key (the key number). When
+they exceed the memory limit, they are sorted and spilled to disk. The spilled runs are merged at
+the end (`sorted_runs.py`). The operator chain executes this work in small steps by calling
+`SortedInput.step`.
 """
 
 from __future__ import annotations

@@ -5,17 +5,17 @@ authorized as another. There are four access levels, each including the previous
 
 * `READ`: Open to any client of a loopback server, as Flink's tools and browsers expect.
 * `LOGS`: Logs, exceptions and checkpoint failure causes, which can all quote records.
-* `OWNER`: Changing jobs, and reading the configuration, which may contain unmasked secrets.
-* `TOKEN`: Submitting (runs code), fetching results (consumes them) and shutdown (ends jobs).
+* `OWNER`: Changing jobs, thread dumps, and the configuration, which may contain unmasked secrets.
+* `TOKEN`: Submitting jobs, fetching their results, programs or failed calls, and shutdown.
 
-A token grants one level and is sent as `Authorization: Bearer <token>`. `rpc.auth.rest_token`
-derives the full-access token from the cluster secret. Two weaker tokens are derived from the
-full-access token: `page_token` for the browser of the cluster's owner, and `view_token` for
-read-only users.
+A token grants one level and is sent as `Authorization: Bearer <token>`. By default,
+`rpc.auth.rest_token` derives the full-access token from the cluster secret. Two weaker tokens are
+derived from the full-access token: `page_token` for the browser of the cluster's owner, and
+`view_token` for read-only users.
 
 A server that is bound to a non-loopback address requires a token for all levels. A loopback server
-can be configured to do the same. Only the web UI's static files are exempt, because they contain no
-data.
+can be configured to do the same. The web UI's static files are exempt, because they contain no
+data. The server behind YARN's proxies checks no tokens (see `server.create_proxied_app`).
 
 On loopback, the kernel reports which user opened a connection (`peer.py`). The owner's processes
 therefore need a token only for the `TOKEN` level. Browsers are an exception, because they run

@@ -28,7 +28,7 @@ from flowyarn_engine.taskmanager.process.process_memory import resident_bytes
 
 
 class ClusterHandlers:
-    """Handlers for the paths outside /jobs.
+    """Handlers for the cluster, JobManager and TaskManager endpoints.
 
     Args:
         job_manager: The JobManager on whose event loop the server runs.

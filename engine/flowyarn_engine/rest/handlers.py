@@ -52,7 +52,7 @@ logger = logging.getLogger(__name__)
 
 #: Maximum time that a request for a collect sink's results waits for new results, in seconds.
 COLLECT_WAIT_S = 0.5
-#: Default length of the exception history (Flink's web.exception-history-size).
+#: Default of the `maxExceptions` query parameter, which limits the exceptions in a response.
 EXCEPTIONS_MAX = 16
 
 _LENGTH = struct.Struct(">I")

@@ -83,7 +83,7 @@ class RestServer:
         return self._task
 
     async def close(self) -> None:
-        """Stop accepting connections and wait for in-flight requests to finish."""
+        """Stop accepting connections and give in-flight requests `GRACE_S` seconds to finish."""
         self._server.should_exit = True
         await self._task
         for listener in self._listeners:

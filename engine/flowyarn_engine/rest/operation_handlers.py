@@ -50,7 +50,7 @@ class OperationHandlers:
         return await self._begin(request, work)
 
     async def stop(self, request: Request) -> Response:
-        """Stop a job with a savepoint. With `drain`, all windows and timers fire first."""
+        """Stop a job with a savepoint. With `drain`, event-time windows and timers fire first."""
 
         def work(job_id: str, fields: Json) -> Awaitable[Json]:
             directory, drain = _text(fields, "targetDirectory"), _flag(fields, "drain")

@@ -11,10 +11,10 @@ from starlette.requests import Request
 
 from flowyarn_engine.rest import metrics
 
-#: Maximum number of digits of an integer in a request. Python cannot parse very long integers.
+#: Maximum number of digits of an integer query parameter. Python cannot parse very long integers.
 DIGITS_MAX: Final = 18
-#: Maximum size of a request body in bytes, large enough for a body that contains a file path. The
-#: limit does not apply to job submissions.
+#: Default maximum size of a JSON request body in bytes, large enough for a body that contains a
+#: file path. Job submissions and the SQL gateway have their own limits.
 BODY_BYTES_MAX: Final = 8192
 
 

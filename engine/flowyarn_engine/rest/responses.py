@@ -9,7 +9,7 @@ import starlette.responses
 
 
 class JSONResponse(starlette.responses.JSONResponse):
-    """A JSON response that declares its charset, which some Flink clients rely on."""
+    """A JSON response that declares its charset, as Flink's responses do."""
 
     media_type = "application/json; charset=UTF-8"
 

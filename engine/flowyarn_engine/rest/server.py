@@ -39,8 +39,8 @@ from flowyarn_engine.rest.requests import RestError
 from flowyarn_engine.rest.responses import JSONResponse
 from flowyarn_engine.rest.security import BehindPrefix, Guard, SafeHeaders
 
-#: The route under which the web UI is registered with skein's proxy on YARN (see skein's
-#: `add_page`).
+#: The route under which the web UI is registered with the web proxy of skein, the library that runs
+#: the cluster on YARN (see skein's `add_page`).
 SKEIN_ROUTE = "flow"
 
 #: Paths for which YARN's proxies may use only GET. Their other methods require a direct connection.

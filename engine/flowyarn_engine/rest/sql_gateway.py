@@ -233,7 +233,7 @@ class _Handlers:
 async def _fields(request: Request) -> dict[str, Any]:
     """Parse the request body as a JSON object of at most `STATEMENT_BYTES_MAX` bytes.
 
-    This high limit is safe because only the gateway's owner is authorized to send such requests.
+    This high limit is safe because only clients with the gateway's token can send such requests.
     """
     return await fields_of(request, STATEMENT_BYTES_MAX)
 

@@ -1,11 +1,12 @@
 """IDs of task execution attempts, which sort in the order of a job's runs.
 
-The IDs appear in the names of the files that tasks write. A former leader JobManager may still be
-cleaning up the files of earlier runs minutes after it lost leadership. The IDs let it distinguish
-those files from the files that the next leader's tasks are writing.
+A job begins a new run each time it starts or restarts. The IDs appear in the names of the files
+that tasks write. A former leader JobManager may still be cleaning up the files of earlier runs
+minutes after it lost leadership. The IDs let it distinguish those files from the files that the
+next leader's tasks are writing.
 
-An ID consists of 6 digits for the job, 4 for the leader, 6 for the run, and 16 that distinguish the
-attempts within the run.
+An ID consists of 6 hex digits for the job, 4 for the leader, 6 for the run, and 16 that distinguish
+the attempts within the run.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Challenge-response authentication with the cluster secret, which is never sent.
 
 Each end of a connection sends a random nonce and an HMAC-SHA256 of its role and both nonces. The
-role prevents reflection attacks, and the nonces prevent replay attacks. Control streams, data
-connections and blob requests all use this scheme.
+role prevents reflection attacks, and the nonces prevent replay attacks. Control streams and data
+connections use this scheme. Blob requests carry a token derived from the control stream's
+handshake.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ def new_nonce() -> bytes:
 
 
 def new_secret() -> bytes:
-    """Return a random secret for an embedded cluster, which has no secret file."""
+    """Return a new random cluster secret."""
     return secrets.token_bytes(SECRET_BYTES)
 
 
@@ -163,13 +164,13 @@ def gateway_token(secret: bytes) -> str:
 def page_token(token: str, host: str = "") -> str:
     """Derive the web UI token of the cluster's owner from the full-access REST token.
 
-    The derived token allows reading everything and stopping jobs. It does not allow submitting
-    jobs, because it is stored in a browser.
+    The derived token grants `Access.OWNER`, which includes reading logs and stopping jobs. It does
+    not allow submitting jobs or fetching their results, because it is stored in a browser.
 
     Args:
         token: The full-access token.
-        host: The random host name generated for the web UI. The derived token is valid only while
-            the server uses that name.
+        host: The random host name generated for the web UI. The derived token is then valid only
+            while the server uses that name. If empty, the token is not tied to a host name.
     """
     return hmac.new(token.encode(), f"flowyarn page {host}".encode(), hashlib.sha256).hexdigest()
 

@@ -2,9 +2,11 @@
 
 Every process that knows the secret derives the same certificate authority (CA) key and signs its
 own certificate at startup. Only the secret has to be distributed, and nothing needs renewal. A
-certificate is accepted only if this cluster's CA signed it.
+certificate is accepted only if this cluster's CA signed it. Users can configure their own keystore
+and truststore instead.
 
-The `cryptography` package is imported lazily, because single-machine clusters use no certificates.
+The `cryptography` package is imported lazily, because single-machine clusters use no certificates
+by default.
 """
 
 from __future__ import annotations

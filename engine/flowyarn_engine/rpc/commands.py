@@ -15,7 +15,7 @@ TimerKey = tuple[str, str]
 
 
 class StartTimer(Struct, frozen=True):
-    """A command to post `TimerFired(key)` after `delay_ms`, unless the timer is stopped."""
+    """A command to start a timer that fires after `delay_ms`, unless it is stopped."""
 
     key: TimerKey
     delay_ms: int

@@ -1,7 +1,7 @@
 """Framing of Protobuf messages on a byte stream, with a 4-byte big-endian length prefix.
 
 A slot and its TaskManager exchange these frames over a socket pair. Both ends belong to the same
-cluster and user, so an invalid frame indicates a bug or a corrupt stream and closes the connection.
+cluster and user, so an invalid frame indicates a bug or a corrupt stream and raises an error.
 """
 
 from __future__ import annotations

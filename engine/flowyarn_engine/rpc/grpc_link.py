@@ -6,9 +6,10 @@ No message is processed until both ends have authenticated with the cluster secr
     server -> Hello(versions, nonce s, proof "server" over c, s)    or Refused(reason)
     client -> Hello(proof "client" over s, c)
 
-On a single machine, the stream uses a Unix socket in a directory that belongs to the cluster's
-owner. Between machines, it uses mutual TLS with the cluster's certificates (`certificates.py`). TLS
-prevents an attacker from eavesdropping, or from relaying the proofs to impersonate a peer.
+On a single machine, the stream by default uses a Unix socket in a directory that belongs to the
+cluster's owner. Between machines, it by default uses mutual TLS with the cluster's certificates
+(`certificates.py`). TLS prevents an attacker from eavesdropping, or from relaying the proofs to
+impersonate a peer.
 
 When the stream ends for any reason, the peer is considered dead. The TaskManager decides when to
 reconnect. This is the only package that imports grpc, and gRPC errors do not propagate out of it.
@@ -60,7 +61,8 @@ _PROOF_KEY = "flowyarn-proof"
 _CLIENT, _SERVER, _BLOBS = "task-manager", "job-manager", "blobs"
 
 #: The time in milliseconds after which the server disconnects a client that sends no request or
-#: does not complete the handshake. A TaskManager's open control stream counts as an active request.
+#: does not complete the TLS or HTTP/2 handshake. A TaskManager's open control stream counts as an
+#: active request.
 IDLE_MS = 10_000
 
 _OPTIONS: list[tuple[str, int | str]] = [
@@ -400,8 +402,9 @@ async def connect(
         certificates: The TLS credentials, or None for an unencrypted connection.
 
     Raises:
-        ClusterUnreachableError: If no JobManager responds at the address.
-        AuthenticationError: If the JobManager has a different secret.
+        ClusterUnreachableError: If no JobManager responds at the address, or the TLS handshake
+            fails. Certificates derived from a different secret cause such a failure.
+        AuthenticationError: If the JobManager does not prove that it knows the secret.
         ClusterError: If the JobManager's versions are incompatible.
     """
     if certificates is None:

@@ -1,6 +1,6 @@
 """Encoding of the network addresses of a job's slots as one compressed message.
 
-All slots that consume data receive the same message.
+If the job has an all-to-all exchange, all TaskManagers receive the same message.
 """
 
 from __future__ import annotations

@@ -139,7 +139,10 @@ class KeyedStateBackend(ABC):
         return state
 
     def share_values(self) -> None:
-        """Stop copying values into the existing states. Callers must not modify stored values."""
+        """Make the existing state objects store values without copying them.
+
+        User code must then not modify a value after storing it.
+        """
         for state, _ in self._states.values():
             if hasattr(state, "_keep"):
                 state._keep = no_copy

@@ -35,7 +35,7 @@ class MergingListState(ListState[Any]):
 
 
 class Cell:
-    """Storage for one value per key, used by reducing and aggregating state."""
+    """Storage for one value per key, for reducing, aggregating and TTL value state."""
 
     def __init__(self, table: StateTable, cursor: Cursor | KeyedStateBackend) -> None:
         self.table = table

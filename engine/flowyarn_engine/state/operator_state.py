@@ -130,7 +130,8 @@ class OperatorStateBackend(OperatorStateStore):
     """The store for the operator state of one operator in one subtask.
 
     Attributes:
-        keep: Copies values that functions put into state, to protect them from later mutation.
+        keep: Applied to values that functions put into state. By default, it copies them to protect
+            them from later mutation.
     """
 
     def __init__(self) -> None:

@@ -103,7 +103,7 @@ def _row(names: list[str] | None, values: Iterable[Any], *_: Any) -> Record:
 class _Attribute(Record):
     """A stand-in for the result of `getattr`: a method that the pickle calls, or an enum member.
 
-    Python 3.11.0 to 3.11.3 pickle enum members this way, by name and without their values.
+    Early Python 3.11 releases pickle enum members this way, by name and without their values.
     """
 
     __slots__ = ()

@@ -27,7 +27,7 @@ from flowyarn.system.moved_modules import home_of
 #: moved module to `system/moved_modules.py` instead.
 MOVED: Final[dict[tuple[str, str], tuple[str, str]]] = {}
 
-#: The standard library classes that are permitted in records.
+#: The standard library classes that `find_class_of_data` permits in a record rebuilt from text.
 _DATA_CLASSES: Final = re.compile(
     r"(collections|fractions|ipaddress|pathlib|pathlib\._local|zoneinfo)\.[A-Z]\w+"
     r"|collections\.defaultdict|types\.SimpleNamespace|__main__\..*"
@@ -81,7 +81,10 @@ def find_class(module: str, name: str) -> Any:
 
 
 def find_class_of_data(module: str, name: str, *, may_import: bool = True) -> Any:
-    """Return the class named in a literal, if it is a user class or a library's data class.
+    """Return a class for a record that is rebuilt from text, such as a replayed dead letter.
+
+    User and third-party classes are permitted. Of the standard library and flowyarn, only data
+    classes are permitted.
 
     Args:
         may_import: Whether a module may be imported, which runs its code. Pass False for a file

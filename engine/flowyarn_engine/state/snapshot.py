@@ -97,8 +97,9 @@ class Piece(NamedTuple):
 
     Attributes:
         entries: The number of entries.
-        data: One or more pickles, each `(keys, values)` for a table and a list otherwise.
-        files: The database files, if the piece is a database.
+        data: One or more pickles: `(keys, values)` for a table, metadata for a database, and a list
+            otherwise.
+        files: The files, if the piece is an entire RocksDB database.
     """
 
     state: StateInfo

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 #: Marks an entry in a cache as deleted.
 DELETED: Final = object()
 
-#: The number of entries per snapshot piece, small enough to pickle in under a millisecond.
+#: The number of entries per snapshot piece, small so that pickling a piece blocks only briefly.
 PIECE_ENTRIES: Final = 512
 
 #: A piece of a table's snapshot, as (number of entries, serialized entries).
@@ -81,7 +81,7 @@ class StateTable(ABC):
     def writable(self, keys: Iterable[Any]) -> dict[Any, Any]:
         """Return a dict for reading and writing `keys` directly, valid until the next batch.
 
-        Use this only for tables whose entries are never deleted.
+        With the rocksdb backend, the dict may map a deleted key to `DELETED`.
         """
         raise NotImplementedError
 
@@ -103,9 +103,7 @@ class StateTable(ABC):
         """Delete the entry for `key`."""
 
     def whole(self) -> dict[Any, Any] | None:
-        """Return all entries in a dict like that of `writable`, or None if currently
-        unavailable.
-        """
+        """Return all entries as one writable dict, or None if that is not possible now."""
         return None
 
     @abstractmethod
@@ -125,7 +123,7 @@ class StateTable(ABC):
         """Take a snapshot of the entries that have not expired at `now_ms`.
 
         The returned iterator pickles the entries lazily and must be consumed on the thread that
-        uses the table. Starting another snapshot invalidates the iterator.
+        uses the table. Starting another snapshot may invalidate the iterator.
         """
 
     def abort_snapshot(self) -> None:  # noqa: B027

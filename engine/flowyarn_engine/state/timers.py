@@ -29,9 +29,8 @@ _TIME: Final = itemgetter(0)
 _BUCKET_BITS: Final = 10
 _BUCKETS_MAX: Final = 4_096
 
-#: A bucket with fewer timers than this is a list and may contain duplicates. A larger bucket is a
-#: dict without duplicates. Checking for duplicates on every registration would cost more than all
-#: other work combined.
+#: A bucket starts as a list, which may contain duplicates, to avoid hashing on every registration.
+#: When it reaches this many timers, it becomes a dict without duplicates.
 _LISTED_MAX: Final = 16_384
 
 #: A time (ms) that is earlier than every timer.

@@ -2,8 +2,9 @@
 
 A table with TTL stores `(value, last access in ms)` pairs: one per entry for single values, one per
 element for lists, and one per value for maps. Expired values are deleted on access and omitted from
-snapshots. Values that are never accessed again are cleaned up incrementally. The rocksdb tables do
-this whenever they write, and the hashmap backend uses `Cleanup`.
+snapshots, except from those that consist of RocksDB files. By default, values that are never
+accessed again are cleaned up incrementally. The rocksdb tables do this whenever they write, and the
+hashmap backend uses `Cleanup`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Copying and validation of values that are written to state.
 
-Values are copied on write, so a function can mutate its own object afterwards without affecting the
-state. Reads return the stored object without copying, so large values are cheap to read. Mutating a
-value that was read changes the state, as with Flink's heap backend.
+By default, values are copied on write, so a function can mutate its own object afterwards without
+affecting the state. Reads return the stored object without copying, so large values are cheap to
+read. Mutating a value that was read changes the state, as with Flink's heap backend.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from typing import Any
 from flowyarn.errors import StateError
 from flowyarn.records.values import no_copy
 
-#: Copies a value for storage: `defensive_copy`, or `no_copy` for values that only the engine
-#: references.
+#: Prepares a value for storage: `defensive_copy`, or `no_copy` if object reuse is enabled or no
+#: user code can mutate the value.
 Keep = Callable[[Any], Any]
 
 

@@ -2,9 +2,10 @@
 
 It turns events into commands and uses no clock or I/O. It provides these guarantees:
 
-- A slot is offered once, and not at all if it was freed in the meantime.
-- A task's terminal state is reported once, regardless of its origin.
-- Cancellation always completes. If user code hangs, its slot process is killed.
+- A slot process is offered once, and not at all if its slot was freed in the meantime.
+- A task's terminal state is reported at most once, regardless of its origin.
+- Cancellation always completes. If user code hangs, its slot process is killed, unless the slot
+  runs in the user's own process.
 - A slot becomes free only when its process has exited.
 - Only messages from the leader that this TaskManager registered with are accepted.
 """
@@ -25,11 +26,11 @@ from flowyarn_engine.taskmanager.diagnostics.watchdog import mark_blocked
 #: may swallow `TaskCancelled`.
 CANCEL_RESEND_INTERVAL_MS: Final = 250
 #: The time that a canceled or failed task may take to finalize its output, such as open files,
-#: before its process is killed. This time is in addition to the cancellation grace period for user
-#: code. Finalizing a file on HDFS takes half a second.
+#: before its process is killed. The time counts from the start of finalization and may extend
+#: beyond the cancellation grace period. Finalizing a file on HDFS takes half a second.
 COMPLETION_MS_MAX: Final = 10_000
-#: The interval at which running tasks report statistics to the JobManager, in addition to
-#: heartbeats.
+#: The minimum interval at which task metrics from the slots trigger a report to the JobManager, in
+#: addition to heartbeats.
 STATISTICS_INTERVAL_MS: Final = 1_000
 
 _TERMINAL: Final = (pb.FINISHED, pb.CANCELED, pb.FAILED)

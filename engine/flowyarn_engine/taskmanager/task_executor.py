@@ -86,7 +86,8 @@ class TaskExecutor:
         #: Commands that are queued until the slot process has started, by allocation ID.
         self._waiting: dict[str, list[slots.Command]] = {}
         self._timers = Timers(lambda key: self._post(slots.TimerFired(key, _now_ms())))
-        #: The latest measurement of slot memory usage, or None if there is no memory limit.
+        #: The latest measurement of slot memory usage. None before the first measurement, and
+        #: always None if there is no memory limit.
         self._memory: SlotsMemory | None = None
         self._directory: Path | None = None
         self._blobs: BlobCache | None = None

@@ -33,7 +33,8 @@ class LogLine:
     Attributes:
         offset: The file offset of the line's first byte.
         text: The line without its newline. Invalid UTF-8 bytes are replaced.
-        time: The timestamp of this line, or else of the previous line, in seconds since the epoch.
+        time: The line's timestamp in seconds since the epoch. A line without a timestamp takes the
+            time of a neighboring line, or else the file's modification time.
         begins: Whether the line starts a message. A traceback belongs to the preceding message.
     """
 

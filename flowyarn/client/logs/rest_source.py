@@ -45,8 +45,11 @@ class RestLogs:
     def poll(self) -> LogListing:
         """List the current log files of the selected processes.
 
+        If the JobManager becomes unreachable after a successful poll, the listing is empty. After
+        `SILENCE_S` seconds, it is also marked as ended.
+
         Raises:
-            ClusterError: If the JobManager is unreachable or rejects the request.
+            ClusterError: If the JobManager has never been reachable or the request fails.
         """
         try:
             task_managers = self._client.get("/taskmanagers")["taskmanagers"]

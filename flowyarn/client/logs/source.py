@@ -54,7 +54,8 @@ class LogListing:
     """The log files of a cluster at one point in time.
 
     Attributes:
-        ended: Whether the cluster has terminated and the listing contains all its files in full.
+        ended: Whether the cluster has terminated or remains unreachable, so that no further poll is
+            needed.
         settling: Whether the cluster has terminated but its files are still being collected.
     """
 

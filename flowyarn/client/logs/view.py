@@ -1,8 +1,8 @@
 """Reading and following all log files of a cluster, merged by timestamp.
 
-Each file has a read position. It advances past a line only when the line is complete and is
-emitted. As a result, no line is lost or duplicated after a failed read, even if the file is then
-read from a different location.
+Each file has a read position, which advances by complete lines as they are parsed. As a result, no
+line is lost or duplicated after a failed read, even if the file is then read from a different
+location.
 """
 
 from __future__ import annotations
@@ -54,11 +54,12 @@ class LogFilter:
 
     Attributes:
         files: A file name pattern ("*.log"), or a suffix as shown in the line prefix (".out"). None
-            selects all files that the program and flowyarn write.
+            selects all files except YARN's launch files.
         since: The earliest timestamp to include, in seconds since the epoch.
         grep: Patterns that must each match at least one line of a message. A matching message is
             shown in full.
-        last: The maximum number of lines to show, counted from the end.
+        last: The maximum number of existing lines to show, counted from the end. It does not limit
+            the lines that arrive while following.
     """
 
     files: str | None = None
@@ -83,8 +84,8 @@ class LogFilter:
         return all(any(pattern.search(line.text) for line in message) for pattern in self.grep)
 
 
-#: Launch files that YARN writes to a container's log directory. They are shown only if requested by
-#: name.
+#: Launch files that YARN writes to a container's log directory. They are shown only if the user
+#: selects them with a file name or pattern.
 _YARN_LAUNCH_FILES = frozenset(
     ("launch_container.sh", "directory.info", "prelaunch.err", "prelaunch.out")
     + ("container-localizer-syslog",)
@@ -149,7 +150,8 @@ class LogView:
         self._pause = pause
         self._positions: dict[tuple[str, str], _Position] = {}
         self._reported: set[str] = set()
-        #: Whether this is the last poll, in which case an unterminated last line is shown too.
+        #: Whether the logs are read once instead of followed. If so, an unterminated last line is
+        #: shown too.
         self._all = False
 
     def lines(self) -> Iterator[LogLine]:

@@ -117,7 +117,7 @@ def package_pipeline(
         # imported. The tasks can then import those modules even if the program has changed
         # `sys.path` since.
         environment.local_paths.extend(dict.fromkeys((*search_paths, *map(str, import_roots()))))
-    if store is None:  # with a store (on YARN), tasks run in their container's directory instead
+    if store is None:  # with a file store, tasks use their own working directory
         # If the working directory was deleted, tasks use their own working directory.
         with contextlib.suppress(FileNotFoundError):
             environment.working_directory = os.getcwd()

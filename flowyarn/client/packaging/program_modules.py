@@ -132,7 +132,7 @@ def _spec(name: str) -> importlib.machinery.ModuleSpec | None:
     try:
         return importlib.util.find_spec(name)
     except (ImportError, ValueError, AttributeError):
-        # The module was created manually, or its parent package fails to import.
+        # For example, the module was created manually and has no spec.
         return None
 
 

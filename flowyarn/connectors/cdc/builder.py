@@ -101,8 +101,8 @@ class CdcSourceBuilder(ABC):
         """Set the size of the snapshot chunks. Each chunk is read by one subtask.
 
         Args:
-            split_size: The number of rows per chunk. By default, the size is chosen so that a table
-                has at most 1,000 chunks.
+            split_size: The number of rows per chunk. The default is 8096, or more if a table would
+                otherwise have over about 1,000 chunks.
         """
         self._reading["chunk_rows"] = split_size
         return self

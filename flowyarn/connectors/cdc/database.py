@@ -15,8 +15,8 @@ code:
   transaction includes the number of that transaction's changes that were already read.
 * A snapshot *marker* or a *commit* in the log. Only `has_seen` and `is_behind` compare these.
 
-Both kinds are plain data and may be stored in checkpoints for months. They therefore also identify
-the server, for example by its ID, so that a replaced server is detected.
+Both kinds are plain data and may be stored in checkpoints for months. A position therefore also
+identifies the server, for example by its ID, so that a replaced server is detected.
 
 **Values.** The snapshot and the log must return equal values for the same column, regardless of the
 server's wire format. The types are `int`, `float`, `Decimal`, `bool`, `str`, `bytes`,
@@ -225,7 +225,9 @@ class Log(ABC):
         """
 
     def keep_alive(self, confirmed: Any) -> None:  # noqa: B027
-        """Keep the connection alive. Called about once per second, even under backpressure.
+        """Keep the connection alive.
+
+        Called before every fetch, and about once per second while backpressure suspends fetching.
 
         Args:
             confirmed: The earliest position that may be requested again, or None if it is not known
@@ -242,8 +244,8 @@ class Database(ABC):
 
     Attributes:
         startup_modes: The supported startup modes. The first is the default.
-        ends_with_job: Whether `release` is also called on cancellation of a job that could
-            otherwise be resumed.
+        ends_with_job: Whether `release` is also called when a job that has completed a checkpoint
+            is canceled or fails. It is not called if the checkpoint is retained.
     """
 
     startup_modes: ClassVar[Collection[StartupMode]] = tuple(StartupMode)
@@ -253,8 +255,8 @@ class Database(ABC):
     def prepare(self, startup: Startup) -> Start:
         """Validate the server, and determine the tables and the initial log position.
 
-        Called once before reading starts, and again if the job fails before its first checkpoint.
-        The call may take a long time, in which case the caller logs a warning.
+        Called once before reading starts, and again if the job fails before a checkpoint contains
+        the result. The call may take a long time, in which case the caller logs a warning.
 
         Raises:
             ConfigurationError: If the server's settings, the user's privileges or the tables do not
@@ -289,7 +291,8 @@ class Database(ABC):
 
         Raises:
             InputLostError: If the server no longer has the log after `position`, or if the position
-                belongs to a different server.
+                belongs to a different server and cannot be translated (by GTID, for MySQL). The
+                error may instead be raised by `Log.fetch`.
         """
 
     def for_source(self, source_id: str) -> Database:
@@ -305,9 +308,9 @@ class Database(ABC):
 
     @abstractmethod
     def has_seen(self, snapshot_marker: SnapshotMarker, commit: Commit) -> bool:
-        """Return whether a chunk with this marker contains the effects of a transaction.
+        """Return whether a transaction was visible to the snapshot that a chunk was read from.
 
-        Called for each change.
+        Called for each change until the log has caught up with the snapshots of all chunks.
         """
 
     @abstractmethod

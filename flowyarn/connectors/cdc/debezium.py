@@ -142,7 +142,7 @@ class StartupOptions:
 
     @staticmethod
     def earliest() -> StartupOptions:
-        """Return options that skip the snapshot and read all changes that the log retains."""
+        """Return options that skip the snapshot and read all retained changes (MySQL)."""
         return StartupOptions(Startup(StartupMode.EARLIEST_OFFSET))
 
     @staticmethod

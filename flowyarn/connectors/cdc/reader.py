@@ -65,8 +65,8 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
         self._database = database
         self._records = records
         self._pieces: dict[tuple[str, Key | None], FinishedSnapshotSplitInfo] = {}
-        #: Splits that hold back the watermark, because snapshot rows are ordered by key, not by
-        #: time.
+        #: The IDs of the snapshot splits. They count as unfinished until this reader reads the log,
+        #: which holds back the watermark. Snapshot rows are ordered by key, not by time.
         self._unfinished: list[str] = []
         self._reads_log = False
         self._started = False
@@ -74,8 +74,8 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
         self._interval_ms = math.inf if interval is None else interval.to_millis()
         self._confirming = ConfirmedPosition(confirmation_delay)
         #: Whether closing this reader releases the job's resources on the server. Without
-        #: checkpointing, a single reader does all the work and the next attempt starts from the
-        #: beginning, unless there is a savepoint.
+        #: checkpointing, subtask 0 does all the work and a restart begins from scratch, so the
+        #: resources are not needed again. Taking or restoring a savepoint resets this flag.
         self._releases = (
             self._interval_ms == math.inf
             and context.subtask_index == 0
@@ -173,7 +173,7 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
         self._confirming.completed(checkpoint_id)
 
     def close(self) -> None:
-        """Close the reader, and release the server resources if the job cannot be resumed."""
+        """Close the reader. Without checkpoints or savepoints, also release server resources."""
         super().close()
         if self._releases:
             self._database.release(None)
@@ -216,7 +216,8 @@ class ConfirmedPosition:
 class ChunkReader(SplitReader[PositionedSplit]):
     """A split reader for one snapshot chunk.
 
-    Each block is emitted in full, because reading it again could return different rows.
+    Each block is emitted as a single batch, so that no checkpoint falls inside it. Reading the
+    block again could return different rows.
     """
 
     blocking = True
@@ -292,7 +293,11 @@ class LogReader(SplitReader[PositionedSplit]):
         return self._block(changes)
 
     def _before_log(self, log: Log, catching: BackfillState) -> Block | None:
-        """Return a block of backfill changes to emit before the next log fetch, or None."""
+        """Return the changes that reconcile the snapshot with the log, or None if none are due.
+
+        The markers' corrections are due before the first fetch. The changes that remove a failed
+        attempt's rows are due once the log has caught up with the snapshot.
+        """
         if not catching.corrected:
             changes, self._catching = catching.corrections(log.ranks)
             return self._block(changes)

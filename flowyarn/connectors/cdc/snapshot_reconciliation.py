@@ -48,9 +48,10 @@ class ReplayedRange:
 
 @dataclass(frozen=True)
 class FinishedSnapshotSplitInfo:
-    """A key range (low < key <= high) whose rows were emitted as of a snapshot marker.
+    """A key range (low < key <= high) whose rows were emitted from one database snapshot.
 
     Attributes:
+        snapshot_marker: Identifies the transactions that were visible to that snapshot.
         replayed: Set if a failed attempt may have emitted the rows earlier as well.
     """
 
@@ -94,7 +95,10 @@ class PossiblyEmitted:
 
 @dataclass(frozen=True)
 class BackfillState:
-    """The snapshot information needed until the log has passed the last snapshot marker.
+    """The state for skipping log changes that the table snapshot already contains.
+
+    It is needed until the log has passed every snapshot marker, which identifies the transactions
+    that were visible when a chunk was read.
 
     Attributes:
         pieces: The finished snapshot splits by `Table.path`. They are ordered by key and cover the

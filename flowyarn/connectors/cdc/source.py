@@ -6,10 +6,11 @@ failures:
 
 * A chunk is assigned only after a completed checkpoint allows it (`_State.allowed`). After a
   failure, the checkpoint therefore identifies the chunks that the failed attempt may have read, and
-  the log position that precedes them.
-* The log split is assigned only after the snapshot is complete *and* a checkpoint that started
-  later has completed. By then all snapshot rows have passed every exchange, so changes cannot
-  overtake them.
+  the log position that precedes them. This condition is skipped if the checkpoint interval exceeds
+  `WAIT_MAX_MS`.
+* The log split is assigned only after the snapshot is complete. With several readers, a checkpoint
+  that started later must also have completed. By then all snapshot rows have passed every exchange,
+  so changes cannot overtake them.
 
 Without checkpointing, a single reader reads all splits in sequence.
 """
@@ -55,9 +56,9 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: The longest checkpoint interval at which reading waits for the first checkpoint. With longer
-#: intervals, a restore assumes that the failed attempt read all chunks, and chunks read before the
-#: first checkpoint are not tracked.
+#: The longest checkpoint interval at which the assignment of chunks waits for checkpoints. With
+#: longer intervals, a restore assumes that the failed attempt read all chunks, and chunks read
+#: before the first checkpoint are not tracked.
 WAIT_MAX_MS: Final = 60_000
 #: The initial and minimum number of chunks that a checkpoint allows to be read. The limit grows to
 #: a multiple of the chunks assigned between the last two checkpoints, so that it does not throttle
@@ -117,7 +118,10 @@ class CdcSource(Source):
         return CdcReader(context, database, self.startup, self.records, self.confirmation_delay)
 
     def bounded_replay(self, ends: dict[str, Any]) -> Source:
-        """Reject rehearsals: even a snapshot needs a replication slot or a replica connection."""
+        """Reject read-only trial runs (`flow rehearse`).
+
+        Even a snapshot needs a replication slot or a replica connection.
+        """
         raise ReadOnlyError(
             "a CDC source cannot be used in read-only mode",
             detail="it would register with the database as a replica",
@@ -140,7 +144,8 @@ class _State:
         allowed: The limit on `assigned_count` until the next checkpoint completes, or None for no
             limit.
         pieces: The finished snapshot splits, by `FinishedSnapshotSplitInfo.place`.
-        replayed: The replay flag for all chunks that have not been created yet.
+        replayed: Set if a failed attempt may have emitted rows of the chunks that have not been
+            created yet.
         log_assigned: Whether the log split has been assigned, which is the last assignment.
     """
 
@@ -387,7 +392,7 @@ class CdcEnumerator(SplitEnumerator[Any]):
         self._serve()
 
     def end(self, finished: bool, checkpoint_retained: bool) -> None:
-        """Release the job's resources on the server if the job cannot be resumed."""
+        """Release the job's resources on the server, unless a later job may need them."""
         mode = self._startup.mode
         if finished:
             # A job that finishes before its source has ended was stopped with a savepoint.

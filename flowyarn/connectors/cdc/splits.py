@@ -95,7 +95,7 @@ class LogSplit(PositionedSplit):
 
 
 class Report(NamedTuple):
-    """The event that a reader sends to the enumerator at startup and after each chunk.
+    """The event that a reader sends to the enumerator at startup and after each split.
 
     Attributes:
         interval_ms: The job's checkpoint interval, or infinity if checkpointing is disabled.

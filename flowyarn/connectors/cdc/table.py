@@ -23,8 +23,8 @@ STARTUP_MODE: Final = "scan.startup.mode"
 CONNECT_TIMEOUT: Final = "connect.timeout"
 CONNECT_RETRIES: Final = "connect.max-retries"
 
-#: Options that are accepted but have no effect, because their behavior is always enabled. Maps each
-#: option to its accepted values. An empty collection accepts any value.
+#: Options that have no effect, each mapped to its accepted values. These values describe what the
+#: connector does anyway. An empty collection accepts any value.
 FULFILLED: Final[Mapping[str, Collection[str]]] = {
     "scan.incremental.snapshot.enabled": ("true",),
     "scan.incremental.close-idle-reader.enabled": ("true",),
@@ -81,9 +81,9 @@ class CdcTable(Connector):
         return Startup(StartupMode(choice(table, STARTUP_MODE, modes)))
 
     def confirmation_delay(self, table: TableDescriptor) -> int:
-        """Return the number of completed checkpoints by which log confirmation is delayed.
+        """Return how many checkpoints before the latest completed one must remain restorable.
 
-        The job can be restored from a checkpoint that is at most this far behind the latest one.
+        The source does not allow the server to discard the part of the log that they need.
         """
         return 0
 

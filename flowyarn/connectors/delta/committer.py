@@ -38,8 +38,9 @@ class DeltaCommitter(Committer):
         self._table = table
 
     def commit(self, committables: Sequence[DataFile]) -> Sequence[DataFile]:
-        """Commit all appended rows in one version, and return the files to retry after a
-        conflict.
+        """Commit the files, and return those to retry after a conflict.
+
+        Appended rows are committed in one version, and upserts in one version per checkpoint.
         """
         uncommitted: list[DataFile] = []
         for sink_id in dict.fromkeys([file.sink_id for file in committables]):
@@ -132,8 +133,8 @@ class DeltaCommitter(Committer):
         from deltalake.transaction import RemoveAction
 
         if pa.table(self._table.deletion_vectors()).num_rows:
-            # Delta identifies such a file by its path and deletion vector, but `RemoveAction` has
-            # no vector.
+            # Delta identifies a file that has a deletion vector by both its path and the vector,
+            # but `RemoveAction` has no field for the vector.
             raise OutputTargetError(
                 f"the Delta table {self._path} cannot be overwritten: it has deletion vectors",
                 hint="remove them with Spark's REORG TABLE ... APPLY (PURGE)",

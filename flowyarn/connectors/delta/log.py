@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 LOG_DIRECTORY: Final = "_delta_log"
 #: The table property that sets the number of versions between log checkpoints.
 CHECKPOINT_INTERVAL: Final = "delta.checkpointInterval"
-#: The default of that property in `deltalake`.
+#: The default of `delta.checkpointInterval` in `deltalake`.
 _DEFAULT_INTERVAL: Final = 100
 _CLEAN_UP: Final = "delta.enableExpiredLogCleanup"
 #: Default properties of a new table. A commit reads all versions since the last log checkpoint.

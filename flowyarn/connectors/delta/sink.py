@@ -33,7 +33,8 @@ logger = logging.getLogger(__name__)
 
 #: Column metadata keys of the writer features that this sink does not support.
 _COMPUTED: Final = ("delta.generationExpression", "delta.invariants", "delta.identity.start")
-#: Types that cannot be partition columns because the log cannot store their values as strings.
+#: Types that this sink does not support for partition columns, whose values the Delta log stores as
+#: strings.
 _UNSUPPORTED_PARTITION_TYPES: Final = (
     "ARRAY",
     "BINARY",
@@ -223,7 +224,7 @@ class DeltaSink(Sink):
         table = self.table()
         committed_id = table.transaction_version(sink_id)
         if committed_id is None and RETENTION in table.metadata().configuration:
-            return  # the transaction ID may have expired, so any file may be committed
+            return  # the transaction ID may have expired, so any file could be a committed one
         paths = {file.path for file in checkpointed}
         count = remove_abandoned(self.path, sink_id, committed_id or 0, paths, is_later)
         logger.info("Removed abandoned files count=%d table=%s", count, self.path)
@@ -295,8 +296,8 @@ def _check_writable(table: DeltaTable, path: str) -> None:
 def file_statistics(metadata: Any, schema: pa.Schema) -> dict[str, Any]:
     """Return a file's statistics for data skipping: row count, null counts and column bounds.
 
-    Decimal, nested, floating-point and long string columns have no bounds. Delta treats NaN as the
-    greatest floating-point value, while Parquet's bounds exclude it.
+    Only integer, date, timestamp and short string columns have bounds. Floating-point columns have
+    none because Delta treats NaN as the greatest value, while Parquet's bounds exclude it.
     """
     import pyarrow as pa
 

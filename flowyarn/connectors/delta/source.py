@@ -35,7 +35,8 @@ class DeltaSource(LakeSource):
             read in full.
 
     Raises:
-        InputError: If the table, a column or the version does not exist.
+        InputError: If `row_type` is None and the table does not exist. In all other cases, a
+            missing table, column or version is detected only when the job runs.
     """
 
     side_effect_free = True

@@ -121,7 +121,9 @@ class BulkClient:
         self._retry(lambda: self._request("GET", "/"), START_RETRY_TIMEOUT_S)
 
     def bulk(self, operations: Sequence[bytes]) -> list[PermanentFailure]:
-        """Execute operations in order, retrying transient failures.
+        """Send operations in a bulk request, and resend those that fail transiently.
+
+        A resent operation may be executed after later operations of the same request.
 
         Returns:
             The operations that the server rejected permanently.
@@ -289,7 +291,7 @@ class BulkClient:
         )
 
     def abort(self) -> None:
-        """Fail the in-flight request and all later requests. Can be called from any thread."""
+        """Fail the in-flight request and stop all retries. Can be called from any thread."""
         self._closed.set()
         if (client := self._client) is not None:
             client.abort()

@@ -179,7 +179,9 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
         return self
 
     def set_bulk_flush_interval(self, interval_millis: int) -> Self:
-        """Set the maximum time that a document is buffered before it is sent.
+        """Set the interval after which buffered documents are sent.
+
+        Documents stay buffered longer while the previous bulk request is still in flight.
 
         Args:
             interval_millis: The interval in milliseconds, or -1 for no limit. Defaults to 1,000.

@@ -1,5 +1,6 @@
-"""Table connectors `elasticsearch-7` (and later) and `opensearch`, which write rows as
-documents.
+"""The `elasticsearch-7` and `opensearch` table connectors, which write rows as documents.
+
+`elasticsearch-7` also supports later Elasticsearch versions.
 """
 
 from __future__ import annotations

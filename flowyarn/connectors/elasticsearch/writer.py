@@ -28,7 +28,7 @@ logger = logging.getLogger(__name__)
 ERROR_CHECK_INTERVAL_MS: Final = 1_000
 #: Minimum timer delay in milliseconds.
 INTERVAL_MS_MIN: Final = 10
-#: Timeout in seconds for the final flush when a job without checkpointing is canceled.
+#: Timeout in seconds for the final flush when a job without checkpointing is canceled or fails.
 LAST_FLUSH_S: Final = 2.0
 
 
@@ -53,7 +53,8 @@ class FailedRequest:
     reason: str
 
 
-#: Called with a rejected request. Raises to fail the job, or returns the requests to send instead.
+#: Called with a rejected request. Raises to fail the job, returns the requests to send instead, or
+#: returns None to drop the request.
 FailureHandler = Callable[[FailedRequest], Iterable[Request] | None]
 
 
@@ -83,7 +84,7 @@ class WriterOptions:
 class ElasticsearchWriter(SinkWriter):
     """Sink writer that buffers the next bulk request while the previous request is in flight.
 
-    At most two bulk requests are in memory, and operations are executed in order.
+    At most two bulk requests are in memory, and they are sent in order.
     """
 
     def __init__(
@@ -130,7 +131,8 @@ class ElasticsearchWriter(SinkWriter):
         """Wait for the in-flight bulk request and handle its failures.
 
         Raises:
-            OutputError: If the server is unreachable or rejects a document.
+            OutputError: If the whole request fails, or if a document is rejected and no failure
+                handler is set.
         """
         if self._sent is None:
             return
@@ -196,7 +198,7 @@ class ElasticsearchWriter(SinkWriter):
         self._writing.emitter.close()
 
     def _flush_with_timeout(self) -> None:
-        """Flush the remaining operations of a canceled job, aborting after `LAST_FLUSH_S`."""
+        """Flush the remaining operations on close, aborting after `LAST_FLUSH_S` seconds."""
         abort_timer = threading.Timer(LAST_FLUSH_S, self._client.abort)
         abort_timer.start()
         try:

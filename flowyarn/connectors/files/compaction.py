@@ -70,9 +70,7 @@ class Group:
         self.length += file.parts[0].length
 
     def is_full(self, strategy: FileCompactStrategy, checkpoint_id: int) -> bool:
-        """Return whether the group is closed to files from this checkpoint or a later
-        checkpoint.
-        """
+        """Return whether the group rejects files from checkpoint `checkpoint_id` onward."""
         if strategy.size_threshold is not None and self.length >= strategy.size_threshold:
             return True
         age = checkpoint_id - self.files[0].checkpoint_id
@@ -115,9 +113,7 @@ class Compaction:
 
 
 class FileCommitter(PartFileCommitter):
-    """Committer that publishes part files, first merging each group of small files into one
-    file.
-    """
+    """Committer that publishes part files, first merging small files if compaction is on."""
 
     def __init__(self, compaction: Compaction | None) -> None:
         self._compaction = compaction
@@ -238,10 +234,10 @@ def _write_record(joined: str, target: str, paths: Sequence[str]) -> None:
 
 
 def _read_record(record: str) -> tuple[str, list[str]]:
-    """Return the target and the inputs of a compaction.
+    """Return the target path and the input paths that a compaction record lists.
 
-    Other writers of the directory can forge a record, so it may only name in-progress files next
-    to it, and a target in a bucket below it.
+    Anyone with write access to the directory can forge a record. The inputs must therefore be
+    in-progress files in the record's directory, and the target must be under that directory.
     """
     with fs.open_input(record) as file, fs.reading(record):
         content = file.read()

@@ -1,4 +1,7 @@
-"""File compaction strategies and compactors. Users import them from `file_system`."""
+"""File compaction strategies and compactors.
+
+Users import them from `flowyarn.datastream.connectors.file_system`.
+"""
 
 from __future__ import annotations
 
@@ -119,7 +122,7 @@ class FileCompactor(ABC):
         This method is called in the job's coordinator process.
 
         Args:
-            input_files: The paths or URLs of the files, in the order in which they were written.
+            input_files: The paths or URLs of the files, with files from earlier checkpoints first.
             output_stream: The compacted file. The caller closes it.
         """
 

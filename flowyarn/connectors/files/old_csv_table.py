@@ -1,8 +1,8 @@
 """The `old-csv` connector, which backs `CsvTableSource`, `CsvTableSink` and `OldCsv`.
 
-It differs from the `filesystem` connector with the `csv` format in three ways. Quoting is off
-unless a quote character is set. A line may have more columns than the table declares. A single
-subtask writes directly to the file `path`.
+It differs from the `filesystem` connector with the `csv` format. Quoting is off unless a quote
+character is set. A line may have more columns than the table declares. With a parallelism of 1, the
+sink writes `path` as a single file instead of a directory.
 """
 
 from __future__ import annotations

@@ -112,7 +112,7 @@ class _Committer(Committer):
         try:
             for directory in directories:
                 for path in self._old_files(directory.path):
-                    before_writing()  # another job may have replaced this one and written new files
+                    before_writing()  # a newer job may have taken over and written these files
                     fs.remove(path)
         except (ClusterUnreachableError, SafeModeError):
             return list(directories)

@@ -61,8 +61,9 @@ _FORMS: Final = ("yyyy-M-d H:m:s", "yyyy-M-d")
 
 
 class CommitPolicy(ABC):
-    """Policy that announces complete partitions. It is shipped with the job, so it must be plain
-    data.
+    """A policy that notifies readers of complete partitions.
+
+    A policy is shipped with the job, so it must be picklable.
     """
 
     @abstractmethod
@@ -185,7 +186,10 @@ class PartitionTime:
 
 
 class _Partitions:
-    """Calculation (see `evaluation.Calculation`) that emits each partition directory once."""
+    """A filter and projection for a `CalcSpec` that maps rows to their partition directories.
+
+    Each subtask emits each directory once.
+    """
 
     fields = None
     knows_columns = True
@@ -238,7 +242,11 @@ class _Partitions:
 
 
 class _Marked:
-    """Calculation that appends a NULL marker column to each row."""
+    """A projection for a `CalcSpec` that appends a NULL column to each row.
+
+    The column distinguishes data rows from completion markers, in which it names a complete
+    partition directory.
+    """
 
     fields = None
     passes = None
@@ -369,8 +377,9 @@ class _CommittingSink(Sink):
 
 
 class _Writer(SinkWriter):
-    """Writes rows to files, and commits each complete directory after the files of its
-    checkpoint.
+    """A writer that writes rows to files and turns completion markers into committables.
+
+    A completion marker is a record whose last column names a complete partition directory.
     """
 
     def __init__(self, files: SinkWriter, row_type: RowTypeInfo) -> None:

@@ -51,7 +51,11 @@ def without(row_type: RowTypeInfo, keys: Sequence[str]) -> RowTypeInfo:
 
 
 def distinct_rows(columns: Sequence[pa.Array]) -> tuple[np.ndarray, np.ndarray]:
-    """Return the first row index of each distinct value combination, and each row's combination."""
+    """Group rows by their values in `columns`.
+
+    Returns:
+        The index of the first row of each group, and the group number of each row.
+    """
     import numpy as np
 
     codes = np.zeros(len(columns[0]), np.int64)
@@ -126,7 +130,7 @@ class PartitionBuckets(BucketAssigner):
             yield directory, RecordBatch.from_columns(part, self._stored_type)
 
 
-#: Metadata column of a file -> its type, and the function that reads it from the file system.
+#: Maps each metadata key to its SQL type and to a function that returns its value for a file path.
 METADATA: Final[dict[str, tuple[str, Callable[[str], Any]]]] = {
     "file.path": ("STRING", lambda path: path),
     "file.name": ("STRING", lambda path: path.rpartition("/")[2]),

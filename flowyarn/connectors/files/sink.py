@@ -59,8 +59,8 @@ from flowyarn.records.batch import RecordBatch
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
 
-#: Default (as in Flink) and minimum interval between checks of part file age, in milliseconds. The
-#: interval is shorter than the default if the rolling policy has shorter time limits.
+#: Default and minimum interval between checks of part file age, in milliseconds. Without an
+#: explicit interval, the sink uses the rolling policy's shortest time limit, clamped to this range.
 BUCKET_CHECK_INTERVAL_MS: Final = 60_000
 BUCKET_CHECK_INTERVAL_MS_MIN: Final = 100
 
@@ -73,9 +73,10 @@ class FileSink(Sink, SupportsPreprocessing):
 
     Readers see only complete files. A part file stays hidden in the base path as
     `.part-<uid>-<n>.inprogress.<writer>` until it is finished *and* either its checkpoint has
-    completed or the input has ended. It is then moved to its bucket as `part-<uid>-<n>`. For an
-    unbounded stream without checkpointing, a file is renamed as soon as it is finished, or at the
-    latest when the job is canceled.
+    completed or the input has ended. It is then moved to its bucket as `part-<uid>-<n>`. On
+    recovery, a file that was still open is published at its checkpointed length. For an unbounded
+    stream without checkpointing, a file is renamed as soon as it is finished, or at the latest when
+    the job ends.
 
     The job's coordinator process, which runs alongside the JobManager, renames the files. On a
     cluster with several machines, a local base path must therefore be a shared directory.
@@ -87,8 +88,8 @@ class FileSink(Sink, SupportsPreprocessing):
         rolling: The policy that determines when a part file is finished.
         config: The prefix and suffix of part file names.
         check_interval_ms: The interval between checks of part file age, in milliseconds. If None,
-            the interval is one minute, or the rolling policy's shortest time limit if that is
-            shorter, but at least 100 ms.
+            the interval is the rolling policy's shortest time limit, but at least 100 ms and at
+            most one minute.
         compaction: The compaction settings, or None to disable compaction.
     """
 
@@ -334,7 +335,7 @@ class FileSink(Sink, SupportsPreprocessing):
 
 
 class StreamingFileSink(FileSink):
-    """Legacy name of `FileSink` from before Flink 1.14, for use with `add_sink`."""
+    """Legacy predecessor of `FileSink` with the same behavior, for use with `add_sink`."""
 
     DefaultRowFormatBuilder = FileSink.RowFormatBuilder
     DefaultBulkFormatBuilder = FileSink.BulkFormatBuilder
@@ -355,7 +356,7 @@ class _Part(ABC):
         self.created_ms = now_ms
         self.written_ms = now_ms
         self.file = CountedFile(fs.create(path))
-        #: False if a write was interrupted.
+        #: False if a bulk write failed or was interrupted. Such a file is discarded when it rolls.
         self.whole = True
 
     @property
@@ -492,7 +493,8 @@ class _FileWriter(SinkWriter):
         self._count = 0
         self._parts: dict[str, _Part] = {}
         self._closed: list[Pending] = []
-        #: Paths of checkpointed files, which must exist as long as the checkpoint can be restored.
+        #: Paths of part files that were open at a checkpoint. `close` must not delete them, because
+        #: a restore needs them.
         self._checkpointed_paths: set[str] = set()
         if sink.rolling.age_ms_min is not None:
             context.call_later(sink.check_interval_ms, self._check)

@@ -162,7 +162,9 @@ class HiveCatalogBackend(WritableCatalogBackend):
         try:
             has_files = fs.exists(directory) and bool(fs.list_files(directory))
         except FlowyarnError:
-            return  # only the Metastore needs access to the warehouse
+            # The check is optional, because the client may have no access to the warehouse
+            # directory.
+            return
         if has_files and self.metastore.table(database, name) is None:
             raise SqlError(
                 f"cannot create table {database}.{name}: its directory {directory} contains files",
@@ -188,7 +190,7 @@ class HiveCatalogBackend(WritableCatalogBackend):
 
 
 def _delta(table: Table) -> TableDescriptor:
-    """Describe a Delta table from its transaction log, the only source of its schema."""
+    """Return the descriptor of a Delta table, with the schema from its transaction log."""
     from flowyarn.connectors.delta.table import describe
 
     storage = table.storage

@@ -29,7 +29,11 @@ _UNNAMED: Final = "_col"
 
 
 class _HiveColumns(ColumnFileReader):
-    """Matches columns by name, ignoring case. Columns missing from a file are NULL."""
+    """Matches a file's columns to the table's. Columns missing from the file are NULL.
+
+    Columns are matched by name, ignoring case. If the file has only placeholder names such as
+    `_col0`, they are matched by position.
+    """
 
     def columns_of(self, schema: pa.Schema) -> list[str | None]:
         names = schema.names

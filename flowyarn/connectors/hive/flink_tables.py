@@ -24,7 +24,7 @@ _CODE_OPTION: Final = re.compile(
     r"properties\.(.*\.)?(kinit\.cmd|plugin\.library\.paths|ssl\.engine\.location|ssl\.providers)"
 )
 
-#: Flink 1.10 properties: the schema prefix and the flag that marks a Flink table.
+#: The schema key prefix and the flag that marks a Flink table, as written by older Flink versions.
 _OLD_SCHEMA, _OLD_MARK = "generic.table.schema", "is_generic"
 
 _WATERMARK: Final = "watermark.0"
@@ -78,7 +78,8 @@ def read(name: str, parameters: Mapping[str, str]) -> TableDescriptor:
         if not key.startswith((f"{schema_prefix}.", f"{_KEYS}.")) and key != "comment"
     }
     for key, value in options.items():
-        # Only `jdbc:` URLs have a fixed set of parameters. Others can name drivers and plug-ins.
+        # A `jdbc:` URL supports a fixed set of parameters. Other database URLs can name drivers and
+        # plug-ins, which would run code.
         is_driver_url = connector == "jdbc" and key == "url" and not value.startswith("jdbc:")
         if is_driver_url or _CODE_OPTION.fullmatch(key):
             raise SqlError(

@@ -45,7 +45,7 @@ class Parts(ABC):
 
     @abstractmethod
     def now(self) -> Sequence[HiveTablePartition]:
-        """Return the current partitions. Runs on a separate thread and may block."""
+        """Return the current partitions. May block."""
 
 
 @dataclass(frozen=True)

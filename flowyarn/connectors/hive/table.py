@@ -112,7 +112,7 @@ class HiveTable(Connector):
         return files.overwrite(rows, files.described(table), name, partition)
 
     def _files(self, table: TableDescriptor) -> HiveFiles:
-        """Return a file writer connector for the table's current definition in the Metastore."""
+        """Return a `filesystem` connector that writes the table in its current storage format."""
         metastore_settings = settings(table)
         metastore = Metastore(metastore_settings)
         try:

@@ -91,8 +91,9 @@ class TextColumns:
         }
 
     def _split(self, texts: pa.Array, level: int, indices: Sequence[int]) -> list[pa.Array]:
-        """Split strings and return one array per index in `indices`, with NULL for missing
-        fields.
+        """Split strings at the separator of `level`, and return the fields at `indices`.
+
+        The result has one array per index. Missing fields are NULL.
         """
         import numpy as np
         import pyarrow as pa
@@ -106,9 +107,7 @@ class TextColumns:
         ]
 
     def _value(self, texts: pa.Array, data_type: DataType, level: int) -> pa.Array:
-        """Parse strings as `data_type`, splitting nested values with the separators from `level`
-        on.
-        """
+        """Parse strings as `data_type`. Nested values use the separators starting at `level`."""
         import pyarrow.compute as pc
 
         texts = pc.if_else(pc.equal(texts, self._layout.null), None, texts)

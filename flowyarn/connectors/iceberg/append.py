@@ -3,7 +3,7 @@
 Each sink's last committed checkpoint ID is stored in a table property, which is set atomically with
 the new snapshot. As in Flink, snapshots also record this ID, but they expire.
 
-This module requires pyiceberg, so only committers import it.
+This module requires pyiceberg, so it is imported lazily.
 """
 
 from __future__ import annotations
@@ -263,7 +263,8 @@ def append(
     """Commit the files of one sink as a single snapshot.
 
     Raises:
-        CommittedElsewhereError: If the files have already been committed.
+        CommittedElsewhereError: If a retry after a conflict finds that another committer has
+            committed the files.
         CommitFailedException: If every retry conflicts with a concurrent commit. The table is
             unchanged.
     """
@@ -295,7 +296,7 @@ def append(
 
 
 def _longest_idle(metadata: TableMetadata, new_key: str) -> list[str]:
-    """Return the progress properties to evict to make room for `new_key`."""
+    """Return the `PROGRESS` properties of the longest idle sinks, to make room for `new_key`."""
     sinks = {
         key: progress for key, progress in metadata.properties.items() if key.startswith(PROGRESS)
     }

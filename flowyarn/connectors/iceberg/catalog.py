@@ -32,10 +32,10 @@ _CLASSES: Final = {
     "org.apache.iceberg.jdbc.JdbcCatalog": "jdbc",
     "org.apache.iceberg.rest.RESTCatalog": "rest",
 }
-#: Flink options that have no effect. The limits always hold, because nothing is cached and a
-#: catalog uses one connection. `property-version` has only one valid value.
+#: Options of Flink's connector that are accepted but have no effect. `property-version` must be 1.
 _LIMITS: Final = ("cache-enabled", "cache.expiration-interval-ms", "clients", "property-version")
-#: Flink options that select the catalog, followed by options passed to pyiceberg unchanged.
+#: The known catalog options. An entry that ends with a dot is a prefix. `CatalogLoader.check`
+#: rejects `s3.` options with a hint.
 OPTIONS: Final = (
     *(
         "catalog-type",
@@ -286,6 +286,7 @@ class CatalogLoader:
         Raises:
             ConfigurationError: If an option is invalid or pyiceberg is not installed.
             InputError: If the table does not exist or cannot be opened.
+            ClusterUnreachableError: If the catalog server is unavailable.
         """
         if not self.is_directory:
             catalog = self.load()
@@ -310,7 +311,8 @@ class CatalogLoader:
 
         directory = fs.join(fs.absolute(self.options["warehouse"]), database, name)
         with translate_errors(f"opening the Iceberg table at {directory}", InputError):
-            # `StaticTable.from_metadata` would let the table choose the class that reads files.
+            # Avoid `StaticTable.from_metadata`, which imports any `FileIO` class that the table's
+            # properties name.
             location = StaticTable._metadata_location_from_version_hint(
                 directory, self._properties()
             )
@@ -405,6 +407,7 @@ class TableLoader:
         Raises:
             ConfigurationError: If a catalog option is invalid or pyiceberg is not installed.
             InputError: If the table does not exist or cannot be opened.
+            ClusterUnreachableError: If the catalog server is unavailable.
         """
         return self.catalog.load_table(self.database, self.table)
 

@@ -87,7 +87,7 @@ class IcebergCommitter(Committer):
         return remaining
 
     def _append(self, sink_id: str, files: Sequence[DataFile]) -> bool:
-        """Commit the files, and return False if a conflict requires a retry."""
+        """Commit the files. Return False to retry after a conflict or an unknown outcome."""
         from pyiceberg.exceptions import CommitFailedException, CommitStateUnknownException
 
         from flowyarn.connectors.iceberg import append

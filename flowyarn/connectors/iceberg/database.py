@@ -19,7 +19,8 @@ class DatabaseTables(MetadataFiles, SqlCatalog):
     """pyiceberg's SQL catalog, with the metadata handling of `MetadataFiles`."""
 
     def __init__(self, name: str, **properties: str) -> None:
-        # Opening a new catalog would create its database file and its tables.
+        # Opening a new catalog would create its database file and its tables. In read-only mode,
+        # use an empty in-memory database instead.
         if is_read_only() and not _is_initialized(properties["uri"]):
             properties["uri"] = "sqlite://"
         super().__init__(name, **properties)

@@ -17,13 +17,14 @@ if TYPE_CHECKING:
     from pyiceberg.catalog import Catalog
     from pyiceberg.table import Table
 
-#: Default properties of new tables. Each commit writes a metadata file that lists all snapshots,
-#: which adds up to gigabytes per day without cleanup. The last 100 files are retained.
+#: Default properties of new tables, which enable cleanup. Each commit writes a metadata file that
+#: lists all snapshots, which adds up to gigabytes per day. By default, pyiceberg retains the last
+#: 100 files.
 _NEW: Final = {"write.metadata.delete-after-commit.enabled": "true", EXPIRE_SNAPSHOTS: "true"}
 
 
 def is_missing(loader: TableLoader) -> bool:
-    """Return whether a table does not exist in a catalog that could create it."""
+    """Return whether a table does not exist. Always False for a read-only Hadoop catalog."""
     if loader.catalog.is_directory:
         return False
     catalog = loader.catalog.load()
@@ -50,7 +51,7 @@ def create(catalog: Catalog, database: str, name: str, table: TableDescriptor) -
     """Create a table unless it already exists.
 
     Raises:
-        SqlError: If Iceberg does not support a column type, or the catalog rejects the table.
+        SqlError: If Iceberg does not support the schema, or the catalog rejects the table.
     """
     from pyiceberg.exceptions import TableAlreadyExistsError
 

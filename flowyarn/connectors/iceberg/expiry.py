@@ -206,9 +206,10 @@ def _unused_files(table: Table, expired: Sequence[Snapshot]) -> list[str]:
     """Return the data files, manifests and manifest lists that only expired snapshots reference.
 
     Reading all remaining snapshots would take minutes. A snapshot either added a file or inherited
-    it from its parent. It is therefore enough to check which snapshot added each file and to read
-    the snapshots without a parent. Other engines can add an earlier file again, for example in a
-    cherry-pick, so their snapshots are also read before a data file is deleted.
+    it from its parent. It is therefore enough to check which snapshot added each file, and to read
+    the snapshots that have no retained parent and the heads of branches and tags. Other engines can
+    add an earlier file again, for example in a cherry-pick, so their snapshots are also read before
+    a data file is deleted.
     """
     retained = {item.snapshot_id: item for item in table.metadata.snapshots}
     oldest = [item for item in retained.values() if item.parent_snapshot_id not in retained]

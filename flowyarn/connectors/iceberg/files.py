@@ -1,7 +1,6 @@
 """A pyiceberg `FileIO` backed by flowyarn's `filesystems` layer.
 
-HDFS therefore needs no JVM, and every fsspec file system works. pyiceberg loads the class through
-the `py-io-impl` property.
+HDFS therefore needs no JVM, and fsspec file systems are supported.
 """
 
 from __future__ import annotations
@@ -53,4 +52,7 @@ class FileSystems(FileIO):
         return _File(location)
 
     def delete(self, location: str | InputFile | OutputFile) -> None:
-        """Do nothing, because only a table may delete files. See `untrusted_metadata.py`."""
+        """Do nothing, because the path may come from untrusted table metadata.
+
+        A subclass in `untrusted_metadata.py` deletes files that belong to the table.
+        """

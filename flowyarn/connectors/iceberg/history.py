@@ -41,7 +41,8 @@ class StreamingStartingStrategy(Enum):
 
     #: Read all current rows of the table, then read new snapshots incrementally.
     TABLE_SCAN_THEN_INCREMENTAL = "TABLE_SCAN_THEN_INCREMENTAL"
-    #: Start with the changes of the latest snapshot. This is the default.
+    #: Start with the changes of the latest snapshot. This is the default, except for SQL tables
+    #: that set a start snapshot, tag or timestamp.
     INCREMENTAL_FROM_LATEST_SNAPSHOT = "INCREMENTAL_FROM_LATEST_SNAPSHOT"
     #: Start after the latest snapshot.
     INCREMENTAL_FROM_LATEST_SNAPSHOT_EXCLUSIVE = "INCREMENTAL_FROM_LATEST_SNAPSHOT_EXCLUSIVE"
@@ -69,7 +70,7 @@ class ScanOptions:
         end_id: The last snapshot of a bounded read that starts from `start_id`.
         time_column: The column whose minimum values determine the order in which files are read, or
             `None` for commit order.
-        split_bytes: See `LakeSource`.
+        split_bytes: The approximate split size in bytes. See `part_bytes` of `LakeSource`.
     """
 
     snapshot_id: int | None = None
@@ -198,7 +199,8 @@ class Snapshots(TableHistory):
         """Return the unread snapshots, oldest first.
 
         Raises:
-            InputError: If an unread snapshot has expired.
+            InputError: If an unread snapshot has expired, or the last scanned snapshot was rolled
+                back.
         """
         lineage = ancestors(table.metadata, now.snapshot_id)
         ids = [snapshot.snapshot_id for snapshot in lineage]

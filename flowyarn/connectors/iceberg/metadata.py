@@ -1,4 +1,4 @@
-"""Reading and updating of table metadata files, for catalogs without a server that does so.
+"""Reading and updating of table metadata files, for Hive Metastore and JDBC catalogs.
 
 A metadata file lists all snapshots. For each commit, pyiceberg would parse the file twice and copy
 every snapshot. With 1,000 snapshots, that takes ten times as long as the rest of the commit.

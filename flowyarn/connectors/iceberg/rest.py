@@ -16,7 +16,8 @@ class RestTables(GuardedCatalog, RestCatalog):
     def _fetch_config(self) -> None:
         configured = dict(self.properties)
         super()._fetch_config()
-        # `auth` names a class to import.
+        # Drop the `auth` and `py-*` settings that the server sent, because they name classes to
+        # import.
         self.properties = {
             key: value
             for key, value in self.properties.items()

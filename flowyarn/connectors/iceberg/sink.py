@@ -1,4 +1,4 @@
-"""The exactly-once Iceberg sink, which commits one snapshot per checkpoint."""
+"""The exactly-once Iceberg sink, which commits at most one snapshot per checkpoint."""
 
 from __future__ import annotations
 
@@ -120,7 +120,9 @@ class IcebergSink(Sink):
         table = self.loader.load()
         last_id = committed_id(table.metadata, sink_id)
         if not last_id and may_have_evicted_sinks(table.metadata):
-            return  # any file might belong to the table, so delete nothing
+            # The sink's last committed checkpoint ID may have been evicted from the table's
+            # properties. Any file might then be committed, so delete nothing.
+            return
         paths = {file.path for file in checkpointed}
         count = remove_abandoned(data_directory(table), sink_id, last_id, paths, is_later)
         logger.info("Removed abandoned files count=%d table=%s", count, table.name())
@@ -231,7 +233,8 @@ def _check_writable(table: Table, loader: TableLoader, properties: Mapping[str, 
     """Check that this sink can write to the table.
 
     Raises:
-        OutputTargetError: If the catalog type, format, codec or partitioning is not supported.
+        OutputTargetError: If the catalog type, format, codec or partitioning is not supported, or a
+            property names a Python class.
         ConfigurationError: If a snapshot expiry property is invalid.
     """
     from flowyarn.connectors.iceberg.expiry import Retention

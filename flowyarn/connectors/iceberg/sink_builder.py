@@ -98,7 +98,9 @@ class SinkBuilder:
     def distribution_mode(self, mode: str) -> Self:
         """Set how rows are distributed to the writer subtasks.
 
-        With `hash`, one subtask writes each partition. With `none`, rows are not shuffled.
+        With `hash`, rows are shuffled by the table's identity partition columns, so that one
+        subtask writes each partition. With `none`, rows are not shuffled. In upsert mode, rows are
+        always shuffled by their key instead.
         """
         return self.set(_DISTRIBUTION, mode)
 

@@ -170,8 +170,9 @@ class IcebergSource(LakeSource):
         def watermark_column(self, column_name: str) -> Self:
             """Read files in the order of their minimum timestamps in a column.
 
-            The watermark never passes a row of a file that has already been discovered. With
-            `no_watermarks()`, the source derives watermarks from these timestamps alone.
+            The watermark does not advance past the minimum timestamp of a file that is waiting to
+            be read. With `no_watermarks()`, the source derives watermarks from these timestamps
+            alone.
             """
             self._time_column = column_name
             return self

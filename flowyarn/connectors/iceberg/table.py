@@ -50,7 +50,7 @@ NO_PROPERTIES: Final = (*PLACE, *OPTIONS, *_READING, *sink_builder.OPTIONS, _MER
 
 
 class IcebergTable(LakeTable):
-    """The `iceberg` table connector. Its sink commits one snapshot per checkpoint."""
+    """The `iceberg` table connector. Its sink commits at most one snapshot per checkpoint."""
 
     name = "iceberg"
     side_effect_free = True
@@ -69,7 +69,11 @@ class IcebergTable(LakeTable):
             )
 
     def check_keys(self, table: TableDescriptor, keys: Collection[str]) -> None:
-        """Also accept table properties set by other engines, because LIKE copies them."""
+        """Reject unknown options, but accept the existing properties of the Iceberg table.
+
+        Other engines may have set such properties, and CREATE TABLE ... LIKE copies them as
+        options.
+        """
         try:
             super().check_keys(table, keys)
         except SqlError:
@@ -111,8 +115,8 @@ class IcebergTable(LakeTable):
         sink.set_all(
             {key: value for key, value in table.options.items() if key in sink_builder.OPTIONS}
         )
-        # Set the upsert mode explicitly. The planner depends on it and may not have seen the
-        # table's properties.
+        # Set the upsert mode from the SQL options, which the planner used to choose the changelog
+        # mode. The Iceberg table's own properties may differ.
         sink.upsert(_upserts(table))
         if _upserts(table):
             sink.equality_field_columns(table.schema.primary_key)

@@ -1,7 +1,7 @@
 """Protection against Iceberg metadata, which every writer of a table can change.
 
-pyiceberg imports the classes that table properties name, and deletes the files that metadata
-lists. The classes here remove both powers from the metadata. Requires pyiceberg.
+pyiceberg imports the classes that table properties name, and deletes the files that metadata lists.
+The classes here prevent these imports and delete only the table's own files. Requires pyiceberg.
 """
 
 from __future__ import annotations
@@ -44,7 +44,11 @@ def check_writable(properties: Mapping[str, str]) -> None:
 
 
 def location_provider(metadata: TableMetadata) -> LocationProvider:
-    """Return the built-in provider of paths for a table's new files; see `check_writable`."""
+    """Return pyiceberg's built-in provider of paths for a table's new files.
+
+    Raises:
+        OutputTargetError: If a table property names a Python class. See `check_writable`.
+    """
     check_writable(metadata.properties)
     return load_location_provider(metadata.location, metadata.properties)
 
@@ -71,15 +75,15 @@ class GuardedTable(Table):
         super().__init__(names, metadata, metadata_location, files, catalog, config or {})
 
     def location_provider(self) -> LocationProvider:
-        """Return the built-in provider, whatever class the table's properties name."""
+        """Return the built-in provider, or raise `OutputTargetError` for a custom one."""
         return location_provider(self.metadata)
 
 
 class _TableFiles(FileSystems):
-    """Deletes only table files below the table's location.
+    """A `FileIO` that deletes only the table's own data and metadata files.
 
-    A directory that `write.data.path` names may be shared, so only the files of flowyarn's sinks
-    are deleted there.
+    `write.data.path` and `write.metadata.path` may name shared directories outside the table's
+    location. Only files named like those of flowyarn's sinks are deleted there.
     """
 
     def __init__(self, metadata: TableMetadata) -> None:

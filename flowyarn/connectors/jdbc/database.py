@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: The timeout of one connection attempt in seconds, unless the URL overrides it.
+#: The timeout of one connection attempt to MySQL, MariaDB or PostgreSQL, in seconds. The URL can
+#: override it.
 _CONNECT_TIMEOUT_S: Final = 10
 
 #: The drivers that `flowyarn[jdbc]` installs, by kind of database.

@@ -138,7 +138,8 @@ class JdbcExecutionOptions:
         batch_interval_ms: The interval in milliseconds at which incomplete batches are flushed. 0
             disables periodic flushing.
         batch_size: The number of records per batch.
-        max_retries: The maximum number of retries for a batch after transient errors.
+        max_retries: The maximum number of retries for a batch after transient errors. An
+            exactly-once sink never retries a batch.
     """
 
     def __init__(
@@ -186,14 +187,17 @@ class JdbcExecutionOptions:
         def with_batch_interval_ms(self, interval_ms: int) -> JdbcExecutionOptions.Builder:
             """Set the interval in milliseconds at which incomplete batches are flushed.
 
-            With 0, a batch is sent only when it is full, at a checkpoint or at the end of the
-            input.
+            0 disables periodic flushing. Batches are still sent when they are full, at checkpoints
+            and at the end of the input.
             """
             self._interval_ms = _at_least(0, interval_ms, "the batch interval")
             return self
 
         def with_max_retries(self, max_retries: int) -> JdbcExecutionOptions.Builder:
-            """Set the maximum number of retries for a batch after transient errors."""
+            """Set the maximum number of retries for a batch after transient errors.
+
+            An exactly-once sink never retries a batch.
+            """
             self._max_retries = _at_least(0, max_retries, "the number of retries")
             return self
 
@@ -223,7 +227,7 @@ class JdbcExactlyOnceOptions:
         return self._max_commit_attempts
 
     def is_recovered_and_rollback(self) -> bool:
-        """Return whether transactions in no checkpoint are rolled back after a failure."""
+        """Return whether prepared transactions outside any checkpoint are rolled back."""
         return self._recovered_and_rollback
 
     @staticmethod

@@ -143,7 +143,7 @@ class _QuerySplitReader(SplitReader[QuerySplit]):
     def close(self) -> None:
         connection, self._connection, self._result = self._connection, None, None
         if connection is not None:
-            # Drops the connection without a message to the server, which may be gone.
+            # Invalidate first to skip the rollback on close, because the server may be unreachable.
             connection.invalidate()
             connection.close()
 

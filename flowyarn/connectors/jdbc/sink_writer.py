@@ -164,7 +164,9 @@ class TransactionWriter(BatchWriter):
 
     Rows changed by a prepared transaction stay locked until its checkpoint completes. The
     checkpoint may need this thread to snapshot other operators, so the thread must not block on
-    these locks. The writer therefore buffers records until the last transaction is committed.
+    these locks. The writer therefore buffers records until the last transaction is committed. The
+    writer stops waiting at the next barrier, or when it has buffered `MAX_BUFFERED_BATCHES`
+    batches.
 
     Batches are never retried. After a failure, the job restarts from its last checkpoint.
     """
@@ -264,7 +266,7 @@ class TransactionWriter(BatchWriter):
         return [prepared]
 
     def snapshot_state(self, checkpoint_id: int) -> list[Any]:
-        """Return the sink's name, so that a job restored under a new ID finds its transactions."""
+        """Return the prefix of the transaction names, for cleanup under a new job ID."""
         return [sink_part(self._context.sink_id)]
 
     def close(self) -> None:

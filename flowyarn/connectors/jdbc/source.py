@@ -83,7 +83,8 @@ class JdbcSource(Source):
     def bounded_replay(self, ends: dict[str, Any]) -> Source:
         """Return this source for a rehearsal if the database can enforce read-only access.
 
-        For other databases, the checks of `Source.bounded_replay` apply.
+        A rehearsal is a trial run of a job without side effects. For other databases, the checks of
+        `Source.bounded_replay` apply.
 
         Args:
             ends: The end positions used by earlier runs of the rehearsal. This source does not use

@@ -2,8 +2,8 @@
 
 A prepared transaction survives the loss of its connection and a database crash. The writer prepares
 one transaction per checkpoint. When the checkpoint completes, the committer in the job's
-coordinator process commits the transaction by name. Only a commit or an external rollback ends a
-prepared transaction, so an unknown name is treated as already committed.
+coordinator process commits the transaction by name. An unknown name is treated as already
+committed, unless the database reports that the transaction was rolled back.
 
 As in XA, a name has two parts: `flowyarn-<sink id>` and `<attempt>-<subtask>-<number>`. Names are
 therefore unique to each attempt of a subtask, and a sink's transactions can be found by the first
@@ -22,9 +22,9 @@ from flowyarn.errors import ConfigurationError, OutputError
 
 logger = logging.getLogger(__name__)
 
-#: The time in seconds that a statement waits for a row locked by an earlier transaction. The lock
-#: is released when that transaction's checkpoint completes. If no checkpoint completes, the job
-#: must restart from an earlier checkpoint.
+#: The time in seconds that an exactly-once writer waits for a row lock before the job fails. A
+#: prepared transaction holds its locks until its checkpoint completes, so the wait could otherwise
+#: be indefinite.
 LOCK_TIMEOUT_S: Final = 60
 
 
@@ -53,7 +53,7 @@ class TransactionBusyError(Exception):
 
 
 class PreparedTransactions(Protocol):
-    """A database's two-phase commit operations, on new driver connections with autocommit off."""
+    """A database's two-phase commit operations, executed on DB-API cursors."""
 
     def open(self, cursor: Any) -> None:
         """Set up a writer's connection for one transaction.

@@ -25,7 +25,8 @@ _CHUNK: Final = 1_000
 #: The defaults of the positional arguments of `Producer.produce` after the topic: value, key,
 #: partition, callback, on_delivery (`_Reports` receives all reports), timestamp, headers.
 _PRODUCE_DEFAULTS: Final = (None, None, -1, None, None, 0, None)
-#: The maximum wait per client call, in seconds. Cancellation cannot interrupt such a call.
+#: The maximum wait per client call in `send` and `flush`, in seconds. Cancellation cannot interrupt
+#: such a call.
 _WAIT_S: Final = 0.05
 #: The timeout for broker responses when a writer starts, in seconds.
 START_TIMEOUT_S: Final = 60.0
@@ -154,11 +155,14 @@ class BufferedProducer:
         self._producer.begin_transaction()
 
     def send(self, messages: Messages, partitions: Sequence[int] | None = None) -> int:
-        """Enqueue messages in order, blocking while the buffer is full, and return their size.
+        """Enqueue messages in order, blocking while the buffer is full.
 
         Args:
             messages: The messages for one topic.
             partitions: The partition of each message, or `None` to let the client choose.
+
+        Returns:
+            The total length of the message values. Keys and headers are not counted.
 
         Raises:
             OutputError: If one of these messages or an earlier message cannot be written.
@@ -257,7 +261,8 @@ def to_output_error(error: KafkaError, topic: str) -> OutputError:
     if is_missing:
         message = f"topic {topic} does not exist in Kafka"
     output_error = OutputError(message, detail=error.str(), hint=_HINTS.get(name))
-    output_error.persists = is_missing  # brokers that have just started may not know the topic yet
+    # allow a few restarts, as new brokers may not know the topic
+    output_error.persists = is_missing
     return output_error
 
 

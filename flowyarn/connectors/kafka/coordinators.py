@@ -119,7 +119,9 @@ def client_options(settings: Mapping[str, Any]) -> dict[str, Any]:
 
 
 class KafkaCoordinators:
-    """A thread-safe implementation of `Coordinators` that connects lazily.
+    """A thread-safe client for Kafka's transaction coordinators that connects lazily.
+
+    Implements `transactions.Coordinators`.
 
     Args:
         settings: The librdkafka settings.

@@ -28,10 +28,10 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: The maximum number of messages per fetch, small enough to fit in the CPU cache.
+#: The default of `max.poll.records`, small enough for a fetch to fit in the CPU cache.
 FETCHED_MESSAGES: Final = 1000
 
-#: The time in seconds that the thread waits for a message before it handles other requests.
+#: The time in seconds that the fetcher thread waits for a message before it runs queued commands.
 FETCH_TIMEOUT_S: Final = 0.1
 
 #: The time in seconds that `Fetcher.stop` waits for the thread.
@@ -42,7 +42,7 @@ BOUNDS_TIMEOUT_S: Final = 5.0
 
 #: Settings in which a source differs from librdkafka's defaults.
 _DEFAULTS: Final = {
-    # A missing offset is an error, so that the source never silently skips to another offset.
+    # An out-of-range offset is an error, so that the source never silently skips records.
     "auto.offset.reset": "error",
     "enable.auto.commit": "false",
     "enable.auto.offset.store": "false",
@@ -113,8 +113,8 @@ class Fetcher(threading.Thread):
         self.ends: dict[tuple[str, int], int] = {}
         self.commits_succeeded = self.commits_failed = 0
         self._commands: deque[Callable[[], Any]] = deque()
-        #: Whether the thread is using the consumer, and waiting for a message. If not, the task's
-        #: thread may use it.
+        #: Whether the fetcher thread is using the consumer to wait for a message. If false, the
+        #: task thread may use the consumer.
         self._waits = False
         self._begin_to_wait = threading.Semaphore(0)
         self._awaited: Message | None = None
@@ -243,10 +243,10 @@ class Fetcher(threading.Thread):
                 self.ends[partition.topic, partition.partition] = end
 
     def bounds(self, topic: str, partition: int) -> tuple[int, int]:
-        """Return a partition's earliest and end offsets, or (-1, -1) on failure. Blocks briefly.
+        """Query a partition's earliest and end offsets, or return (-1, -1) on failure.
 
-        A separate client is used because the consumer's `get_watermark_offsets` may block
-        indefinitely.
+        The call blocks, for several seconds if the cluster is unreachable. A separate client is
+        used because the consumer's `get_watermark_offsets` may block indefinitely.
         """
         topic_partition = KafkaTopicPartition(topic, partition)
         try:

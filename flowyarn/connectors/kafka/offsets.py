@@ -51,7 +51,7 @@ class OffsetRetriever(Protocol):
         ...
 
     def latest(self, partitions: Collection[KafkaTopicPartition]) -> Offsets:
-        """Return the end offset of each partition, which is the offset of its next record."""
+        """Return each partition's end offset, or its last stable offset with `read_committed`."""
         ...
 
     def at_time(self, partitions: Collection[KafkaTopicPartition], timestamp_ms: int) -> Offsets:
@@ -75,8 +75,9 @@ class _Kind(Enum):
 class KafkaOffsetsInitializer:
     """The offsets at which a source starts or stops reading each partition.
 
-    Create instances with the static methods. The offsets are resolved once, when the job first
-    starts. After that, they are restored from checkpoints.
+    Create instances with the static methods. The offsets are resolved when the source starts
+    without checkpointed state. A restored source uses the offsets in its checkpoint. Partitions
+    that are discovered later are read from their earliest offset.
     """
 
     _kind: _Kind

@@ -225,7 +225,7 @@ class Cluster:
                     f"cannot find {subject} in Kafka at {address}",
                     hint="check its name, or create it before the job starts",
                 )
-                missing.persists = True  # brokers that have just started may not know the topic yet
+                missing.persists = True  # allow a few restarts, as new brokers may not know it
                 raise missing from raised
             if error.name() in _ACLS:
                 raise InputError(
@@ -253,10 +253,10 @@ class EnumeratorState(NamedTuple):
     """The checkpointed state of the enumerator.
 
     Attributes:
-        discovered: All partitions discovered so far, whether assigned to readers or in `waiting`.
+        discovered: All partitions discovered so far.
         waiting: The splits whose reader has not registered yet.
         initial_discovery_done: Whether the initial discovery is complete. Partitions discovered
-            later count as new.
+            later are read from their earliest offset.
     """
 
     discovered: frozenset[KafkaTopicPartition]

@@ -1,9 +1,9 @@
 """Translation of Java Kafka client properties to librdkafka properties.
 
-The source and the sink share this translation. A Java property is either translated or rejected
-with a hint about the alternative. It is never dropped if it would have had an effect. Native
-librdkafka properties (`ssl.ca.location`, `sasl.username`, `debug`) are passed through, and
-librdkafka rejects unknown names when the client is created.
+The source and the sink share this translation. Known Java properties are translated, ignored, or
+rejected with a hint about the alternative. All other properties are passed through, including
+native librdkafka properties (`ssl.ca.location`, `sasl.username`, `debug`). librdkafka rejects
+unknown names when the client is created.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _RENAMED: Final = {
     "ssl.keystore.key": "ssl.key.pem",
 }
 
-#: Properties that are ignored because flowyarn, like Flink, sets them itself.
+#: Properties that are ignored because flowyarn handles serialization and metrics itself.
 _IGNORED_PROPERTIES: Final = frozenset(
     {
         "key.deserializer",
@@ -111,7 +111,7 @@ def client_properties(properties: Mapping[str, Any], *, drop: Iterable[str] = ()
                 f"the Kafka property {name} contains a shell metacharacter: {settings[name]!r}"
             )
     if uses_kerberos(settings) and KEYTAB not in settings:
-        # The task's user already has a Kerberos ticket, so make librdkafka's kinit command a no-op.
+        # Without a keytab, rely on the user's existing ticket and make librdkafka's kinit a no-op.
         settings.setdefault(KINIT, "true")
     if settings.get("ssl.endpoint.identification.algorithm") == "":
         settings["ssl.endpoint.identification.algorithm"] = "none"

@@ -1,11 +1,10 @@
 """Kafka source reader, with one consumer for all partitions of a subtask.
 
-Messages are polled from the client (`fetcher.py`) and deserialized on the task thread, in batches
-of the size that the task requests. The position of a partition, which is the offset after its last
-emitted record, is therefore always known.
+Messages are polled from the client (`fetcher.py`) and deserialized on the task thread. The position
+of a partition, which is the offset after its last emitted record, is therefore always known.
 
 The consumer does not join a consumer group because flowyarn assigns the partitions. Offsets are
-committed only so that consumer lag can be monitored. Recovery uses the offsets in checkpoints.
+committed so that consumer lag can be monitored. Recovery uses the offsets in checkpoints.
 """
 
 from __future__ import annotations

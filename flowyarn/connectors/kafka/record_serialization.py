@@ -160,7 +160,7 @@ class KafkaRecordSerializationSchema(SerializationSchema):
             headers = [_pairs(record_headers) for record_headers in map(self._headers, rows)]
         if timestamps is not None and self.with_timestamps:
             times = timestamps
-            if min(times, default=0) < 0:  # Kafka does not support timestamps before 1970
+            if min(times, default=0) < 0:  # use 0 (send time) if missing or before 1970
                 times = [max(time, 0) for time in times]
         return Messages(topic, rows, _bytes(self._value_schema, rows), keys, times, headers)
 

@@ -222,11 +222,10 @@ class Decoder:
     ) -> tuple[RecordBatch | None, list[DeserializationFailure]]:
         """Deserialize the messages of one partition into a batch and a list of failures.
 
-        The batch is None if all messages are skipped.
-
-        Raises:
-            InputError: If a message cannot be deserialized. The error includes the topic, partition
-                and offset.
+        The batch is None if all messages are skipped. Unless the decoder is `tolerant`, a message
+        that cannot be deserialized raises an error that includes its topic, partition and offset. A
+        `FlowyarnError` from the schema is converted to an `InputError`. Other exceptions keep their
+        type.
         """
         unreadable: list[DeserializationFailure] = []
         try:
@@ -272,7 +271,7 @@ class Decoder:
         return [deserialize(record_of(message)) for message in messages]
 
     def _explain(self, messages: list[Message], error: Exception) -> None:
-        """Find the message that fails to deserialize and add its position to the error."""
+        """Raise the first failing message's error with its position, or else annotate `error`."""
         for message in messages:
             record = record_of(message)
             try:
@@ -292,7 +291,7 @@ class Decoder:
 
 
 def _timestamps(messages: list[Message]) -> array[int] | None:
-    """Return the message timestamps, or None for pre-2016 message formats, which have none."""
+    """Return the message timestamps, or None if the first message has no timestamp."""
     # `timestamp()` returns `(timestamp_type, timestamp)`.
     timestamps = array("q", [message.timestamp()[1] for message in messages])
     return None if timestamps[0] < 0 else timestamps

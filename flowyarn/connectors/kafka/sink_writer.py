@@ -34,7 +34,7 @@ from flowyarn.records.batch import RecordBatch
 ERROR_CHECK_INTERVAL_MS: Final = 1_000
 #: The maximum age of a cached partition list in milliseconds (Java's `metadata.max.age.ms`).
 PARTITIONS_AGE_MS: Final = 300_000
-#: The flush timeout in seconds when a job without checkpointing is canceled.
+#: The flush timeout in seconds when a non-transactional writer closes without checkpointing.
 LAST_FLUSH_S: Final = 2.0
 #: The maximum number of producers created in advance. Each uses threads and connections.
 AHEAD_MAX: Final = 4
@@ -138,7 +138,7 @@ class KafkaWriter(SinkWriter):
 
 @dataclass(frozen=True)
 class InitializedProducer:
-    """A producer that owns a transactional ID and has not written yet."""
+    """The producer for one transaction, with its transactional ID and the ID's use count."""
 
     id: str
     generation: int
@@ -198,8 +198,7 @@ class ProducerFactory:
             return None
         ready = done.pop()
         self._pending_producers.remove(ready)
-        # Create one more producer in advance after each miss. The first producer is always late, so
-        # the minimum is one.
+        # Create one more producer in advance if the writer had to wait, and always at least one.
         self._ahead = min(max(self._ahead + self._late, 1), AHEAD_MAX)
         self._late = False
         while len(self._pending_producers) < self._ahead:
@@ -217,7 +216,7 @@ class ProducerFactory:
                 future.result()
 
     def close(self) -> None:
-        """Close the client as each pending producer creation finishes."""
+        """Close the `TransactionClient` after each background thread has created its producer."""
         for future in self._pending_producers:
             future.add_done_callback(lambda _: self._client.close())
 
@@ -240,7 +239,7 @@ class ProducerFactory:
         return InitializedProducer(name, generation, producer)
 
     def _free_id(self) -> tuple[str, int]:
-        """Return a new ID or the ID of a committed transaction, with its generation."""
+        """Return a new or reusable transactional ID and its generation (see `transactions.py`)."""
         if self._used:
             state = self._client.describe(self._used[0])
             if state is not None and state.committed:

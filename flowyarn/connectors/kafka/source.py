@@ -59,12 +59,14 @@ class KafkaSource(Source):
     """A source that reads Kafka topics in parallel. Use `builder()` to create it.
 
     Each partition is read in order by one subtask. Records have the timestamps of their Kafka
-    messages. With checkpointing enabled, the source provides exactly-once semantics. Offsets are
-    committed to the consumer group after each checkpoint so that consumer lag can be monitored.
+    messages. With checkpointing enabled, the source provides exactly-once semantics. If a consumer
+    group is set, offsets are committed to it after each checkpoint so that consumer lag can be
+    monitored.
 
-    At runtime, the job fails with an `InputError` if the cluster is unreachable, authentication
-    fails, a topic does not exist, a message cannot be deserialized, or the next message was deleted
-    before it was read.
+    The job fails with an `InputError` if the cluster is unreachable or authentication fails during
+    the initial partition discovery, if a topic does not exist, or if the next message was deleted
+    before it was read. During a later outage, the source waits for the cluster. By default, a
+    message that cannot be deserialized also fails the job.
 
     Args:
         subscription: The topics, topic pattern or partitions to read.
@@ -185,8 +187,8 @@ class KafkaSource(Source):
     def bounded_replay(self, ends: dict[str, Any]) -> KafkaSource:
         """Return a copy for rehearsals that stops at the current end of each partition.
 
-        The copy does not commit offsets or discover new partitions. Configured stopping offsets
-        still apply if they are lower.
+        A rehearsal is a trial run of a job without side effects. The copy does not commit offsets
+        or discover new partitions. Configured stopping offsets still apply if they are lower.
 
         Args:
             ends: The end offsets used by earlier runs of the rehearsal, by partition name. Missing
@@ -306,7 +308,10 @@ class KafkaSourceBuilder:
         return self._subscribe(Subscription(topics=topics))
 
     def set_topic_pattern(self, topic_pattern: str) -> KafkaSourceBuilder:
-        """Read all topics whose names match a pattern, including topics created later.
+        """Read all topics whose names match a pattern.
+
+        Topics that are created later are also read, unless the source has stopping offsets or
+        `partition.discovery.interval.ms` is 0 or negative.
 
         Args:
             topic_pattern: A regular expression that must match the whole topic name.

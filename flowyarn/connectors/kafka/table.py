@@ -121,7 +121,7 @@ class KafkaTable(Connector):
         ]
 
     def check_metadata(self, table: TableDescriptor) -> None:
-        """Reject unknown metadata columns and read-only metadata that is not VIRTUAL."""
+        """Reject unknown metadata keys, and non-VIRTUAL metadata other than `timestamp`."""
         for column in table.schema.metadata:
             if column.metadata not in _METADATA:
                 raise SqlError(

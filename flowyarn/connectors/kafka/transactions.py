@@ -32,11 +32,12 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 GENERATIONS: Final = 100
-#: Timeout in ms of a transaction that only clears an ID. The generation is added to this value.
-#: Writers use longer timeouts, which distinguishes their IDs from cleared IDs.
+#: The transaction timeout in ms that `TransactionClient.clear` sets when it fences an ID. The ID's
+#: generation is added to this value. Writers use longer timeouts, which distinguishes their IDs
+#: from cleared IDs.
 _CLEARED_MS: Final = 100
-#: Minimum configurable timeout in ms. The client requires at least one second, and `timeout_of`
-#: subtracts up to 100 ms.
+#: Minimum configurable timeout in ms. The client requires at least one second, and `timeout_of` can
+#: reduce this value to 1,000 ms.
 TIMEOUT_MS_MIN: Final = 1_100
 
 #: Kafka's names for the state of a transactional id.

@@ -70,7 +70,9 @@ def commits_of(files: Sequence[DataFile]) -> list[Sequence[DataFile]]:
 
 
 def not_committed(files: Sequence[DataFile], table_paths: Collection[str]) -> list[DataFile]:
-    """Return the uncommitted files when the table may have lost the sink's commit progress.
+    """Return the files that still need a commit, based on their paths.
+
+    Used when the table's record of the sink's last committed checkpoint may have expired.
 
     Args:
         files: The sink's pending files.
@@ -83,7 +85,7 @@ def not_committed(files: Sequence[DataFile], table_paths: Collection[str]) -> li
             continue
         if fs.exists(file.path):
             uncommitted.append(file)
-        else:  # merged, or compacted and then removed
+        else:  # presumably committed, then compacted and deleted
             logger.warning("File no longer exists; treating it as committed path=%s", file.path)
     if written and not uncommitted:
         return []

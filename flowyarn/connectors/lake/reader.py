@@ -33,12 +33,12 @@ class LakeSplit(FileSplit):
     Attributes:
         constants: Constant values, by column name, for table columns that are missing from the
             file.
-        columns: The name in the file or the Iceberg field ID of each column that the file
-            identifies differently.
+        columns: Maps table column names to their names or Iceberg field IDs in the file. Unlisted
+            columns are matched by name.
         live_bitmap: The mask of rows that are not deleted, encoded by `packed`. Empty if no rows
-            are deleted.
-        earliest_ms: The lower bound of the table's `TimeColumn` in this file, or NO_TIMESTAMP if
-            unknown.
+            are deleted, or if a subclass overrides `deletions`.
+        earliest_ms: The lower bound of the table's event time column in this file, or NO_TIMESTAMP
+            if unknown.
         begins_commit: Whether this is the first split of a table commit.
     """
 

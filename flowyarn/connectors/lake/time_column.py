@@ -17,7 +17,7 @@ _UNITS: Final = {
     "HOURS": 3_600 * 10**9,
     "DAYS": 86_400 * 10**9,
 }
-#: Flink's default.
+#: The default of `watermark-column-time-unit`, as in Iceberg's Flink connector.
 DEFAULT_UNIT: Final = "MICROSECONDS"
 
 

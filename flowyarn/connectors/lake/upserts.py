@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 _RETRACTION_KINDS: Final = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
-#: Number of buffered rows at which the buffer is deduplicated by key.
+#: Minimum number of buffered rows at which the buffer is deduplicated by key.
 _ROWS_MAX: Final = 1 << 16
 
 

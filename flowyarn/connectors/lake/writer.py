@@ -1,4 +1,4 @@
-"""Writer for lake table files. Each partition has one open file, closed at every checkpoint."""
+"""Writer of a lake table's Parquet files, which are per partition and closed at checkpoints."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     import numpy as np
     import pyarrow as pa
 
-#: Size in bytes at which a file is closed. Iceberg defaults to 512 MiB and relies on readers to
-#: split files. Delta writers target 128 MiB.
+#: Default size in bytes at which a file is closed. Smaller than Iceberg's default of 512 MiB, which
+#: relies on readers to split files.
 TARGET_BYTES: Final = 128 << 20
 #: Maximum number of attempts to add columns to a table. All subtasks try concurrently.
 NEW_COLUMNS_TRIES: Final = 10
@@ -32,7 +32,7 @@ class Layout(ABC):
 
     Attributes:
         name: The table name, for error messages.
-        directory: The parent of the sink directories.
+        directory: The table's data directory. Each sink writes to its own subdirectory.
         schema: The schema of the table's rows.
         stored: The schema of the columns stored in the Parquet files.
         partition_keys: The columns from which `partition_columns` are derived.
@@ -145,8 +145,8 @@ class LakeWriter(SinkWriter):
         self._context = context
         self._type = named_rows(context.input_type, layout.name)
         self._directory = attempt_directory(layout.directory, context)
-        #: ID of the last checkpoint before the current records. The context reports 0 until the
-        #: next checkpoint.
+        #: ID of the last checkpoint before the current records. Tracked here because
+        #: `context.checkpoint_id` is 0 after a restore, until the next checkpoint.
         self._after = context.restored_checkpoint_id or 0
         self._count = 0
         self._open: dict[_FileKey, _OpenFile] = {}

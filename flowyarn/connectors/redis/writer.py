@@ -28,7 +28,7 @@ from flowyarn.io.retry import (
 )
 from flowyarn.records.batch import RecordBatch
 
-#: Maximum number of commands per pipeline. The server buffers their replies in memory.
+#: Maximum number of records per pipeline. The server buffers the replies in memory.
 PIPELINE_COMMANDS_MAX: Final = 1_000
 
 #: A Redis command name followed by its arguments.

@@ -1,7 +1,7 @@
 """PyFlink-compatible import paths for the sources and sinks in `flowyarn.connectors`.
 
-Classes from `file_system` and `number_seq` can also be imported from this package. They are loaded
-on first access.
+The main classes from `file_system`, `number_seq`, `kafka` and `jdbc` can also be imported from this
+package. They are loaded on first access.
 """
 
 from typing import TYPE_CHECKING, Any

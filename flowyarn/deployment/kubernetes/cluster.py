@@ -45,8 +45,8 @@ _CLUSTER_ID: Final = re.compile(r"[a-z]([a-z0-9-]{0,43}[a-z0-9])?")
 #: The largest Secret that Kubernetes accepts.
 _SECRET_BYTES_MAX: Final = 1 << 20
 _POLL_S: Final = 0.2
-#: How long to keep retrying, in seconds. Requests are retried while the API server is unreachable,
-#: and while an old object with the same name is still being deleted.
+#: The retry timeout in seconds. It applies while an old object with the same name is still being
+#: deleted, and while the API server is unreachable during the wait for the JobManager.
 RETRY_TIMEOUT_S: Final = 60.0
 
 
@@ -178,7 +178,11 @@ class KubernetesCluster:
         program: Mapping[str, Any],
         archive: Path | None,
     ) -> dict[str, str]:
-        """Return the files of the cluster's Secret, base64-encoded and keyed by name."""
+        """Return the contents of the cluster's Secret, base64-encoded and keyed by file name.
+
+        A program that is too large for the Secret is uploaded, and the Secret contains its URL
+        instead.
+        """
         if configuration.get(options.KERBEROS_KEYTAB):
             raise ConfigurationError(
                 f"{options.KERBEROS_KEYTAB.key}: Kerberos login is not supported on Kubernetes",

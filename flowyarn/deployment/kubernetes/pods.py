@@ -1,8 +1,9 @@
 """Kubernetes pod manifests, built from the configuration and the user's pod templates.
 
 The client builds the TaskManager manifest too and passes it to the JobManager. To start a
-TaskManager, the JobManager adds only a pod name, an owner reference and its own address (see
-`jobmanager/drivers/kubernetes.py`).
+TaskManager, the JobManager adds a pod name, an owner reference, and environment variables for the
+TaskManager's ID and the JobManager's address (see
+`flowyarn_engine/jobmanager/drivers/kubernetes.py`).
 """
 
 from __future__ import annotations
@@ -154,8 +155,8 @@ def task_manager_pod(cluster_id: str, configuration: Configuration) -> Object:
     pod = _pod(role, cluster_id, configuration)
     spec = pod["spec"]
     spec["restartPolicy"] = "Never"  # the JobManager decides whether to replace a TaskManager
-    # These pods run user code, so they have no access to the Kubernetes API unless a service
-    # account is configured.
+    # These pods run user code, so they get no Kubernetes API token unless a service account is
+    # configured specifically for TaskManagers.
     if role.account is None:
         spec["automountServiceAccountToken"] = False
     return pod

@@ -194,7 +194,8 @@ def upload_packages(context: Mapping[str, Any], store: FileStore) -> dict[str, A
 
     Returns:
         New values for the `python_archives` and `python_requirements` fields of `context`, which
-        refer to the uploaded files.
+        refer to the uploaded files. `python_requirements` is omitted if the program has no
+        requirements.
     """
     fields: dict[str, Any] = {
         "python_archives": [

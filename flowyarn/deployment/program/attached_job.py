@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class ReportedJobClient(JobClient):
-    """A job client that prints the result of an attached job to standard output.
+    """A job client that shows a job's progress and prints the result of an attached job.
 
     Attributes:
         over: Whether the end of the job has been observed or its cancellation requested.

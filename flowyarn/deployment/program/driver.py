@@ -1,8 +1,12 @@
-"""Main module of the child process in which `flow run` and `flow info` run a program.
+"""Main module of the child process that runs a user's program.
+
+Commands such as `flow run` and `flow info` start this process, and so does the JobManager in
+application mode.
 
 The driver prints the same messages as Flink's client when a job is submitted and when it ends. It
 reports exceptions as errors of the user's program, and fails if the program started no job. On
-Ctrl-C, it either cancels the attached job (`-sae`) or prints the commands for managing it.
+Ctrl-C, it cancels embedded (in-process) jobs. It cancels jobs on a cluster only with `-sae`, and
+otherwise prints the commands for managing them.
 """
 
 from __future__ import annotations
@@ -50,8 +54,8 @@ def main() -> int:
     per_job = context.target == PER_JOB and run.plan_only is None
     reported: FlowyarnError | None = None
     try:
-        # The parent process (`run_program`) started this process with SIGINT blocked. Unblock it
-        # now that Ctrl-C can be handled.
+        # On the client, the parent process (`run_program`) starts this process with SIGINT blocked.
+        # Unblock the signal now that Ctrl-C can be handled.
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
         if per_job:
             _begin_early(context.configuration)
@@ -83,7 +87,8 @@ def main() -> int:
         return 1
     finally:
         run.close()
-        # `flow rehearse` reports blocked side effects itself
+        # Warn about writes to external systems that read-only mode blocked. `flow rehearse` (a dry
+        # run) reports them itself.
         if REHEARSAL_SPEC_VARIABLE not in os.environ:
             warn_about_blocked_effects(reported)
         if per_job:
@@ -97,7 +102,7 @@ def main() -> int:
 def _begin_early(configuration: Mapping[str, str]) -> None:
     """Start the slow parts of a YARN deployment in the background while the program runs.
 
-    Warnings and errors are reported when the job is submitted.
+    Errors are reported when the job is submitted.
     """
     from flowyarn.deployment.yarn.preparation import begin
 

@@ -1,6 +1,6 @@
-"""Writes a program's job to a file instead of submitting it, for `flow apply`.
+"""Writes a program's job to a file instead of submitting it.
 
-`flow apply` can then compare the job with the running version before submitting it.
+`flow apply` and `flow rehearse` (a dry run) use the file to inspect the job before it runs.
 """
 
 from __future__ import annotations

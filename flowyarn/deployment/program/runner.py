@@ -34,8 +34,8 @@ CANCEL_TIMEOUT_S = 5.0
 _DASHES = "-" * 62
 
 
-#: The environment variable in which `flow rehearse` passes its settings as JSON. It is set only
-#: during a rehearsal (a dry run with sinks disabled).
+#: The environment variable in which `flow rehearse` (a dry run with sinks disabled) passes its
+#: settings to the program's process as JSON.
 REHEARSAL_SPEC_VARIABLE: Final = "FLOWYARN_REHEARSAL_SPEC"
 
 # The functions that take over a job for `flow debug` and `flow rehearse`. They are loaded by name
@@ -108,7 +108,7 @@ class ProgramRun:
 
     @property
     def cancel_on_exit(self) -> bool:
-        """Whether interrupting the client also cancels the job (`-sae`)."""
+        """Whether Ctrl-C also cancels jobs that run on a cluster (`-sae`)."""
         key = "execution.shutdown-on-attached-exit"
         return self.context.configuration.get(key, "false").lower() == "true"
 
@@ -122,7 +122,9 @@ class ProgramRun:
     def before(self, pipeline: Pipeline) -> None:
         """Intercept a job before submission for `flow info`, `flow debug` or `flow rehearse`.
 
-        These commands handle the job here and then stop the program with `PlanCaptured`.
+        These commands handle the job here and then stop the program with `PlanCaptured`. Any other
+        job is rejected if this process is in read-only mode, which blocks changes to external
+        systems.
         """
         if failed_call := os.environ.pop("FLOWYARN_FAILED_CALL", ""):
             debug_pipeline = pkgutil.resolve_name(_DEBUG_HANDLER)
@@ -172,12 +174,12 @@ class ProgramRun:
     def interrupted(self, by_user: bool = True) -> None:
         """Handle an interrupt: cancel each unfinished job or report that it keeps running.
 
-        Ctrl-C cancels embedded jobs. It cancels jobs on a cluster only with `-sae`.
+        Ctrl-C cancels embedded (in-process) jobs. It cancels jobs on a cluster only with `-sae`.
 
         Args:
             by_user: True for Ctrl-C. If False (a termination signal), no job is canceled. Embedded
-                jobs are then suspended when this process exits. A job that is tied to this client
-                is suspended by its cluster when the client's heartbeats stop.
+                jobs are then suspended when this process exits. A cluster suspends a job that
+                depends on this client (see `ends_with_client`) when the client's heartbeats stop.
         """
         for client in self.clients:
             if client.over:
@@ -253,7 +255,10 @@ def _run_script(path: str) -> None:
 
 
 def show_plan(pipeline: Pipeline, *, as_json: bool) -> None:
-    """Print a job's plan for `flow info`: a diagram, followed by Flink's JSON plan."""
+    """Print a job's plan for `flow info`: a diagram, followed by Flink's JSON plan.
+
+    If `as_json` is true, only the JSON plan is printed.
+    """
     from flowyarn_engine.graph import build_stream_graph, describe_functions, draw
 
     graph = build_stream_graph(pipeline)

@@ -3,8 +3,8 @@
 YARN renews the HDFS and YARN tokens up to their maximum lifetime, and the JobManager renews the
 Hive token.
 
-If YARN's REST API cannot authenticate the user, the application is submitted through the Java
-driver of the skein library. That driver accepts no tokens, so the Hive token is shipped as a file.
+The Hive token is always shipped as a file, because the Java driver of the skein library accepts no
+tokens. That driver submits the application if YARN's REST API cannot authenticate the user.
 """
 
 from __future__ import annotations

@@ -44,7 +44,8 @@ class YarnSessionExecutor:
         cluster = _session(pipeline.configuration)
         rest = cluster.rest()
         built = build_job(pipeline, embedded=False, store=_archives(cluster))
-        # if unset, the session's own setting applies
+        # A lost job is one that was still running when its YARN application ended. If the job does
+        # not set this option, the JobManager applies the session's setting.
         if options.LOST_JOB.key in pipeline.configuration:
             _resume_lost_job(built, cluster.base, cluster.resource_manager)
         built.graph.cancel_on_client_exit = ends_with_client(built.graph, attached=attached)
@@ -60,7 +61,7 @@ class YarnSessionExecutor:
         return followed
 
     def file_store(self, configuration: Mapping[str, str]) -> FileStore:
-        """Return the store for large job files, which is in the session's directory."""
+        """Return the store for large job files, in the user's `.flowyarn/` directory."""
         return _archives(_session(configuration))
 
     def plan(self, pipeline: Pipeline) -> str:

@@ -8,7 +8,7 @@ from flowyarn.deployment.yarn.logs.node_manager import NodeManager
 from flowyarn.deployment.yarn.resource_manager import ApplicationReport
 from flowyarn.errors import ClusterError
 
-#: Logs that may explain a failure. The first one with relevant lines is shown.
+#: The logs that may explain a failure, in order of preference. The first non-empty log is shown.
 _FILES = ("jobmanager.err", "jobmanager.log", "application.driver.log", "application.master.log")
 _BYTES, _LINES = 4096, 12
 

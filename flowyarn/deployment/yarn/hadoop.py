@@ -75,8 +75,8 @@ class HadoopConfiguration:
             if path.is_file():
                 values.update(site_files.read(path))
         hadoop = cls(directory, values, environ.get("HADOOP_USER_NAME") or user_name())
-        # Skip the Kerberos login if this process has a delegation token file. Such a process runs
-        # in a YARN container, where YARN already knows the user.
+        # Skip the Kerberos login if this process has a delegation token file, as it does in a YARN
+        # container. The process then authenticates with the tokens.
         if not hadoop.kerberos or FILE_VARIABLE in environ:
             return hadoop
         settings = Configuration(configuration or {})

@@ -1,10 +1,11 @@
-"""The slow parts of a YARN deployment, which start early and run in the background.
+"""The slow parts of a YARN deployment, which run in the background.
 
-`begin` starts this work before the user's program runs. The results are used when the program
-submits its job.
+In per-job mode, `begin` starts this work before the user's program runs, and the results are used
+when the program submits its job. In the other modes, `YarnClusterDescriptor` starts the work.
 
-This module imports everything that its threads need in advance, to avoid an import deadlock. Two
-threads can deadlock if one imports a package while the other imports a submodule of that package.
+This module imports the flowyarn modules that its threads need in advance, to avoid an import
+deadlock. Two threads can deadlock if one imports a package while the other imports a submodule of
+that package.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ from flowyarn.system.clock import SystemClock
 
 T = TypeVar("T")
 
-#: Seconds to wait after an interrupt for background work to notice that it was aborted.
+#: Seconds that `Preparation.close` waits for each background thread to end.
 CLOSE_TIMEOUT_S = 5.0
 #: The retention time for the results of terminated jobs, in milliseconds (one week).
 RESULT_RETENTION_MS = 7 * 86_400_000
@@ -82,8 +83,9 @@ class Preparation:
     def close(self) -> None:
         """Stop the helper JVM, abort the background threads and wait for them to end.
 
-        Waiting is necessary because the process crashes if a thread is inside the HDFS library when
-        the interpreter exits. This method is idempotent.
+        The wait is limited to `CLOSE_TIMEOUT_S` per thread. It is necessary because the process
+        crashes if a thread is inside the HDFS library when the interpreter exits. This method is
+        idempotent.
         """
         self._aborted = True
         self.driver.close()

@@ -37,7 +37,7 @@ class LastSession:
 
     Attributes:
         application_id: The session's YARN application ID.
-        properties: The configuration options that were set on the session's command line.
+        properties: The configuration options that were passed to `yarn-session` with `-D`.
     """
 
     application_id: str
@@ -51,11 +51,13 @@ def properties_file(configuration: Mapping[str, str]) -> Path:
 
 
 def read_properties(path: Path) -> LastSession | None:
-    """Return the recorded session, or None if the file is missing or owned by another user.
+    """Return the recorded session, or None if the file is missing or has an untrusted owner.
+
+    The trusted owners are the current user and root.
 
     Raises:
-        ClusterError: If the file is a symbolic link, is writable by other users, or does not
-            specify a session.
+        ClusterError: If the file is unreadable, is not a regular file, is writable by other users,
+            or does not specify a valid session.
     """
     try:
         if (owner := path.lstat().st_uid) not in (os.getuid(), 0):

@@ -298,7 +298,7 @@ class ResourceManager:
             missing: Whether to return None instead of raising if the resource does not exist.
 
         Raises:
-            ClusterUnreachableError: If no ResourceManager responds.
+            ClusterUnreachableError: If no active ResourceManager responds.
             ClusterError: If the ResourceManager rejects the request.
         """
         return self._request(path, missing=missing)

@@ -138,8 +138,8 @@ def _interrupts() -> Iterator[None]:
     def handle(signum: int, frame: FrameType | None) -> None:
         detach_from_terminal(signum)
         for ending_signal in previous_handlers:
-            # Closing a terminal often sends SIGHUP twice, from the kernel and from the shell.
-            # Ignore the second signal.
+            # Ignore further SIGHUP signals, because closing a terminal often sends two (from the
+            # kernel and from the shell).
             signal.signal(
                 ending_signal, signal.SIG_IGN if ending_signal == signal.SIGHUP else signal.SIG_DFL
             )

@@ -104,9 +104,10 @@ class ApplicationRequest:
 
 
 class SkeinDriver:
-    """A skein driver JVM that starts in the background.
+    """The helper JVM (skein's "driver") that submits applications to YARN.
 
-    Use it as a context manager or call `close`. Otherwise the JVM exits with this process.
+    The JVM starts in the background. Use this class as a context manager or call `close`. Otherwise
+    the JVM runs until this process exits.
     """
 
     def __init__(self, kerberos: bool = False) -> None:
@@ -187,8 +188,10 @@ class SkeinDriver:
         """Submit an application and return its ID.
 
         Raises:
-            ConfigurationError: If the JVM cannot be started, or `request.special` is not empty.
-            ClusterError: If YARN or HDFS rejects the application.
+            ConfigurationError: If the `yarn` command or Java is missing, `yarn classpath` fails, or
+                `request.special` is not empty.
+            ClusterError: If the JVM fails to start for another reason, or YARN or HDFS rejects the
+                application.
         """
         if request.special:
             raise ConfigurationError(
@@ -303,7 +306,7 @@ def submission_error(text: str, request: ApplicationRequest) -> ClusterError:
 
 
 def classes() -> Path:
-    """Return the local path of skein's jar, which a request ships as `CLASSES_FILE`."""
+    """Return the local path of skein's jar, which is shipped to YARN as `CLASSES_FILE`."""
     spec = importlib.util.find_spec("skein")
     assert spec is not None and spec.submodule_search_locations
     return Path(spec.submodule_search_locations[0], "java", "skein.jar")

@@ -208,7 +208,10 @@ class YarnCluster:
         return self.directory.read_result(job_id)
 
     def stop(self) -> None:
-        """Stop the cluster and its jobs gracefully, so that the application ends as SUCCEEDED.
+        """Ask the cluster to stop gracefully with its jobs, without waiting for it to end.
+
+        YARN then reports a session as SUCCEEDED. In application mode, a program that is still
+        running ends as KILLED.
 
         Raises:
             ClusterError: If the cluster is unreachable.
@@ -232,7 +235,7 @@ def _accepts_connections(url: str) -> bool:
 
 
 def failed_calls_of_ended(configuration: Mapping[str, str], job_id: str) -> bytes | None:
-    """Return a job's archive of failed calls after its application has ended, or None.
+    """Return a job's archive of failed calls after its YARN application has ended.
 
     A failed call is the recorded arguments of a user function that raised. `flow debug` reads the
     archive.
@@ -240,6 +243,10 @@ def failed_calls_of_ended(configuration: Mapping[str, str], job_id: str) -> byte
     Args:
         configuration: The client's configuration.
         job_id: The job ID or a prefix of it.
+
+    Returns:
+        The archive, or None if it does not exist or this machine has no usable Hadoop
+        configuration.
     """
     base = staging_directory(configuration)
     return None if base is None else read_failed_calls(filesystem(base), base, job_id)
@@ -248,7 +255,7 @@ def failed_calls_of_ended(configuration: Mapping[str, str], job_id: str) -> byte
 def staging_directory(configuration: Mapping[str, str]) -> str | None:
     """Return the URL of this user's `.flowyarn/` directory on the cluster.
 
-    Return None if this machine has no Hadoop configuration.
+    Return None if the Hadoop configuration is missing or cannot be loaded.
     """
     try:
         hadoop = HadoopConfiguration.load(configuration=configuration)

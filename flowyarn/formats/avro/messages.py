@@ -222,7 +222,8 @@ class AvroRowDeserializationSchema(AvroDeserializationSchema):
 class AvroRowSerializationSchema(AvroSerializationSchema):
     """Serializes Rows to Avro messages, like the PyFlink class of the same name.
 
-    The field names of the Rows must match those of the schema.
+    The field names of the Rows must match those of the schema. Rows without field names are matched
+    to the schema's fields by position.
 
     Args:
         record_class: The name of a Java record class in PyFlink. Not supported, so it must be None.

@@ -117,8 +117,8 @@ def _schema(kind: DataType, name: str) -> Any:
 def _from_avro(kind: DataType) -> Callable[[Any], Any]:
     """Return a function that converts a fastavro value to a column value.
 
-    The value may have been written with a different type. The function raises TypeError or
-    ValueError if the value cannot be converted to the column's type.
+    The value may have been written with a different type. The function raises an exception if the
+    value cannot be converted to the column's type.
     """
     if kind.name == "TIMESTAMP":
         return _time
@@ -212,7 +212,10 @@ def _unless_null(change: Callable[[Any], Any], value: Any) -> Any:
 
 
 class AvroToRowConverter:
-    """Converts fastavro records (dicts) to Rows. Missing fields become NULL."""
+    """Converts fastavro records (dicts) to Rows.
+
+    A missing field becomes NULL, or raises `ValueError` if the column is NOT NULL.
+    """
 
     def __init__(self, fields: Sequence[RowField]) -> None:
         self._fields = [

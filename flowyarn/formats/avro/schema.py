@@ -157,8 +157,8 @@ def number_check(schema: Any, path: str = "") -> Check:
     """Return a function that raises TypeMismatchError for numbers outside their Avro range.
 
     Without this check, fastavro would write a different number, or one that is not a valid `int`.
-    Its own validation takes eight times as long as writing. Unions of several non-null types are
-    not checked.
+    Its own validation takes eight times as long as writing. Logical types and unions of several
+    non-null types are not checked.
     """
     type_name = schema["type"] if isinstance(schema, dict) else schema
     if isinstance(schema, list):

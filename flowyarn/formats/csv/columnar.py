@@ -42,8 +42,8 @@ def columns_of_csv(
         return None
     text = b"\n".join(messages)
     has_line_breaks = b"\r" in text or text.count(b"\n") != len(messages) - 1
-    # Fall back to row-by-row parsing for these inputs. Arrow accepts hexadecimal numbers and treats
-    # empty strings as missing numbers.
+    # Line breaks and quotes need the row-by-row parser. So does `0x`, because Arrow accepts
+    # hexadecimal numbers, which that parser rejects.
     if has_line_breaks or (quote and quote.encode() in text) or b"0x" in text or b"0X" in text:
         return None
     schema = arrow_schema(type_info)

@@ -1,4 +1,4 @@
-"""Vectorized CSV file reader. Arrow parses blocks of whole records, with no per-record Python code.
+"""Vectorized CSV file reader, in which Arrow parses blocks of whole records.
 
 A record ends at a newline outside quotes. In a block without quotes, the last record ends at the
 last newline. Otherwise, `last_record_end` finds the end from the positions of the quotes. A reader

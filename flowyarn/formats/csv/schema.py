@@ -1,4 +1,7 @@
-"""The schema of a CSV file and its builder. Users import both from `formats.csv`."""
+"""The schema of a CSV file and its builder.
+
+Users import both from `flowyarn.datastream.formats.csv`.
+"""
 
 from __future__ import annotations
 

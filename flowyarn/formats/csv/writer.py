@@ -1,9 +1,8 @@
-"""Vectorized CSV writer that produces the same output as Flink, which uses Jackson.
+"""Vectorized CSV writer that quotes values like Jackson, the library that Flink uses.
 
-A string is quoted if it is longer than 24 characters, or if it contains a character less than or
-equal to the largest special character (separator, quote, escape or line ending). This is Jackson's
-quick check, reproduced so that the files are identical. Quote and escape characters inside a quoted
-string are doubled.
+If quoting is enabled, a string is quoted if it is longer than 24 characters. It is also quoted if
+it contains a character less than or equal to the largest special character (separator, quote,
+escape or line ending). Quote and escape characters inside a quoted string are doubled.
 """
 
 from __future__ import annotations

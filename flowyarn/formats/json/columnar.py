@@ -35,7 +35,8 @@ def columns_of_json(messages: Sequence[bytes], type_info: RowTypeInfo) -> pa.Rec
     """Parse the messages into a batch with one row per message, in order.
 
     Returns:
-        The batch, or `None` if there are too few messages or Arrow cannot parse one of them.
+        The batch, or `None` if there are too few messages or any of them needs the row-by-row
+        parser.
     """
     import pyarrow as pa
     from pyarrow import json

@@ -28,7 +28,8 @@ def objects_of(records: Sequence[Any], names: Sequence[str]) -> list[bytes] | No
     """Encode each record as a JSON object with the keys in `names`.
 
     Returns:
-        The objects, or `None` unless every record is a `Row` with one primitive value per name.
+        The objects, or `None` unless every record is a `Row` with one primitive value per name. The
+        result is also `None` if either argument is empty or `names` has duplicates.
     """
     if not records or not names or len({*names}) < len(names) or {*map(type, records)} != {Row}:
         return None

@@ -1,4 +1,4 @@
-"""JSON serialization schemas and the JSON Lines file format, as in PyFlink's `formats.json`."""
+"""JSON serialization schemas, as in PyFlink's `formats.json`, and a JSON Lines file format."""
 
 from __future__ import annotations
 

@@ -218,7 +218,7 @@ def call(channel: Channel, name: str, *arguments: tuple[Codec, Any], result: Cod
 
 @dataclass
 class _Error(Struct):
-    """A Thrift exception. `kind` applies only to protocol-level exceptions."""
+    """A Thrift exception. `kind` applies only to a `TApplicationException`."""
 
     message: str | None = numbered(1, TEXT)
     kind: int | None = numbered(2, I32)

@@ -1,9 +1,6 @@
 """ctypes bindings for the GSS-API library of MIT Kerberos.
 
 The HDFS client (hdfs-native) loads the same library, so these bindings add no dependency.
-
-This module must import only the standard library, because scripts/hadoop uses it before flowyarn is
-installed.
 """
 
 from __future__ import annotations
@@ -35,7 +32,7 @@ _TICKET_EXPIRED: Final = -1765328352
 
 
 class GssError(OSError):
-    """A Kerberos failure. It is an `OSError` because urllib expects that from its handlers.
+    """A Kerberos failure.
 
     Attributes:
         expired: Whether the cause is an expired ticket.

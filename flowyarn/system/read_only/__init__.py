@@ -97,7 +97,7 @@ def is_allowed(target: str) -> bool:
 
 
 def blocked_effects() -> dict[str, str]:
-    """Return the side effects that read-only mode has blocked.
+    """Return the first ten distinct side effects that read-only mode has blocked.
 
     The dict maps each description to the affected host, program or path. It includes side effects
     whose `ReadOnlyError` the program caught.
@@ -106,7 +106,7 @@ def blocked_effects() -> dict[str, str]:
 
 
 def warn_about_blocked_effects(reported_error: BaseException | None = None) -> None:
-    """Print a warning for each side effect that read-only mode has blocked.
+    """Print warnings for the side effects that read-only mode has blocked, at most ten.
 
     The program may have caught these errors without reporting them. The side effect that caused
     `reported_error` is skipped.

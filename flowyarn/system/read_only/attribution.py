@@ -2,8 +2,8 @@
 
 Read-only mode blocks only the side effects of user code. The stack is inspected up to the innermost
 flowyarn frame, which decides the result. Frames of the standard library and of installed packages
-are ignored, because both user code and flowyarn call them. A thread without a flowyarn frame is
-attributed to the code that started it. Everything else counts as user code.
+are ignored, because both user code and flowyarn call them. A thread whose stack has only such
+frames is attributed to the code that started it. Everything else counts as user code.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ _USER_CODE_CALLERS: Final = (
     "flowyarn_engine.operators",
 )
 #: flowyarn modules that call only operations of connectors, catalogs and sources that are declared
-#: free of side effects. Read-only mode lets the called code open connections, even if the user
-#: wrote it.
+#: free of side effects. Read-only mode does not attribute the called code to the user, even if the
+#: user wrote it, so that code can open connections, start processes and change files.
 _DECLARED_CALLERS: Final = (
     "flowyarn.connectors.hybrid_source",
     "flowyarn.io.source_reader",

@@ -112,15 +112,13 @@ class Guard:
         return False
 
     def record_new(self, path: str) -> None:
-        """Allow user code to modify `path` if it does not exist yet. Call this before creating
-        it.
-        """
+        """Exempt a path that user code is about to create, unless the path already exists."""
         if not os.path.lexists(path):
             self._writable.add(path)
 
     def _is_address(self, address: str) -> bool:
         for host in self._allowed:
-            # the `--allow` value is a program or path, not a host
+            # The lookup fails if the `--allow` value is a program or a path instead of a host.
             with suppress(OSError, UnicodeError):
                 if address in {entry[4][0] for entry in socket.getaddrinfo(host, None)}:
                     return True

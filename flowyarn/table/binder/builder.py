@@ -1,8 +1,8 @@
 """Construction of relations, with optimizations that avoid redundant computation and state.
 
-These are the few rules that Flink's optimizer applies to almost every query. Consecutive
-projections are merged, and filters are pushed down as far as possible. A filter on a row number
-limits the number of rows that a Top-N query stores.
+Consecutive projections and filters are merged, and filters are pushed below joins and window
+assignments where possible. A filter on a row number limits the number of rows that a Top-N query
+stores.
 """
 
 from __future__ import annotations
@@ -136,8 +136,9 @@ def is_volatile(expression: Expression) -> bool:
 def unsorted(relation: Relation) -> Relation:
     """Remove a trailing `Sort` from a relation whose consumer ignores the row order.
 
-    ORDER BY without LIMIT is meaningful only at the end of a query. Sorted rows are emitted at the
-    end of the input, after all watermarks, so time-based operators would treat them as late.
+    ORDER BY without LIMIT is meaningful only at the end of a query. A sort can also delay rows
+    until the end of the input, after all watermarks, so that time-based operators would treat them
+    as late.
     """
     if isinstance(relation, Sort):
         return unsorted(relation.input)

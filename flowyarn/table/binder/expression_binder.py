@@ -60,10 +60,10 @@ if TYPE_CHECKING:
 
 
 class Functions(Protocol):
-    """Lookup of user-defined functions.
+    """The lookup of user-defined functions, with the session settings that binding needs.
 
     Attributes:
-        current: The current catalog and database, in which names are resolved.
+        current: The current catalog and database. CURRENT_DATABASE returns the latter.
         zone: The session time zone.
     """
 
@@ -91,7 +91,10 @@ def adapted(expression: Expression, target_type: DataType) -> Expression:
 
 
 def _folded(cast: CastTo) -> Expression:
-    """Fold the cast of a constant, deferring a failed conversion until a row evaluates it."""
+    """Evaluate the cast of a constant at planning time, if possible.
+
+    The cast is left to run time if the conversion fails or involves TIMESTAMP_LTZ.
+    """
     source_type, value = cast.value.data_type, cast.value
     if not isinstance(value, Constant) or "TIMESTAMP_LTZ" in (
         source_type.name,
@@ -291,7 +294,7 @@ class ExpressionBinder:
         return list(map(self.relation.times.get, columns)) == [ROWTIME]
 
     def check_plain(self, node: Call) -> None:
-        """Reject clauses that are valid only for aggregate functions."""
+        """Reject a call that has a DISTINCT, FILTER, ORDER BY, IGNORE NULLS or OVER clause."""
         clauses = {
             "DISTINCT": node.distinct,
             "FILTER": node.condition is not None,

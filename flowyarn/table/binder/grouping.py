@@ -130,7 +130,7 @@ class Grouping:
             return None
         if expression.index in (window.start, window.end):
             return int(expression.index == window.end)
-        # `window_time` follows the window end column, unless the query has dropped it.
+        # The relation tracks only the window start and end, so recognize `window_time` by name.
         is_last = self.inner.relation.names[expression.index] == "window_time"
         return 2 if is_last and expression.index in self.inner.relation.times else None
 
@@ -244,8 +244,9 @@ class Grouping:
         return self._over(table, windows)
 
     def _has_sessions_of_keys(self, relation: Relation) -> bool:
-        """Return false if the input's session windows are not partitioned by exactly the grouping
-        keys.
+        """Return whether the input's session windows are partitioned by exactly the grouping keys.
+
+        Also return True if the input has no session windows.
         """
         keys: list[Expression] = self._keys
         while isinstance(relation, Calc):
@@ -303,7 +304,8 @@ def _beneath_windows(
 
     Returns:
         That input, the rewritten columns, the windows and the time column. None if `relation` is
-        not a window assignment or a projection of one, or if a column refers to a window column.
+        not a window assignment or an unfiltered projection of one, or if a column refers to a
+        window column.
     """
     while isinstance(relation, Calc) and relation.condition is None:
         inner = tuple([expression for _, expression in relation.columns])

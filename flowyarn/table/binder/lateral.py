@@ -68,7 +68,8 @@ class LateralBinder(SourceBinder):
             )
         if is_global_aggregate:
             # An aggregate without GROUP BY returns one row per outer row, even if its input is
-            # empty. Its columns are therefore joined as a single ROW value.
+            # empty. It is therefore rewritten like a scalar subquery that selects its columns as a
+            # ROW.
             columns = Call("ROW", tuple([item.expression for item in items]))
             row = ScalarQuery(Query(replace(body, items=(SelectItem(columns),))))
             values = queries.replaced(row).arguments

@@ -29,7 +29,7 @@ from flowyarn.table.udf import AggregateFunctionWrapper
 #: The first placeholder index for columns that are added to the relation later.
 _FIRST_PLACEHOLDER_INDEX: Final = 1 << 24
 
-#: Functions that need no following rows. The streaming operator supports these.
+#: The built-in functions that the streaming OVER operator supports.
 _STREAMING_FUNCTIONS: Final = (*AGGREGATES, "LAG")
 
 
@@ -60,7 +60,7 @@ class OverCalls:
 
     def __init__(self, named: tuple[tuple[str, Over], ...]) -> None:
         self._named = dict(named)
-        #: The functions of each window. `None` represents ROW_NUMBER.
+        #: The functions of each window. `None` represents ROW_NUMBER with ORDER BY.
         self._windows: dict[_Window, list[BoundAggregate | None]] = {}
         #: Maps (window, function) to its placeholder column index and its syntax node.
         self._columns: dict[tuple[_Window, BoundAggregate | None], tuple[int, Call]] = {}
@@ -82,7 +82,7 @@ class OverCalls:
         )
         function = None
         if node.name in ANALYTIC_FUNCTIONS:
-            # These functions look at all rows of the partition.
+            # Ranking and offset functions ignore the frame clause, so use a fixed frame.
             window = replace(window, frame=Frame("ROWS"))
         if node.name != "ROW_NUMBER" or not window.order:
             function = _function(node, binder)

@@ -255,7 +255,11 @@ class SubqueryBinder:
         return _Value(Case(((is_present, _TRUE),), otherwise), (*outer, node.value))
 
     def _joined(self, expression: Node, select: Select, ties: list[Tie]) -> Node:
-        """Join the aggregates of `expression` and rewrite it to use the joined columns."""
+        """Rewrite `expression` to read its aggregates from a subquery that is joined later.
+
+        The subquery computes the aggregates over `select`, grouped by the correlation keys in
+        `ties`.
+        """
         name = f"{PREFIX}{len(self._joins)}"
         aggregates: list[Node] = []
 

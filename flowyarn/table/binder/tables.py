@@ -138,7 +138,11 @@ def _is_source_watermark(watermark: Watermark) -> bool:
 def _watermark_expression(
     relation: Relation, watermark: Watermark, functions: Functions, text: SqlText
 ) -> tuple[Expression | None, int]:
-    """Return the watermark expression (None for the time column) and its delay in ms."""
+    """Return the expression from which watermarks are derived, and their delay in ms.
+
+    The expression is None if the watermark is the time column, optionally minus a constant
+    interval.
+    """
     node, column = watermark.expression, Name((watermark.column,))
     if node == column:
         return None, 0

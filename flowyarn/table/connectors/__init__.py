@@ -49,7 +49,10 @@ _PLUGIN_PACKAGES: Final = {"clickhouse": "flowyarn-clickhouse", "mongodb": "flow
 
 
 def _connector_of(table: TableDescriptor, name: str | None = None) -> Connector:
-    """Return a table's connector. Pass `name` to plan a read or a write."""
+    """Return a table's connector, or a stand-in if read-only mode skips creating or altering it.
+
+    Pass the table's `name` when planning a read or a write, which could create a missing table.
+    """
     require_declaration(_factory(table.connector), "connector", table.connector)
     connector = _connector(table.connector)
     if table.pending or (name is not None and is_read_only() and connector.is_missing(table, name)):
@@ -110,7 +113,7 @@ def emits_changes(table: TableDescriptor) -> bool:
 
 
 def emits_upserts(table: TableDescriptor) -> bool:
-    """Return whether the table's source emits only the latest row per key (upserts)."""
+    """Return whether the table's source emits upserts: updates without the previous row."""
     return _connector_of(table).emits_upserts
 
 
@@ -159,7 +162,7 @@ def lookup(table: TableDescriptor, keys: Sequence[str]) -> TableLookup:
 
 
 def write(rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
-    """Write a stream of rows that have the table's row type to the table."""
+    """Write a stream of rows with the fields `table.schema.written_fields` to the table."""
     return _set_sink_parallelism(_connector_of(table, name).write(rows, table, name), rows, table)
 
 

@@ -16,7 +16,7 @@ from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.runtime.operators.lookup import TableLookup
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: The option that makes a table emit a watermark after each row, instead of periodically.
+#: The option that, if set to `on-event`, emits watermarks per row instead of periodically.
 EMIT_STRATEGY = "scan.watermark.emit.strategy"
 #: The option for the time without rows after which a source is considered idle.
 IDLE_TIMEOUT = "scan.watermark.idle-timeout"
@@ -183,8 +183,8 @@ class Connector:
             env: The environment to which the source is added.
             table: The table to read.
             name: The table's name.
-            watermarks: The per-split watermark strategy, or None if the table has no event time
-                column.
+            watermarks: The per-split watermark strategy. None if the table has no event time column
+                or uses `SOURCE_WATERMARK()`.
         """
         raise SqlError(f"the table {name!r} cannot be read: {self.name} is a sink")
 

@@ -34,7 +34,11 @@ _PROPERTY: Final = re.compile(r"(connector\.properties\.\d+)\.key")
 
 
 def upgrade_options(options: Mapping[str, str]) -> dict[str, str]:
-    """Translate legacy options to their current names, leaving other options unchanged."""
+    """Translate legacy options to their current names.
+
+    Obsolete options are dropped, and legacy defaults are made explicit. Options without
+    `connector.type` are returned unchanged.
+    """
     if "connector.type" not in options:
         return dict(options)
     system, form = options["connector.type"], options.get("format.type", "")

@@ -26,7 +26,7 @@ from flowyarn.table.table_descriptor import PendingChange, TableDescriptor
 
 
 class PendingTable(Connector):
-    """A connector that plans reads and writes like `connector`, without looking up the table."""
+    """A stand-in for `connector` that plans reads and writes without looking up the table."""
 
     def __init__(self, connector: Connector) -> None:
         self.name = connector.name

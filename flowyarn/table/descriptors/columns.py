@@ -43,7 +43,8 @@ class Rowtime(Descriptor):
     def watermarks_from_source(self) -> Self:
         """Use the connector's watermarks.
 
-        No connector provides watermarks for this API, so such a table is rejected.
+        The table cannot be read if its connector does not generate watermarks, as is the case for
+        `FileSystem` and `Kafka`.
         """
         return self._set("watermarks.type", "from-source")
 

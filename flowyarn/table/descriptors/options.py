@@ -134,7 +134,7 @@ class Kafka(ConnectorDescriptor):
         return self._set("sink-partitioner", "fixed")
 
     def sink_partitioner_round_robin(self) -> Self:
-        """Make each sink subtask write to all partitions."""
+        """Let the Kafka client distribute the messages across the partitions."""
         return self._set("sink-partitioner", "round-robin")
 
     def sink_partitioner_custom(self, partitioner_class_name: str) -> Self:
@@ -300,7 +300,7 @@ class OldCsv(_Delimited):
         return self
 
     def comment_prefix(self, prefix: str) -> Self:
-        """Skip lines that start with `prefix`."""
+        """Skip lines that start with `prefix`. Only `#` is supported."""
         return self._set("comment-prefix", prefix)
 
     def ignore_first_line(self) -> Self:

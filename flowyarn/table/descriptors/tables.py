@@ -55,7 +55,9 @@ class ConnectTableDescriptor:
     def create_temporary_table(self, path: str) -> Self:
         """Register the table as a temporary table under `path`.
 
-        If any column is computed or renames a source field, a read-only view is registered instead.
+        A read-only view is registered instead if the schema requires a projection. This is the
+        case, for example, if a column renames or converts a source field, or if a processing-time
+        column precedes a physical column.
 
         Raises:
             ProgramError: If the table has no columns, or an option or a column is invalid.

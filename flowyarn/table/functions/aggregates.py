@@ -1,8 +1,9 @@
 """SQL aggregate functions, implemented as kernels that maintain state for each group.
 
 `add` may mutate the state, so the caller must own the state and continue with the returned value.
-`merge` leaves both of its inputs unchanged. NULL values are never passed to a kernel. Each
-aggregate has a kernel that supports retraction, for use on updating streams.
+`merge` must leave both of its inputs unchanged. Rows with a NULL argument are not passed to a
+kernel, except for LAG and user-defined functions. Each built-in aggregate has a kernel that
+supports retraction, for use on updating streams.
 """
 
 from __future__ import annotations
@@ -45,8 +46,10 @@ class Kernel(ABC):
 
     @abstractmethod
     def add(self, state: Any, value: Any) -> Any:
-        """Return the state after adding `value`, which is a tuple if there are several
-        arguments.
+        """Return the state after adding `value`.
+
+        `value` is the tuple of all arguments for LAG, for user-defined functions, and for calls
+        with several arguments.
         """
 
     @abstractmethod

@@ -14,8 +14,7 @@ from flowyarn.table.functions.operators import BITS, numeric_coercion
 from flowyarn.table.functions.temporal import EPOCH, from_local, to_local
 from flowyarn.table.functions.type_rules import BYTES, INTEGERS, STRING_TYPES, TIMESTAMPS, same_kind
 
-#: Casts a value that is not NULL. Raises ValueError if the value cannot be represented in the new
-#: type.
+#: Casts a value that is not NULL. Raises ValueError or ArithmeticError if the cast fails.
 Converter = Callable[[Any], Any]
 
 _TRUE: Final = ("t", "true", "y", "yes", "1")

@@ -20,7 +20,8 @@ from flowyarn.table.functions.type_rules import (
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-#: Type family name, as used in `@builtin` -> the data types in the family.
+#: Type family name, as used in `@builtin` -> the data types in the family. "any" accepts every data
+#: type, and "word" accepts a keyword such as a time unit.
 FAMILIES: Final[Mapping[str, tuple[str, ...]]] = {
     "text": STRING_TYPES,
     "integer": tuple(INTEGERS),

@@ -67,7 +67,11 @@ def current_timestamp() -> datetime.datetime:
 
 @builtin(WATERMARK, "any", lambda types: DataType(types[0].name, (3,)), strict=False, volatile=1)
 def current_watermark(time: datetime.datetime) -> datetime.datetime:
-    """Raise `SqlError`. `Translation` replaces the supported calls with a column reference."""
+    """Raise `SqlError`, because this call cannot be evaluated as a function.
+
+    In supported queries, `flowyarn.table.translation.calc` replaces the call with a reference to a
+    column that contains the watermark.
+    """
     raise SqlError(
         f"{WATERMARK} cannot be computed here",
         hint="use it in the SELECT or WHERE clause of a query on a single table",
@@ -288,7 +292,10 @@ def from_unixtime(zone: _Zone, seconds: int, pattern: str = time_patterns.DEFAUL
 def unix_timestamp(
     zone: _Zone, text: str | None = None, pattern: str = time_patterns.DEFAULT
 ) -> int:
-    """Return the epoch seconds of a timestamp string, or of the current time by default."""
+    """Return the epoch seconds of a timestamp string, or of the current time by default.
+
+    An invalid string yields the minimum BIGINT value.
+    """
     if text is None:
         return int((now() - EPOCH) // _UNITS["SECOND"])
     time = time_patterns.reader(pattern)(text)

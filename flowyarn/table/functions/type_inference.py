@@ -153,7 +153,10 @@ def _converted(convert: Callable[[Any], Any] | None, value: Any) -> Any:
 
 
 def without_names(row_type: RowType) -> Callable[[Row], Row]:
-    """Return a function that strips the field names from a Row, as PyFlink's collect does."""
+    """Return a function that strips the field names from a Row, as PyFlink's collect does.
+
+    The function also rounds FLOAT values to the digits that Java prints.
+    """
     inner = [_plain(field_type) for field_type in row_type.field_types()]
     if not any(inner):
         return lambda row: Row.of_kind(row.get_row_kind(), *row)

@@ -1,8 +1,8 @@
 """Type compatibility and result type rules, following Calcite and Flink.
 
-The rules are from "Data Types" and "Casting" in Flink's documentation. DECIMAL also follows the
-rules that Flink shares with SQL Server: the precision is at most 38, and the scale is not reduced
-below 6.
+The rules are from "Data Types" and "Casting" in Flink's documentation. DECIMAL arithmetic also
+follows the rules that Flink shares with SQL Server: the precision is at most 38, and the scale is
+not reduced below 6.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Final
 from flowyarn.records.data_types import DataType, DataTypes, RowField, RowType
 
 PRECISION_MAX: Final = 38
-#: The number of decimal places that a result keeps if it has too many digits.
+#: When a DECIMAL result exceeds the maximum precision, its scale is not reduced below this value.
 _MIN_ADJUSTED_SCALE: Final = 6
 
 #: Integer types -> the number of digits they may have.
@@ -178,7 +178,8 @@ def comparable_type(left: DataType, right: DataType) -> DataType | None:
     As in Calcite, a string is cast to the type of the other operand.
     """
     if "DECIMAL" in (left.name, right.name) and {left.name, right.name} <= {"DECIMAL", *INTEGERS}:
-        # Numbers are compared with all their decimal places.
+        # Unlike `common_type`, keep up to six decimal places even if the integer digits use up the
+        # precision.
         whole, scale = _digits_of_both(left, right)
         return bounded_decimal(whole + scale, scale, left.nullable or right.nullable)
     common = common_type([left, right])
@@ -228,7 +229,7 @@ def fits_implicitly(source: DataType, target: DataType) -> bool:
     """Return whether a value can be assigned to a sink column or parameter without CAST.
 
     As in Flink, implicit casts stay within the numeric, string, binary or date and timestamp types.
-    No other type is implicitly cast to a string.
+    The components of a ROW, ARRAY, MAP or MULTISET only need to satisfy `can_cast`.
     """
     if source.name == "NULL" or source.name == target.name:
         return can_cast(source, target)

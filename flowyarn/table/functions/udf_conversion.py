@@ -1,8 +1,8 @@
 """Conversion of user-defined function results to their declared types.
 
-The rules match PyFlink, which converts these values in C. Integer types truncate the fractional
-part, and timestamps are truncated to their precision. A value that cannot be converted raises an
-error, so a column never contains values of another type.
+The rules follow PyFlink. Integer types truncate the fractional part, and timestamps are truncated
+to their precision. A value that cannot be converted raises an error. Values of types without a
+converter, such as intervals, are not checked.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ def _decimal(unit: Decimal, limit: Decimal, value: Any) -> Decimal:
 def _text(value: Any) -> str:
     if not isinstance(value, str):
         raise TypeError
-    return str.__str__(value)  # an instance of a subclass, such as an enum
+    return str.__str__(value)  # converts a str subclass, such as an enum, to a plain str
 
 
 def _bytes(value: Any) -> bytes:
@@ -152,7 +152,7 @@ def _map(key_of: Convert, value_of: Convert, value: Any) -> dict[Any, Any]:
 
 
 def _row(names: list[str], converters: list[Convert], value: Any) -> tuple[Any, ...]:
-    """Convert a row to its internal tuple form. The fields of a Row are matched by name."""
+    """Convert a row to its internal tuple form. Named fields of a Row are matched by name."""
     values = value.get_fields_by_names(names) if isinstance(value, Row) else _plain(value)
     if len(values) != len(names):
         raise ValueError(f"expected {len(names)} fields, got {len(values)}")

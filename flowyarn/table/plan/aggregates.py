@@ -72,7 +72,7 @@ class GroupAggregate(SingleRel):
 class WindowAggregate(SingleRel):
     """An aggregation by key and window.
 
-    The output columns are the keys, the three window columns and the aggregates.
+    The output columns are the keys, `window_start`, `window_end`, `window_time` and the aggregates.
 
     Attributes:
         windows: The windows to assign by the `time` column. If None, the rows are already assigned

@@ -50,7 +50,7 @@ _are_hidden = ContextVar("_are_hidden", default=False)
 def hidden_constants() -> Iterator[None]:
     """Mask constants in the string form of expressions while the context is active.
 
-    Constants may be sensitive, and plans are visible to other users.
+    Constants may be sensitive, and operator descriptions are visible to other users.
     """
     token = _are_hidden.set(True)
     try:
@@ -94,7 +94,7 @@ class Apply(Expression):
 
 @dataclass(frozen=True)
 class CastTo(Expression):
-    """A type cast. An invalid value becomes NULL if `safe` is set and fails the job otherwise."""
+    """A type cast. With `safe` (TRY_CAST), an invalid value becomes NULL instead of raising."""
 
     value: Expression
     safe: bool = False
@@ -204,7 +204,10 @@ def references(expression: Expression) -> frozenset[int]:
 
 
 def uncast(expression: Expression) -> Expression:
-    """Strip outer lossless casts and `$NOT_NULL` calls, which keep distinct values distinct."""
+    """Strip outer `$NOT_NULL` calls and casts that widen an integer or string type.
+
+    These operations keep distinct values distinct.
+    """
     if isinstance(expression, Apply) and expression.function == "$NOT_NULL":
         return uncast(expression.arguments[0])
     if isinstance(expression, CastTo):
@@ -220,7 +223,10 @@ def uncast(expression: Expression) -> Expression:
 
 
 def origin(expression: Expression) -> int | None:
-    """Return the index of the column that the expression maps one-to-one, or None."""
+    """Return the index of the referenced column, or None if the expression computes a value.
+
+    Casts and calls that `uncast` strips are ignored.
+    """
     column = uncast(expression)
     return column.index if isinstance(column, Reference) else None
 

@@ -138,7 +138,7 @@ class Join(Relation):
 
     @property
     def _order(self) -> Family:
-        """The order trait of the result.
+        """The column sets by which the result's changes stay in order. See `Traits.order`.
 
         A join key's subtask emits all changes for that key. They are in order if the subtask
         receives the changes of both input rows in order.
@@ -183,7 +183,7 @@ class Join(Relation):
         return self._with_equivalent_columns(keys)
 
     def _with_equivalent_columns(self, family: Family) -> Family:
-        """Extend a family with the equivalent column sets that the equi-join keys imply.
+        """Extend a family of column sets with the equivalent sets implied by the join keys.
 
         A column of a null-padded side is never used as a substitute, because it can be NULL.
         """
@@ -198,7 +198,7 @@ class Join(Relation):
 
 
 def _any_of(columns: Iterable[int | None]) -> Family:
-    """Return a family with one single-column set per column, skipping None."""
+    """Return a family of column sets with one set for each column, skipping None."""
     return frozenset(frozenset({column}) for column in columns if column is not None)
 
 

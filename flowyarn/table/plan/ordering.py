@@ -71,7 +71,8 @@ class Rank(SingleRel):
     def by_time(self) -> bool:
         """Whether rows are ranked by ascending time, so a rank is final once its time is reached.
 
-        This is false for LIMIT, which emits rows immediately and may replace them later.
+        This is false for a window Top-N and for an updating input. It is also false for LIMIT,
+        which emits rows immediately and may replace them later.
         """
         if self.windowed or self.input.is_updating or len(self.order) != 1:
             return False
@@ -85,7 +86,10 @@ class Rank(SingleRel):
 
     @cached_property
     def traits(self) -> Traits:
-        """Updating traits if a later row can displace others, which it cannot in time order."""
+        """The traits of the result, which is updating if a later row can displace earlier rows.
+
+        A window Top-N and a ranking by ascending time are insert-only.
+        """
         input_traits = self.input.traits
         is_updating = bool(self.order) or input_traits.is_updating
         if self.windowed or self.by_time:
@@ -117,7 +121,7 @@ class Rank(SingleRel):
 
 @dataclass(frozen=True, eq=False)
 class Sort(SingleRel):
-    """A sort of all rows, either at the end of a bounded input or by event time."""
+    """A sort of all rows, either at the end of a bounded input or by a time attribute."""
 
     order: tuple[Order, ...]
 
@@ -273,6 +277,7 @@ class Match(SingleRel):
         order: The sort columns, the first of which is a time attribute.
         skip, skip_to: The AFTER MATCH SKIP strategy and its target, as in the syntax tree.
         within_ms: The exclusive upper bound on the duration of a match, or None for no limit.
+        picks: The values that the MEASURES clause reads from the matched rows.
     """
 
     keys: tuple[int, ...]
@@ -329,7 +334,10 @@ class ChangelogNormalize(SingleRel):
 
 @dataclass(frozen=True, eq=False)
 class Upserts(SingleRel):
-    """A materialization of rows by sink key, for changes that may arrive out of order."""
+    """A sink upsert materializer, which emits the current row of each sink key.
+
+    It is needed when the changes for a key may arrive out of order.
+    """
 
     keys: tuple[int, ...]
 

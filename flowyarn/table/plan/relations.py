@@ -150,7 +150,7 @@ class TableScan(Relation):
 
     Attributes:
         emits_changes: Whether rows can be updated or retracted.
-        watermarks: The watermarks that the connector generates.
+        watermarks: The watermarks to generate at the source, or None to generate none.
     """
 
     name: str
@@ -206,7 +206,11 @@ class StreamScan(Relation):
 
     @cached_property
     def traits(self) -> Traits:
-        """Traits with the stream's change order, which is global at parallelism 1, else per key."""
+        """The traits of the stream.
+
+        At parallelism 1, all changes are in order. Otherwise, changes are in order per `key`, or
+        per distinct row if no key is declared.
+        """
         key = columns_of(*self.key) if self.key else OF_NONE
         order = key or columns_of(*range(len(self.fields)))
         if not self.kinds or self.stream._transformation.parallelism == 1:
@@ -327,7 +331,8 @@ class StateTtl(SingleRel):
 class WatermarkAssigner(SingleRel):
     """A relation that declares a column as the event-time attribute.
 
-    The watermarks are generated at the source. See `source_watermarks`.
+    This relation does not generate watermarks. `flowyarn.table.binder.source_watermarks` pushes
+    their generation down into the scan.
 
     Attributes:
         delay_ms: The delay of the watermark relative to the largest value, or None if the stream
@@ -410,7 +415,8 @@ class Union(Relation):
     def traits(self) -> Traits:
         """The traits that all inputs share.
 
-        Rows of different inputs are guaranteed to differ only in a column of distinct constants.
+        A unique key of the union must also include a column with a different constant in each
+        input. Otherwise, two inputs could contain the same key.
         """
         input_traits = [part.traits for part in self.parts]
         is_updating = any(part.is_updating for part in input_traits)

@@ -29,7 +29,7 @@ OF_ALL: Final[Family] = frozenset({frozenset()})
 OF_NONE: Final[Family] = frozenset()
 
 #: The maximum number of column sets in a trait. Each duplicated column doubles the number of sets.
-#: Dropping the excess is safe, because at worst a table stores more state than it needs.
+#: Dropping the excess is safe, because it only weakens the guarantee.
 _SETS_MAX: Final = 16
 
 
@@ -108,12 +108,15 @@ def renamed(family: Family, new_indices: Callable[[int], Iterable[int]]) -> Fami
 
 
 def joined(*families: Family) -> Family:
-    """Combine families with AND, by taking the union of one set from each in every possible way."""
+    """Combine families of column sets with AND.
+
+    Each resulting set is the union of one set from each family.
+    """
     return _minimal_sets(frozenset().union(*sets) for sets in product(*families))
 
 
 def either(*families: Family) -> Family:
-    """Combine families with OR, so that a set from any of them is sufficient."""
+    """Combine families of column sets with OR, so that a set from any family is sufficient."""
     return _minimal_sets(frozenset().union(*families))
 
 

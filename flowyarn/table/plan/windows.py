@@ -22,8 +22,8 @@ class WindowColumns:
 
     Attributes:
         in_event_time: Whether windows close in event time rather than processing time.
-        in_local_time: Whether the columns contain local wall-clock times, which is the case for
-            windows over a TIMESTAMP_LTZ.
+        in_local_time: Whether the start and end columns contain local wall-clock times, which is
+            the case for windows over a TIMESTAMP_LTZ.
         windows: The window definition.
     """
 

@@ -16,8 +16,8 @@ def altered(table: TableDescriptor, node: AlterTable, text: SqlText) -> TableDes
     """Return the table descriptor that results from an ALTER TABLE statement.
 
     Raises:
-        SqlError: If a column does not exist, already exists, or is still required by another part
-            of the table definition.
+        SqlError: If the change is invalid, for example if a column does not exist, already exists,
+            or is still required by the primary key, the partitioning or the watermark.
     """
     if node.action in ("SET", "RESET"):
         options = {**table.get_options(), **dict(node.options)}

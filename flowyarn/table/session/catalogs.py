@@ -69,8 +69,9 @@ class Catalogs:
     _read: dict[tuple[Path, tuple[tuple[str, str], ...]], tuple[TableDescriptor, Relation]] = field(
         default_factory=dict
     )
-    #: Cache of bound views, cleared when any table or view changes. The value is None while a view
-    #: is being bound, which detects circular definitions.
+    #: Cache of bound views, cleared when a table or view in `entries`, the time zone or the runtime
+    #: mode changes. The value is None while a view is being bound, which detects circular
+    #: definitions.
     _views: dict[Path, Relation | None] = field(default_factory=dict)
     _batch: bool = False
 
@@ -99,7 +100,11 @@ class Catalogs:
         return self.databases[catalog]
 
     def _external(self, catalog: str) -> CatalogBackend:
-        """Return an external catalog. EXPLAIN may use one that was opened before it."""
+        """Return the backend of an open external catalog, if read-only mode allows its use.
+
+        The check is repeated on each access because EXPLAIN, which runs in read-only mode, may use
+        a catalog that was opened outside that mode.
+        """
         require_declaration(self.outside[catalog], "catalog", catalog)
         return self.outside[catalog]
 
@@ -113,6 +118,7 @@ class Catalogs:
 
         Raises:
             SqlError: If the catalog already exists or the options are invalid.
+            ConfigurationError: If the catalog store cannot save a catalog with this name.
         """
         if catalog in self.catalog_names():
             raise SqlError(f"catalog {catalog!r} already exists")

@@ -107,7 +107,7 @@ class StatementExecutor:
         """Parse and execute one statement.
 
         Raises:
-            SqlError: If the statement is invalid. The error includes the line and column.
+            SqlError: If the statement is invalid.
         """
         node = parse_statement(statement)
         return self.run(node, SqlText(statement))
@@ -181,7 +181,10 @@ class StatementExecutor:
     def _table_descriptor(
         self, node: CreateTable, default_connector: str | None
     ) -> TableDescriptor:
-        """Build the descriptor of a new table. `default_connector` is the default connector."""
+        """Build the descriptor of a new table.
+
+        `default_connector` is used if the table's options do not specify a connector.
+        """
         columns, options = node.columns, dict(node.options)
         watermark, primary_key = node.watermark, node.primary_key
         partition_keys = node.partitioned_by
@@ -401,7 +404,8 @@ class StatementExecutor:
             values = hide_secrets(configuration.to_dict())
             return TableResult.of_strings(["key", "value"], sorted(values.items()))
         checked = {node.key: node.value or ""}
-        # Options that have no effect are not validated. Each job warns about them instead.
+        # Options that have no effect are not validated. A warning is logged when a job is built
+        # instead.
         if ignored_option_reason(node.key, node.value or "") is None:
             checked, _ = check(checked)
         for key, value in checked.items():

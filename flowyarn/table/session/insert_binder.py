@@ -55,7 +55,7 @@ class InsertBinder:
         """Bind an INSERT statement to its rows and its target table.
 
         Raises:
-            SqlError: If the statement is invalid. The error includes the line and column.
+            SqlError: If the statement is invalid.
         """
         table = self.target(node.path, node.position)
         if node.options:

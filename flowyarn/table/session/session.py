@@ -92,7 +92,7 @@ class TableSession:
         """Bind a SQL query and return its relation.
 
         Raises:
-            SqlError: If the query is invalid. The error includes the line and column.
+            SqlError: If the query is invalid or nested too deeply.
         """
         settings = self.config.settings
         zone = time_zone(settings.zone)
@@ -129,7 +129,11 @@ class TableSession:
 
     @contextmanager
     def own_job(self) -> Iterator[None]:
-        """Build a separate job. The program's other streams stay pending until `execute()`."""
+        """Build a separate job from the operators that are added inside the `with` block.
+
+        Operators that the program added earlier stay pending until `execute()`, unless this job
+        uses them as input.
+        """
         other_operators, self.env._transformations = self.env._transformations, []
         uids, self._uids = self._uids, Counter()
         job_operators: list[Any] = self.env._transformations
@@ -220,7 +224,7 @@ class TableSession:
 
 
 def _in_session_time_zone(relation: Relation) -> Relation:
-    """Convert a relation's instants to local timestamps in the session time zone."""
+    """Convert a relation's TIMESTAMP_LTZ values to TIMESTAMP in the session time zone."""
     columns = zip(relation.names, relation.references(), strict=True)
     return project(
         relation,

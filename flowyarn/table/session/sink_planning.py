@@ -38,7 +38,7 @@ class Insertion:
 
     Attributes:
         relation: The rows to write.
-        name: The table name as written in the program.
+        name: The table name. For a SQL statement, it excludes the catalog and the database.
         overwrites: Whether the rows replace the table's contents, or the partitions that they are
             written to.
         partition: The partition of all rows, if the statement specifies it.

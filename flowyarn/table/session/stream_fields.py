@@ -1,7 +1,8 @@
 """Mapping of stream fields to columns for `from_data_stream(stream, col("a"), ...)`.
 
-The rules are Flink's. If any column has the name of a field or uses `col(...).alias(...)`, all
-columns are matched by name. Otherwise the fields are renamed by position.
+The rules are Flink's. All columns are matched by name if a column other than a time attribute has
+the name of a field, or if a column other than the processing time uses `alias(...)`. Otherwise the
+fields are renamed by position.
 """
 
 from __future__ import annotations

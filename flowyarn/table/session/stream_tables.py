@@ -74,7 +74,8 @@ def relation_with_schema(
     fields = _fields_of(rows)
     declared = {field.name: field.data_type for field in schema.physical_fields}
     unknown = declared.keys() - {field.name for field in fields}
-    # The names are unknown but their number fits, so fields are matched by position.
+    # Some declared columns are not fields of the stream, but there are as many columns as fields,
+    # so they are matched by position.
     if unknown and len(declared) == len(fields):
         pairs = zip(declared, fields, strict=True)
         fields = tuple([RowField(name, field.data_type) for name, field in pairs])

@@ -112,7 +112,7 @@ class Call(Node):
 
 @dataclass(frozen=True)
 class NamedArgument(Node):
-    """`name => value`."""
+    """A named argument of a function call: `name => value`."""
 
     name: str
     value: Node
@@ -120,7 +120,7 @@ class NamedArgument(Node):
 
 @dataclass(frozen=True)
 class Word(Node):
-    """A keyword argument of a function, such as a time unit or the side to trim."""
+    """A SQL keyword in a function's arguments, such as a time unit or the side to trim."""
 
     word: str
 
@@ -160,7 +160,10 @@ class InQuery(Node):
 
 @dataclass(frozen=True)
 class AllQuery(Node):
-    """`value > ALL (SELECT ...)`, with any comparison but `<>`, which is NOT IN."""
+    """A quantified comparison such as `value > ALL (SELECT ...)`.
+
+    The operator is never `<>`, because `<> ALL` is parsed as NOT IN.
+    """
 
     value: Node
     operator: str
@@ -229,7 +232,7 @@ class TableWithTtl(Node):
 
 @dataclass(frozen=True)
 class BoundTable(Node):
-    """An already resolved relation: a `Table` of the Table API."""
+    """An already resolved relation, such as that of a Table API `Table`."""
 
     table: Any
     alias: Alias | None = None
@@ -388,7 +391,11 @@ class Column(Node):
 
 @dataclass(frozen=True)
 class Watermark(Node):
-    """`WATERMARK FOR column AS expression`; `text` has the same meaning as in `Column`."""
+    """`WATERMARK FOR column AS expression`.
+
+    Attributes:
+        text: The SQL text of the expression, or "" for a Table API expression.
+    """
 
     column: str
     expression: Node
@@ -491,7 +498,8 @@ class CreateNamespace(Node):
 class Drop(Node):
     """DROP TABLE, VIEW, FUNCTION, DATABASE or CATALOG.
 
-    With `cascade`, a database is dropped together with its tables.
+    With `cascade`, a database in an external catalog is dropped together with its tables. Tables
+    that are registered in the session are dropped with their database in either case.
     """
 
     kind: str

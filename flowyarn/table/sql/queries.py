@@ -31,11 +31,10 @@ from flowyarn.table.sql.nodes import (
 from flowyarn.table.sql.reader import RESERVED
 from flowyarn.table.sql.tokens import SqlText, TokenKind
 
-#: Hints that select Flink's join algorithm. They are ignored because flowyarn has a single
-#: algorithm, which produces the same result.
+#: Hints that select Flink's join algorithm. They are ignored because they do not affect results.
 _STRATEGIES: Final = {"BROADCAST", "SHUFFLE_HASH", "SHUFFLE_MERGE", "NEST_LOOP"}
-#: LOOKUP hint options for asynchronous lookups. They are ignored because they do not affect
-#: results.
+#: LOOKUP hint options that do not enable retries. `table` names the lookup table. The others
+#: configure asynchronous lookups in Flink and are ignored.
 _ASYNC_LOOKUP_OPTIONS: Final = {"table", "async", "output-mode", "capacity", "timeout"}
 #: LOOKUP hint options that enable retries, with their only supported values.
 _RETRY: Final = {"retry-predicate": "lookup_miss", "retry-strategy": "fixed_delay"}

@@ -34,7 +34,7 @@ from flowyarn.table.sql.nodes import (
 from flowyarn.table.sql.queries import QueryParser
 from flowyarn.table.sql.tokens import SqlText, TokenKind
 
-#: The supported subjects of SHOW.
+#: The subjects of SHOW that the parser accepts, apart from CREATE TABLE and CREATE VIEW.
 _SHOW_SUBJECTS: Final = (
     "CATALOGS",
     "COLUMNS",
@@ -407,8 +407,7 @@ def parse_statements(text: str) -> list[Node]:
     """Parse a sequence of statements separated by semicolons.
 
     Raises:
-        SqlError: If the text is not valid SQL or uses an unsupported feature. The error includes
-            the position.
+        SqlError: If the text is not valid SQL, uses an unsupported feature or is nested too deeply.
     """
     parser = StatementParser(SqlText(text))
     statements = []

@@ -77,10 +77,10 @@ def _input_needs(calc: Calc, needs: RequiredTraits) -> RequiredTraits:
 
 
 def _needs_materialization(translation: Translation, calc: Calc, needs: RequiredTraits) -> bool:
-    """Return whether a retraction could differ from its insertion in a way that matters.
+    """Return whether a `Calc` must store its output rows in order to retract them later.
 
-    This happens if the input is updating and the condition or a required column is
-    non-deterministic.
+    This is the case if the input is updating and the condition or a required column is
+    non-deterministic. A recomputed retraction could then differ from the inserted row.
     """
     if not translation.updates(calc.input):
         return False

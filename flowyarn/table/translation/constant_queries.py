@@ -19,7 +19,7 @@ def constant_rows(relation: Relation, settings: Settings) -> list[Row] | None:
         SqlError: If an expression cannot be evaluated.
     """
     if any("ROW<" in str(data_type) for data_type in relation.types):
-        return None  # nested rows become Row objects only where records leave a job
+        return None  # only a job converts nested rows from tuples to Row objects
     calcs: list[Calc] = []
     while isinstance(relation, Calc):
         calcs.append(relation)

@@ -307,7 +307,8 @@ def described(stream: DataStream, relation: Relation) -> DataStream:
 def changed(function: str, relation: Relation) -> list[tuple[str, Expression]]:
     """Return a relation's columns with a conversion applied to those that need it.
 
-    `function` names a function in `flowyarn.table.functions.external_conversion`.
+    `function` is the name of a conversion, such as `$TO_RECORD`, from `_FUNCTIONS` in
+    `flowyarn.table.functions.external_conversion`.
     """
     return [
         (

@@ -104,7 +104,8 @@ def _(relation: GroupAggregate, translation: Translation, needs: RequiredTraits)
         # is added.
         nothing = translation.env.from_collection([None], Types.PICKLED_BYTE_ARRAY())
         stream = stream.union(nothing)
-    # User functions may mutate their arguments, so they receive records one at a time.
+    # User-defined aggregate functions may mutate their arguments, so they receive records one at a
+    # time.
     by_batch = settings.combines and not settings.batch and function.only_reads
     return translation.keyed(relation, stream, relation.keys, function, by_batch)
 

@@ -25,7 +25,7 @@ from flowyarn.table.runtime.operators.windows import SessionRows, WindowAssignme
 from flowyarn.table.translation.calc import computed
 from flowyarn.table.translation.core import KIND, Translation, described, translate
 
-#: The number of rows that may wait for lookups at the same time.
+#: The maximum number of rows per subtask that may wait for lookups at the same time.
 _LOOKUPS_MAX: Final = 1_000
 
 
@@ -53,8 +53,8 @@ def _(relation: Union, translation: Translation, needs: RequiredTraits) -> DataS
 
 @translate.register
 def _(relation: Correlate, translation: Translation, needs: RequiredTraits) -> DataStream:
-    # If the function emits no row for an updated input row, the rows emitted for the old version
-    # must be deleted.
+    # `needs` is not passed on, because the input must include all retractions. If the function
+    # emits no row for an updated input row, the rows emitted for the old version must be deleted.
     function = Correlation(
         relation.function,
         relation.arguments,

@@ -1,4 +1,4 @@
-"""Translation of table scans, stream scans, VALUES and watermark assigners to tuple streams."""
+"""Translation of table scans, stream scans, VALUES and watermark assigners to streams."""
 
 from __future__ import annotations
 

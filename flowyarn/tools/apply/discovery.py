@@ -54,7 +54,10 @@ def discover_jobs(rest: RestClient, directory_name: str) -> Iterator[ObservedJob
 def recorded_jobs(
     session: YarnCluster, manifest: str, specs: Iterable[JobSpec]
 ) -> Iterator[ObservedJob]:
-    """For each job declared in `specs`, yield its last run if that was in another YARN application.
+    """For each job in `specs`, yield its last run if that was in another YARN application.
+
+    A run that was lost with its application is skipped if it left no state, or if the job is
+    configured to ignore lost runs.
 
     Raises:
         ClusterError: If one of the jobs is still running in another application.

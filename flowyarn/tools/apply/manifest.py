@@ -169,7 +169,7 @@ class _Reader:
         return tuple(map(self.text, node.value if is_list else [node]))
 
     def options(self, node: Any, prefix: str = "") -> dict[str, str]:
-        """Parse flat or nested configuration options, validated as in flow-conf.yaml."""
+        """Parse and validate flat or nested configuration options. Warnings count as errors."""
         from flowyarn.config.check import check
 
         if prefix.count(".") > _NESTING_MAX:

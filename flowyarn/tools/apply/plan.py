@@ -27,8 +27,8 @@ class ObservedJob(Struct, frozen=True):
     """A running or terminated job that `flow apply` started from a `jobs.yaml` manifest.
 
     Attributes:
-        state_path: For a terminated job, the path of its final savepoint or last checkpoint. None
-            if no state was retained.
+        state_path: For a terminated job, the savepoint or checkpoint to resume from. None if the
+            job is running or left no state to resume from.
         is_lost: Whether the job ended because its YARN application ended.
     """
 

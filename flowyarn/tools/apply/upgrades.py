@@ -1,9 +1,12 @@
 """Starting, stopping and upgrading of jobs, with rollback if an upgrade fails.
 
-The old job is stopped with a savepoint, and the new job is restored from it. The new job is *ready*
-once its first checkpoint completes. Its sinks commit nothing before that. If it fails earlier, it
-is canceled and the old job resumes from the same savepoint, without lost or duplicated records. As
-with any restart, non-transactional sinks receive the records since the savepoint again.
+Unless the upgrade is stateless, the old job is stopped with a savepoint, and the new job is
+restored from it. The new job is *ready* once its first checkpoint completes. Its transactional
+sinks commit nothing before that. If it fails earlier, it is canceled and the old job resumes from
+the same savepoint, without lost or duplicated records. As with any restart, non-transactional sinks
+receive the records since the savepoint again.
+
+A job without checkpointing is ready once it has run for `RUNS_BEFORE_CHECKPOINT_S`.
 """
 
 from __future__ import annotations
@@ -91,8 +94,9 @@ class Upgrades:
             stateless: Whether to start the new version without state.
 
         Raises:
-            FlowyarnError: If the old job cannot be stopped or the new job does not become ready. In
-                both cases, the old version is left running.
+            FlowyarnError: If the old job cannot be stopped, in which case it keeps running. Also
+                raised if the new job does not become ready, after the old version is resubmitted
+                under a new job ID.
         """
         old = self._submission(old_id)
         on_interrupt = partial(
@@ -159,7 +163,10 @@ class Upgrades:
             client.get_job_execution_result().result()
 
     def _wait_until_ready(self, job: RestJobClient) -> None:
-        """Wait until a job completes a checkpoint or terminates.
+        """Wait until a job is ready, which normally means that it has completed a checkpoint.
+
+        A job that finishes is also ready. A job without checkpointing is ready once it has run for
+        `RUNS_BEFORE_CHECKPOINT_S`.
 
         Raises:
             JobFailedError: If the job fails.

@@ -35,7 +35,7 @@ def directory_of(
 
     Args:
         job: The job's ID or name, or the directory of its checkpoints or dead-letter records. None
-            selects the job that failed most recently.
+            selects the job that failed most recently on this machine.
 
     Returns:
         The directory of the copy.

@@ -3,7 +3,8 @@
 The recorded call is read from a file and runs against the program as it was deployed.
 
 To debug the current version of the program, `flow debug` starts the child process of `flow run`
-instead of this one. There, `ProgramRun` calls `debug_call` once the program has defined its job.
+instead of this one. There, `ProgramRun` calls `debug_pipeline` once the program has defined its
+job.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Execution of one operator on a user-supplied record, with the real state of its key.
 
-The operator runs in isolation in this process. Only the checkpoint files that contain the record's
-key group are read.
+The operator runs in isolation in this process. Keyed state is restored only for the record's key
+group.
 """
 
 from __future__ import annotations
@@ -65,7 +65,8 @@ class SingleRecordRequest(Struct, frozen=True, kw_only=True):
         operator: The operator's uid, name or ID.
         record: The unparsed record.
         key: The unparsed key. None uses the program's key selector.
-        timestamp_ms: The record's event time. None uses the earliest time that is not late.
+        timestamp_ms: The record's event time. None uses the restored watermark plus 1 ms, or no
+            timestamp if there is no watermark.
         input_index: The index of the operator input that receives the record.
     """
 

@@ -15,8 +15,9 @@ from typing import Any, Final
 
 from flowyarn.records.literals import format_literals, read_literals
 
-#: `SHOWN_MAX` is the maximum number of differences to print per sink. `ROWS_SHOWN_MAX` is the
-#: maximum number of removed or added rows to print per key.
+#: Output limits per sink. With `--key`, at most `SHOWN_MAX` keys are printed, each with at most
+#: `ROWS_SHOWN_MAX` removed and as many added rows. Without `--key`, at most `SHOWN_MAX` removed and
+#: as many added rows are printed.
 SHOWN_MAX: Final = 10
 ROWS_SHOWN_MAX: Final = 3
 
@@ -25,7 +26,7 @@ _Key = tuple[Any, ...]
 
 
 class Differences:
-    """The differences in the output of one sink.
+    """The differences between the rows that a job's old and new versions sent to one sink.
 
     Args:
         runs: The rows of the old version's first run, of its second run, and of the new version.
@@ -36,7 +37,7 @@ class Differences:
         noise: The number of rows that differ between the two runs of the old version.
         removed: The removed rows in order, grouped by key.
         added: The added rows in order, grouped by key.
-        seen_fields: The key fields that were found in at least one row.
+        seen_fields: The key fields that were found in at least one row that differs between runs.
     """
 
     def __init__(self, runs: Sequence[Iterable[str]], by: Sequence[str] = ()) -> None:

@@ -40,9 +40,9 @@ from flowyarn_engine.graph.job_graph import BuiltJob
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph, JobVertex, OperatorDescriptor
 from flowyarn_engine.graph.rehearsal import REHEARSED, RehearsalConfig
 
-#: Options that are removed from the job for a rehearsal (a dry run). The checkpoint, savepoint and
-#: recovery options would leave files behind. The `APPLIED` tag would make `flow apply` mistake the
-#: dry run for the real job.
+#: Options that are removed from the job for a rehearsal (a dry run). The checkpoint and savepoint
+#: options would leave files behind. The recovery path is replaced by the dry run's own savepoint.
+#: The `APPLIED` tag would make `flow apply` mistake the dry run for the real job.
 _EXCLUDED_OPTIONS: Final = (
     *(options.CHECKPOINT_INTERVAL.key, options.CHECKPOINT_DIR.key, options.SAVEPOINT_DIR.key),
     *(options.RECOVERY_PATH.key, APPLIED),

@@ -3,6 +3,9 @@
 `flow rehearse` and `flow debug --replay` start this process. It replaces the job's sinks
 (`graph_rewrite.py`), which requires importing the program's classes. It then either runs the job
 itself or writes it to a file for submission to a cluster.
+
+To rehearse the current program locally, these commands start the child process of `flow run`
+instead, which calls `rehearse_pipeline`.
 """
 
 from __future__ import annotations

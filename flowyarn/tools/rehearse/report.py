@@ -48,7 +48,7 @@ def show_rows(directory: Path, by: Sequence[str]) -> bool:
         Whether there are any differences.
 
     Raises:
-        UsageError: If there are differences and a field in `by` is not found in any row.
+        UsageError: If there are differences and no differing row has one of the fields in `by`.
     """
     names = sorted(
         {path.name for run in RUNS for path in (directory / run).glob(f"*{ROWS_SUFFIX}")}

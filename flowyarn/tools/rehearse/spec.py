@@ -22,7 +22,7 @@ class RehearsalSpec(msgspec.Struct, frozen=True, kw_only=True):
         ends_file: The file with the input positions at which the sources stop. The first run writes
             it, and later runs reuse it, so that all runs read the same input.
         savepoint: The savepoint to restore from. If empty, the job starts without state.
-        allowed: The hosts and programs that user functions may access.
+        allowed: The `--allow` values, such as hosts, programs and paths that user code may access.
         options: Additional configuration options for the job.
         job_file: The file to write the job to for submission to a cluster. If empty, the child
             process runs the job.

@@ -177,7 +177,7 @@ class _Cluster:
                 if pod is None or is_ready(pod):
                     break
             time.sleep(1)
-        # Allow time for the client, which polls several times a second, to see the outcome.
+        # Allow time for the polling client to see that the pod is ready.
         time.sleep(1)
 
     async def end(self) -> None:

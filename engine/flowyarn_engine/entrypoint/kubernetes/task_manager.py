@@ -14,7 +14,8 @@ from flowyarn_engine.entrypoint.process import run_process
 async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
     """Run a TaskManager until `stop` is set or the JobManager shuts it down.
 
-    The TaskManager also stops if it loses its JobManager.
+    If the connection to the JobManager is lost, the TaskManager tries to reconnect. It stops if it
+    cannot reconnect within the registration timeout.
     """
     pod = KubernetesPod.current()
     pod_configuration = task_manager.requested_by_job_manager(

@@ -171,13 +171,13 @@ def _end_with_master(stop: asyncio.Event) -> None:
 
 
 class _Attempt:
-    """One attempt of the YARN application.
+    """One run of the JobManager within an attempt of the YARN application.
 
     Args:
         configuration: The cluster configuration as shipped by the client.
         container: The container that this process runs in.
         yarn: The client that controls the application.
-        killed: Set when YARN asks this process to terminate.
+        killed: Set when this process is asked to terminate or the ApplicationMaster exits.
         tokens: Refreshes the HDFS delegation tokens. If None, they are not replaced.
     """
 

@@ -34,7 +34,7 @@ JVM_VARIABLE: Final = "FLOW_SKEIN_PID"
 #: The JVM option that makes SIGTERM end the ApplicationMaster (skein) without running its shutdown
 #: hook. The hook would end the whole application instead of only the attempt.
 NO_SIGNAL_HANDLERS: Final = "-Xrs"
-#: Pass this as the first argument to end the application when the JobManager crashes.
+#: The supervisor argument that ends the application when the JobManager crashes.
 NO_RESTART_FLAG: Final = "--no-restart"
 
 #: The uptime after which a JobManager is considered stable, in seconds.

@@ -16,7 +16,8 @@ from flowyarn_engine.entrypoint.yarn.container import YarnContainer
 async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
     """Run a TaskManager until `stop` is set or the JobManager shuts it down.
 
-    The TaskManager also stops if it loses its JobManager.
+    If the connection to the JobManager is lost, the TaskManager tries to reconnect. It stops if it
+    cannot reconnect within the registration timeout.
     """
     container_configuration = in_container(configuration, YarnContainer.current())
     await task_manager.serve(container_configuration, stop, near=False)

@@ -30,7 +30,7 @@ class Begin(Struct, frozen=True):
 class SubmitJob(Struct, frozen=True):
     """A client submitted a job, or a job was recovered after a JobManager failover.
 
-    The job's blobs have already been stored.
+    Unless the job has already ended, its blobs are stored before this event is posted.
     """
 
     graph: graph_pb.JobGraph
@@ -64,7 +64,8 @@ class RequestSavepoint(Struct, frozen=True):
 class ExpectSlots(Struct, frozen=True):
     """A running job is about to be rescaled and will request `slots` more slots.
 
-    The control plane starts TaskManagers for these slots in advance.
+    The control plane starts TaskManagers for these slots in advance. A value of 0 withdraws the
+    announcement.
     """
 
     job_id: str
@@ -131,7 +132,7 @@ class StorageResult(Struct, frozen=True):
 
 
 class CoordinatorsEnded(Struct, frozen=True):
-    """The process that runs a job's operator coordinators exited."""
+    """A job's operator coordinators stopped (`reason` is None) or failed."""
 
     job_id: str
     reason: pb.Failure | None
@@ -220,19 +221,19 @@ Command = (
 
 
 class Settings(Struct, frozen=True):
-    """The settings of the control plane, with Flink's defaults.
+    """The settings of the control plane.
 
     Attributes:
         heartbeat_interval_ms: `heartbeat.interval`.
         heartbeat_timeout_ms: `heartbeat.timeout`.
-        slot_request_timeout_ms: `slot.request.timeout`.
+        slot_request_timeout_ms: `slot.request.timeout`, for jobs that do not override it.
         slots_max: `slotmanager.number-of-slots.max`, or None for no limit.
         ended_jobs_max: `jobstore.max-capacity`.
         ended_jobs_ms: `jobstore.expiration-time`.
         prior_attempts_max: `jobmanager.execution.attempts-history-size`.
         restarts_regions: Whether `jobmanager.execution.failover-strategy` is `region`.
         failures_max: `web.exception-history-size`.
-        client_timeout_ms: `client.heartbeat.timeout`, for jobs that do not override it.
+        client_timeout_ms: `client.heartbeat.timeout`, which jobs cannot override.
         workers: The settings for requesting TaskManagers from a resource provider, if any.
     """
 

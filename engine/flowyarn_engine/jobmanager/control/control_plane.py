@@ -361,8 +361,8 @@ class ControlPlane:
             self._out.append(ClientLost(subject))
             lost = failure("ClientLost", "the client's heartbeat timed out")
             master = self.dispatcher.job(subject)
-            # A query (a job that only sends records to its client) has no state to resume from, so
-            # cancel it instead of suspending it.
+            # A query (a job that only sends records to its client) is useless without that client,
+            # so cancel it instead of suspending it.
             if master is not None and is_query(master.graph):
                 self._to_job(subject, jobs.Cancel(event.at_ms))
             else:

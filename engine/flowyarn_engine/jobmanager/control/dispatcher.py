@@ -73,7 +73,8 @@ class Dispatcher:
     """The registry of all running and recently ended jobs.
 
     The Dispatcher does not create JobMasters. For each `Accept` command, the control plane creates
-    a JobMaster and passes it to `add`.
+    a JobMaster and passes it to `add`. The latest job that `flow apply` started for a jobs.yaml
+    entry is never evicted.
 
     Args:
         ended_jobs_max: The maximum number of ended jobs to retain (jobstore.max-capacity).

@@ -54,8 +54,11 @@ T = TypeVar("T")
 class YarnApplication:
     """A client for the skein ApplicationMaster of the current YARN application.
 
+    Run the blocking methods through `call`, which also converts skein's errors.
+
     Raises:
-        ClusterError: From any method, if skein does not respond or rejects the request.
+        ClusterError: From the constructor and the async methods, if skein does not respond or
+            rejects the request.
     """
 
     def __init__(self) -> None:

@@ -1,9 +1,9 @@
 """Resolution of a job's checkpoint settings from job options, cluster options and defaults.
 
 A job in BATCH mode has no state to resume from, so it restarts from the beginning after a failure.
-If such a job can be restarted, it takes a single checkpoint after all tasks have processed their
-input. That checkpoint contains the sinks' committables, so results are committed exactly once even
-if a process fails during the commit.
+Such a job takes a single checkpoint if it can be restarted, has a two-phase commit sink and has no
+collect sink. That checkpoint follows the end of the input and contains the sinks' committables, so
+results are committed exactly once even if a process fails during the commit.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ from flowyarn_engine.graph.job_file import has_collect_sink
 #: RPC message (`rpc.frames.FRAME_BYTES_MAX`).
 JOBMANAGER_BYTES_MAX: Final = 32 << 20
 #: A BATCH job takes at most one checkpoint, at the end of its input. This is the number of times
-#: that the checkpoint may fail, with one second between attempts. The limit is high because
-#: exceeding it means rerunning the whole job.
+#: that the checkpoint may fail, by default with one second between attempts. The limit is high
+#: because exceeding it means rerunning the whole job.
 LAST_FAILURES_MAX: Final = 60
 #: The `kind` that identifies, in the job graph, the operators that write to a sink from
 #: `connectors.base`.

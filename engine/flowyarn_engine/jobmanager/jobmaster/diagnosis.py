@@ -149,9 +149,9 @@ class BlockedStats(Struct, frozen=True):
 
 
 class StorageStats(Struct, frozen=True):
-    """A checkpoint directory that has been inaccessible since `since_ms`.
+    """An access to a checkpoint directory that has been pending or failing since `since_ms`.
 
-    `access` names the operation that is failing, as "read" or "written".
+    `access` names the operation, as "read" or "written".
     """
 
     directory: str
@@ -173,7 +173,8 @@ class SubtaskStats(Struct, frozen=True):
         watermark_since_ms: The time at which the watermark last changed.
         idle: Whether the subtask has marked itself as idle.
         awaits_event_time: Whether the subtask has pending event-time timers or windows.
-        catches_up: Whether a source's backlog has shrunk since the backpressure began.
+        catches_up: Whether the backlog has shrunk since the backpressure began. If no backlog is
+            reported, whether the watermark has advanced faster than the wall clock.
         pending: The number of records that a source has not read yet, or None if unknown.
         least_pending: The minimum of `pending` since the subtask started.
         least_pending_ms: The time at which that minimum was last observed.
@@ -263,10 +264,10 @@ class JobStats(Struct, frozen=True):
     """A snapshot of a job's metrics.
 
     Attributes:
-        runs_since_ms: The time since which all subtasks have been running, or None if some are not
-            running. In that case, most diagnosis rules are skipped.
+        runs_since_ms: The time at which the last subtask started running. None for a BATCH job, or
+            if a subtask is neither running nor finished. Most diagnosis rules are then skipped.
         restarts: The number of restarts.
-        errors: The causes of the most recent restarts, newest last.
+        errors: The causes of the most recent restarts, newest last, excluding rescaling.
         vertices: The vertices in topological order.
         checkpoints: The checkpointing status, or None without periodic checkpoints.
         state_bytes: The state size sampled every SIZE_EVERY_MS, newest last.
@@ -631,8 +632,9 @@ def _growing_lag(job: JobStats) -> Iterator[Finding]:
     """Report a source that is falling behind, based on its backlog of unread records.
 
     The backlog must have stayed above its lowest observed size for LAG_MS. It must exceed that size
-    by more than LAG_S seconds' worth of input. The finding is cleared when the backlog shrinks
-    again. A source that is catching up keeps reaching a new lowest size, so it is not reported.
+    by more than LAG_S seconds' worth of input. The finding is cleared when the backlog shrinks to
+    within that margin. A source that is catching up keeps reaching a new lowest size, so it is not
+    reported.
     """
     for vertex in job.vertices:
         lagging = [

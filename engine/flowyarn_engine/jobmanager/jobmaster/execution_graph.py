@@ -116,7 +116,7 @@ class ExecutionJobVertex(Struct, eq=False):
         return self.job_vertex.parallelism
 
     def state(self) -> ExecutionState:
-        """Return the vertex's state, aggregated from its subtasks' states as in Flink."""
+        """Return the vertex's state, aggregated from its subtasks' states."""
         counts = self.counts
         for state in (ExecutionState.FAILED, ExecutionState.CANCELED, ExecutionState.CANCELING):
             if counts[state]:
@@ -208,9 +208,11 @@ class ExecutionGraph:
 
     @property
     def run(self) -> str:
-        """The ID prefix that all current attempts share, which identifies this run of the job.
+        """The ID prefix of the first subtask's current attempt, which identifies this run of the
+        job.
 
-        The prefix increases with each restart. See `run_prefix`.
+        The prefix increases with each restart. All current attempts share it unless only a failover
+        region has restarted. See `run_prefix`.
         """
         return next(self.subtasks()).current.attempt.id[:RUN_DIGITS]
 
@@ -359,7 +361,7 @@ class ExecutionGraph:
                 vertex.counts[subtask.current.state] -= 1
             del vertex.subtasks[parallelism:]
             # Added subtasks get the same attempt number as the existing subtasks. Every restart
-            # gives all subtasks a new number, so no earlier attempt has used this number.
+            # uses a new number, so no earlier attempt has used this number.
             number = vertex.subtasks[0].current.attempt.attempt_number
             for index in range(len(vertex.subtasks), parallelism):
                 execution = self._new_execution(vertex_id, index, number, at_ms)

@@ -38,8 +38,9 @@ class JobCoordinators:
             being canceled, failed or suspended.
         keeps_checkpoints: Whether the last checkpoint is retained after the job is canceled, fails
             or is suspended.
-        unfinished: Whether the process exited before completing its final work. Uncommitted results
-            then exist only in the last checkpoint.
+        unfinished: Whether the final commits of a terminating job were not completed, because the
+            process or the checkpoint storage failed or timed out. Uncommitted results then exist
+            only in the last checkpoint.
         outlive: Whether the coordinators can keep running while a failover region restarts.
     """
 
@@ -95,9 +96,9 @@ class LastCommits:
     The commit starts after all tasks have terminated. It may have to wait for the checkpoint
     storage to report which checkpoint is complete.
 
-    A job that was waiting to restart has no operator coordinators. New coordinators are then
-    started to commit the results from before the restart. Results that cannot be committed remain
-    in the last checkpoint, which the storage then retains.
+    A job that was waiting for a full restart has no operator coordinators. New coordinators are
+    then started to commit the results from before the restart. Results that cannot be committed
+    remain in the last checkpoint, which the storage then retains.
     """
 
     def __init__(

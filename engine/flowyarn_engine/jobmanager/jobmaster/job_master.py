@@ -8,13 +8,13 @@ uses no clock or I/O. Its contract is:
 - A job fails with the original error, not with a resulting lost connection (job_failures.py).
 - Messages from terminated attempts are ignored.
 
-Every failure restarts the job if the restart strategy (restart_strategy.py) allows it. The operator
-coordinators are stopped immediately and the tasks are canceled. After a delay, new coordinators
-start, followed by all tasks. They run in new processes, so nothing from the previous attempt
-survives.
+A recoverable failure restarts the job if the restart strategy (restart_strategy.py) allows it and
+the client would not receive duplicate results. The operator coordinators are stopped immediately
+and the tasks are canceled. After a delay, new coordinators start, followed by all tasks.
 
-If a job has several failover regions (`region_of`), only the affected regions restart. The other
-regions keep running, and so do the coordinators if they support it.
+If a job has several failover regions (`region_of`), only the affected regions restart where
+possible. The other regions and the coordinators keep running. The whole job restarts if, for
+example, a coordinator does not support this (`_region_to_restart`).
 
 A job with checkpoints loads its state from the checkpoint storage at every start and restart. It
 then starts its coordinators and deploys tasks only after they are ready (job_checkpoints.py). A job

@@ -122,7 +122,7 @@ class CoordinatorEvent(Struct, frozen=True):
 class CoordinatorsEnded(Struct, frozen=True):
     """The process that runs the job's operator coordinators has exited.
 
-    `reason` is the failure that ended the process, or None if the process exited on request.
+    `reason` is the failure that ended the process, or None if no failure was reported.
     """
 
     reason: pb.Failure | None
@@ -293,7 +293,7 @@ class FailureRecord(Struct, frozen=True):
 
 
 class JobPast(Struct, frozen=True):
-    """The history of a job under previous JobManagers, retained for display.
+    """The history of a job under previous JobManagers.
 
     Attributes:
         started_ms: The start time in milliseconds since the epoch, or 0 if it was not recorded.
@@ -316,8 +316,8 @@ class Recovered(Struct, frozen=True):
         end: The job's final outcome, or None if the job resumes.
         past: The job's history, if the job resumes.
         is_failure: Whether the loss of the JobManager counts as a job failure. If true, the restart
-            strategy decides whether a job without periodic checkpoints is rerun. If false, the job
-            is always rerun.
+            strategy decides whether a job without periodic checkpoints is rerun. If false, the
+            strategy is not consulted.
     """
 
     restarts: int

@@ -1,4 +1,4 @@
-"""The last hour of a job's metrics, sampled about every second heartbeat, for charts.
+"""The last hour of a job's metrics, sampled at least 20 seconds apart, for charts.
 
 For each vertex, a point holds the input records per second and the highest busy and backpressured
 time ratios among its subtasks.

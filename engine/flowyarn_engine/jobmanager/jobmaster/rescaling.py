@@ -14,7 +14,7 @@ from flowyarn_engine.checkpoint.messages import Savepoint, SavepointEnded
 from flowyarn_engine.graph.job_graph_pb2 import FORWARD, JobGraph
 from flowyarn_engine.jobmanager.jobmaster.scheduler import required_slots
 
-#: The error class that marks a rescaling restart in a job's failure history.
+#: The error class that marks a rescaling among a job's restart causes.
 RESCALING: Final = "Rescaling"
 
 #: Maps each vertex ID to its parallelism.

@@ -1,7 +1,7 @@
 """Restart strategies, which decide whether and when a failed job is restarted.
 
-A strategy is called once per failure, in order, and tracks its own state. The defaults and
-semantics match Flink's. The caller supplies the time and the random source for jitter.
+The strategies are modeled on Flink's. A strategy is called once per recoverable failure, in order,
+and tracks its own state. The caller supplies the time and the random source for jitter.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from msgspec import Struct
 
 
 class TaskFailed(Struct, frozen=True):
-    """A task or a coordinator failed, or a slot was lost."""
+    """A recoverable failure, such as a failed task or coordinator, or a lost slot."""
 
     at_ms: int
 

@@ -14,7 +14,7 @@ from flowyarn.common.job_status import JobStatus
 
 
 class ExecutionState(Enum):
-    """The state of an execution attempt. The names match `control.proto`."""
+    """The state of an execution attempt. The names match `control.proto`, except RECONCILING."""
 
     CREATED = "CREATED"
     SCHEDULED = "SCHEDULED"

@@ -29,8 +29,8 @@ class OpenStorage(Struct, frozen=True):
 
     Attributes:
         run: The sequence number of this start or restart, which is echoed in the response.
-        first: Whether the job starts for the first time. If true, its checkpoint directories are
-            created.
+        first: Whether the job starts for the first time. If true, an unreachable storage results in
+            `StorageRejected`. Otherwise, the lookup is retried.
     """
 
     run: int

@@ -1,8 +1,9 @@
 """In-memory store for the final status of completed jobs, as served by the REST API.
 
-Up to 100 jobs are retained for an hour. Each job's `JobView` is pickled and compressed to save
-memory. As Python objects, the attempts, counters and checkpoint statistics would take several
-kilobytes per subtask.
+By default, up to 100 jobs are retained for an hour (`jobstore.max-capacity` and
+`jobstore.expiration-time`). Each job's `JobView` is pickled and compressed to save memory. As
+Python objects, the attempts, counters and checkpoint statistics would take several kilobytes per
+subtask.
 """
 
 from __future__ import annotations

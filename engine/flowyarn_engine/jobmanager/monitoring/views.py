@@ -117,7 +117,7 @@ class VertexView(Struct, frozen=True):
 
 
 class FailureView(Struct, frozen=True):
-    """A job failure. `task` and the fields after it are empty or -1 if no task was involved."""
+    """A job failure. `task` and the fields after it are empty or -1 if they do not apply."""
 
     failure: pb.Failure
     at_ms: int
@@ -148,7 +148,8 @@ class CheckpointsView(Struct, frozen=True):
         shared: Whether tasks write their state to `directory` instead of sending it to the
             JobManager.
         directory: The job's own checkpoint directory.
-        removed: Whether the job has ended without retaining a checkpoint.
+        removed: Whether the job has ended with a status for which `retention` deletes its
+            checkpoints. A checkpoint with uncommitted results is retained even then.
     """
 
     history: CheckpointHistory

@@ -1,4 +1,4 @@
-"""Decides which TaskManagers to request from a resource framework (YARN) and which to release.
+"""Decides which TaskManagers to request from YARN or Kubernetes and which to release.
 
 A *worker* represents a TaskManager from the time it is requested. Its states are REQUESTED,
 ALLOCATED (it has a container) and REGISTERED. A worker is removed as soon as it is released or
@@ -45,7 +45,7 @@ ADOPTION_TIMEOUT_MS = 30_000
 
 
 class WorkerAllocated(Struct, frozen=True):
-    """The resource framework (YARN) is starting a TaskManager's container on `host`."""
+    """YARN or Kubernetes is starting a TaskManager's container on `host`."""
 
     worker_id: str
     host: str
@@ -55,7 +55,7 @@ class WorkerAllocated(Struct, frozen=True):
 class WorkerEnded(Struct, frozen=True):
     """A TaskManager's container has exited or could not be requested.
 
-    `reason` is the explanation from the resource framework (YARN).
+    `reason` is the explanation from YARN or Kubernetes.
     """
 
     worker_id: str
@@ -76,7 +76,7 @@ class WorkerLost(Struct, frozen=True):
 
 
 class WorkerIdle(Struct, frozen=True):
-    """The last occupied slot of a registered worker was freed."""
+    """A worker has no occupied slots, because it just registered or its last slot was freed."""
 
     worker_id: str
 
@@ -88,7 +88,7 @@ class WorkerUsed(Struct, frozen=True):
 
 
 class WorkersWait(Struct, frozen=True):
-    """The resource framework (YARN) reports why container requests are still pending.
+    """YARN or Kubernetes reports why container requests are still pending.
 
     `reason` is a one-line explanation, or "" if the cause is unknown.
     """
@@ -107,7 +107,7 @@ class WorkerTimer(Struct, frozen=True):
 
 
 class RequestWorker(Struct, frozen=True):
-    """Ask the resource framework (YARN) for a container to run TaskManager `worker_id`."""
+    """Ask YARN or Kubernetes for a container to run TaskManager `worker_id`."""
 
     worker_id: str
 
@@ -171,8 +171,8 @@ class WorkerState(Enum):
 
 
 WORKER_MOVES: dict[WorkerState, frozenset[WorkerState]] = {
-    # A TaskManager may register before the resource framework (YARN) has reported its container, so
-    # a worker can skip ALLOCATED.
+    # A TaskManager may register before YARN or Kubernetes has reported its container, so a worker
+    # can skip ALLOCATED.
     WorkerState.REQUESTED: frozenset({WorkerState.ALLOCATED, WorkerState.REGISTERED}),
     WorkerState.ALLOCATED: frozenset({WorkerState.REGISTERED}),
     WorkerState.REGISTERED: frozenset(),

@@ -5,8 +5,9 @@ position of the next chunk that the client needs, which confirms that all earlie
 arrived. The buffer drops only confirmed chunks, so the client can repeat a request whose response
 was lost.
 
-Each dropped chunk is acknowledged to the subtask that sent it. A subtask may have at most
-`CollectSpec.window` unacknowledged chunks, which bounds the size of the buffer.
+Each dropped chunk is acknowledged to the subtask that sent it. Each subtask limits its
+unacknowledged bytes, which bounds the size of the buffer. The limit is `CollectSpec.window_bytes`,
+or `COLLECT_HELD_BYTES_MAX` with checkpointing.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from msgspec import Struct
 from flowyarn_engine.rpc import control_pb2 as pb
 
 #: The approximate size limit for one response to a client's fetch request. A response consists of
-#: chunks (pickled lists of records) of about 256 KiB each.
+#: chunks (pickled lists of records) of up to about 256 KiB each.
 RESPONSE_BYTES_MAX = 4 << 20
 
 

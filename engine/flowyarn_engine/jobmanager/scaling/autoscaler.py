@@ -2,13 +2,14 @@
 
 `Autoscaler.handle` processes a measurement and returns a rescaling decision with its reason, if one
 is due. It does no I/O and reads no clock, because measurements carry timestamps. Option names and
-defaults follow Flink's autoscaler. Unlike in Flink, the whole job has a single parallelism, because
-its vertices share slots.
+most defaults follow Flink's autoscaler. Unlike in Flink, the whole job has a single parallelism,
+because its vertices share slots.
 
-The *load* is the product of two numbers: the busy ratio of the job's busiest subtask, and the
-factor by which the sources would emit more without backpressure. A job needs the parallelism that
-brings its load to the target utilization. That parallelism depends only on the workload, not on the
-current parallelism, so the autoscaler does not oscillate under a constant workload.
+The *load* is the busy ratio of the job's busiest subtask, multiplied by the estimated ratio of
+demand to throughput. That estimate is based on the backpressure and the backlog of the sources. A
+job needs the parallelism that brings its load to the target utilization. If the work divides evenly
+among subtasks, that parallelism depends only on the workload, so the autoscaler does not oscillate
+under a constant workload.
 
 Three settings damp rescaling under a fluctuating workload: the boundary (the tolerated deviation
 from the target), the grace period after a scale-up, and the metrics window, which restarts after

@@ -34,7 +34,7 @@ class Reactive:
             at_ms: The current time.
             parallelism: The parallelism that the job runs with or is waiting for.
             possible: The parallelism that the job's current and obtainable slots allow, or 0 if
-                there are no slots.
+                there are too few slots or no vertex can be rescaled.
             waits: Whether the job is not running because it is waiting for slots.
         """
         if possible != self._possible:

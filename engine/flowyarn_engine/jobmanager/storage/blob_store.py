@@ -71,7 +71,7 @@ class BlobStore:
         return (self._directory / digest).read_bytes()
 
     def drop(self, job_id: str) -> None:
-        """Release the blobs of a terminated job, and delete them unless another job uses them."""
+        """Release the blobs of a job, and delete them unless another job uses them."""
         dropped = self._jobs.pop(job_id, frozenset())
         for digest in dropped.difference(*self._jobs.values()):
             if self._directory is None:

@@ -244,7 +244,8 @@ class JobStorage:
 
     def _make_directory(self, action: MakeDirectory) -> None:
         try:
-            # Without periodic checkpoints, the store is created for the first savepoint.
+            # Without periodic checkpoints, the store is created for the first requested checkpoint
+            # or savepoint.
             if self._store is None:
                 self._store = self._create_store()
             self._store.make_directory(action.checkpoint_id)

@@ -8,8 +8,8 @@ embedded job. Each job has a directory:
     dead-letters           the path of the job's dead-letter records, if it has any
     job_graph, blobs/      the job as it was submitted, as in the `job.zip` of an application
 
-If a job's last checkpoint is retained, a copy of this directory is stored with the checkpoint. That
-copy also survives the loss of the machine.
+If a job's last checkpoint is retained, a copy of this directory is stored with the checkpoint. With
+remote checkpoint storage, that copy also survives the loss of the machine.
 
 Tasks write dead-letter records to durable storage (`checkpoint/dead_letters.py`). The directory of
 a job with dead-letter records is never evicted, because `flow debug` finds the records through it.
@@ -42,7 +42,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 logger = logging.getLogger(__name__)
 
 #: The number of jobs whose failed calls (the recorded arguments of user functions that raised) are
-#: retained. The most recently failed jobs are kept.
+#: retained. The most recently failed jobs are kept. Jobs with dead-letter records are not counted.
 JOBS_MAX: Final = 20
 #: The number of failed calls (the recorded arguments of user functions that raised) that are
 #: retained per job. A job may fail repeatedly, and only its most recent calls are kept.
@@ -161,7 +161,7 @@ def archive_of(job_id: str) -> bytes | None:
     recorded arguments of user functions that raised).
 
     Returns:
-        None if no function of the job has failed.
+        None if no failed call of the job is stored on this machine.
     """
     directory = failed_calls_directory(make=False) / job_id
     if not directory.exists():

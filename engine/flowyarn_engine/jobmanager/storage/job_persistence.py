@@ -190,8 +190,10 @@ class JobPersistence:
     # ------------------------------------------------------------------ on other threads
 
     def still_leads(self) -> bool:
-        """Return whether this JobManager is still the leader. Blocks until the file system
-        responds.
+        """Return whether this JobManager is still the leader.
+
+        Blocks until the file system responds. Also returns False once `close` has ended all
+        retries.
         """
         while not self._closing.is_set():
             try:
@@ -208,7 +210,8 @@ class JobPersistence:
     def _retry_until_done(self, work: Callable[[], None], then: Callable[[], None]) -> None:
         """Retry `work` until it succeeds, then call `then` on the event loop.
 
-        Gives up without calling `then` if the job store is closed.
+        Gives up without calling `then` if leadership is lost or the grace period of `close`
+        expires.
         """
         while not self._closing.is_set():
             if self._try(work):

@@ -126,8 +126,8 @@ class JobRegistry:
             now_ms: The current time.
 
         Raises:
-            StateError: If the job would start from scratch although a job with the same name was
-                lost.
+            StateError: If a job with the same name was lost, and neither a savepoint path nor
+                `execution.state-recovery.lost-job` determines the state to start from.
         """
         if not is_recorded(graph):
             return
@@ -152,8 +152,8 @@ class JobRegistry:
             if self._has_ended(record.application_id):
                 _fence(record)
         # The new job normally replaces all lost jobs (earlier jobs that were still running when
-        # their YARN application ended). If there are several, it replaces only those whose state it
-        # restores, which may be none.
+        # their YARN application ended). If it restores state and there are several lost jobs, it
+        # replaces only those whose state it restores, which may be none.
         is_ambiguous = bool(graph.savepoint_path) and len(lost) > 1
         replaced = [job.record for job in (resumed if is_ambiguous else lost)]
         replaces = {job_id for old in replaced for job_id in (old.job_id, *old.replaces)}
@@ -224,4 +224,4 @@ def _fence(record: JobRecord) -> None:
         directory = record.checkpoints
         CheckpointStore(files_of(directory), directory, _FENCING_EPOCH).take_over()
     except NotLeaderError:
-        pass  # the job was suspended, so there is no JobManager to fence
+        pass  # the job was suspended or its checkpoints were deleted: nothing to fence

@@ -62,7 +62,10 @@ class JobStorages:
             self._execute(job_id, action)
 
     def retains(self, job_id: str) -> bool:
-        """Return whether the checkpoints of a terminated, persisted job will be retained."""
+        """Return whether a terminated, persisted job has asked to retain its checkpoints.
+
+        The storage may also retain a checkpoint in which it finds uncommitted results.
+        """
         closing = self._closing.get(job_id)
         return closing is not None and (closing.keep or closing.unfinished)
 

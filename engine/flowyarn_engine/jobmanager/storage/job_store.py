@@ -60,7 +60,7 @@ class StoredJob(Struct, frozen=True):
         graph: The job graph of the latest run.
         restarts: The number of restarts before that run.
         end: The final result, or None if the job must be resumed.
-        past: The start time and failure history, for display after the job is resumed.
+        past: The start time and failure history.
         archive: The REST responses archived at termination (archive.py), or "" if none were stored.
     """
 
@@ -263,7 +263,7 @@ def _numbers(names: list[str], prefix: str) -> list[int]:
 
 
 def _zipped(blobs: Mapping[str, bytes]) -> bytes:
-    """Pack the blobs into one file, because HDFS takes half a second per file of any size."""
+    """Pack the blobs into one file, because creating a file on HDFS is slow at any size."""
     file = io.BytesIO()
     with zipfile.ZipFile(file, "w") as archive:
         for digest, data in blobs.items():

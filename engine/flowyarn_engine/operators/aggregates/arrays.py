@@ -263,7 +263,7 @@ class AggregateArrays(KeyArrays):
         return results_of_each
 
     def results(self, numbers: Array) -> list[Array]:
-        """The value of each aggregate for some keys."""
+        """Return the current value of each aggregate for the keys in `numbers`."""
         return [
             aggregate.of_arrays(accumulators.take(numbers), lambda: self.counts.take(numbers))
             for aggregate, accumulators in zip(self._aggregates, self.values, strict=True)
@@ -342,8 +342,9 @@ def field_columns(
     """Return the input column of each aggregate (None for a count).
 
     Returns:
-        The columns, or None if any column is not numeric, contains nulls or NaN, or if an aggregate
-        applies to the whole record.
+        The columns, or None if the batch cannot be aggregated in arrays. That is the case if a
+        column is not numeric, contains nulls or NaN, or is uint64 and not summed, or if an
+        aggregate applies to the whole record.
     """
     columns_of_fields: list[Array | None] = []
     for aggregate in aggregates:
@@ -354,7 +355,8 @@ def field_columns(
             return None
         column = columns.column(column_indices(columns.schema, (aggregate.field,))[0])
         array = None if column.null_count else column.to_numpy(zero_copy_only=False)
-        # Unsigned 64-bit integers do not fit signed ones, and a sum of them wraps around anyway.
+        # Accept only numeric columns. A uint64 may not fit the int64 state, so it is accepted only
+        # for a sum, which wraps around anyway.
         if array is None or array.dtype.kind not in "iuf":
             return None
         if array.dtype == np.uint64 and aggregate.kind != "sum":

@@ -93,7 +93,7 @@ class Aggregate(ABC):
         return accumulators
 
     def to_states(self, accumulators: list[Any], counts: list[int]) -> list[Any]:
-        """Convert accumulators and record counts from the arrays to states."""
+        """Convert accumulators and record counts, read from NumPy arrays, to per-key states."""
         return accumulators
 
     def from_states(self, states: list[Any]) -> tuple[list[Any], list[int] | None]:

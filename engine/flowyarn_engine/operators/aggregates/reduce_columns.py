@@ -32,7 +32,7 @@ from flowyarn_engine.operators.aggregates.arrays import Array
 from flowyarn_engine.operators.functions.column_functions import FAILURES_MAX, ROWS_MIN, is_traced
 from flowyarn_engine.state.table import StateTable
 
-#: With fewer keys than this, a round over columns costs more than calling the function.
+#: With fewer keys than this, calling the function is cheaper than vectorizing across keys.
 _KEYS_MIN: Final = 128
 
 
@@ -101,7 +101,7 @@ class ColumnReduce:
         return None
 
     def flush(self) -> None:
-        """Write all entries back to the state table."""
+        """Write the reduced records that are held in NumPy arrays back to the state table."""
         if self._borrowed is not None:
             self._borrowed.flush()
             self._borrowed = None

@@ -36,7 +36,8 @@ _TABLE: Final = "_aggregate/{}"
 #: Smaller batches are aggregated in the state tables, unless the state is in arrays already.
 COLUMN_ROWS_MIN: Final = 2048
 
-#: With an on-disk state backend, the arrays hold at most this many keys (about 100 MB).
+#: With an on-disk state backend, state held in arrays is written back to the state tables once it
+#: exceeds this many keys.
 ARRAY_KEYS_MAX: Final = 1_000_000
 
 
@@ -193,7 +194,8 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
                 first records are not stored.
 
         Returns:
-            The columns, and each aggregate's value after each record.
+            The batch's columns with `others` replaced, and each aggregate's value after each
+            record.
         """
         from flowyarn.records.arrow import values_of
 

@@ -1,7 +1,7 @@
 """Operators for functions on two connected streams.
 
-An operator has one function per input. A sorted input merges the records of both inputs into one
-batch, which is processed with both functions.
+An operator has one function per input. In batch mode, sorting by key merges the records of both
+inputs into one batch, which is processed with both functions.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Base for operators with user functions: lifecycle, keys, keyed state and chunked output.
 
 `FunctionOperator` opens the functions of its spec with a `RuntimeContext` and closes them. If the
-input is keyed, a state backend is created on first use (a lambda never uses it).
+input is keyed, a state backend is created on first use.
 
 An operator whose functions may emit an unbounded number of records works in *chunks*, which are
 batches yielded by a generator that `run_chunks` drives. The generator runs inside `user_code()`,
@@ -196,8 +196,8 @@ class FunctionOperator(Operator[S]):
             and Configuration(context.configuration).get(options.FAILED_RECORDS) > 0
             and not any(map(is_ours, self.spec.functions))
         )
-        # The function may fail on the same record again. Capture the state before each record for
-        # `flow debug`.
+        # If the previous attempt failed in a user function, the function may fail on the same
+        # record again. Capture the state before each record for `flow debug`.
         self._captures_state = self.keyed and context.task.function_failed
         self.by_key = False
         if context.batch and self.keyed and self.sees_order():
@@ -368,7 +368,7 @@ class FunctionOperator(Operator[S]):
             assert self.keyed, "keyed state requires a keyed input"
             task = self.context.task
             self._backend = create_keyed_backend(
-                # in BATCH mode only one key has state at a time, which fits into memory
+                # with input grouped by key, state is discarded key by key and fits into memory
                 {} if self.by_key else self.context.configuration,
                 task.max_parallelism,
                 self.context.clock,
@@ -394,10 +394,10 @@ class FunctionOperator(Operator[S]):
             self.operator_state.restore(piece)
 
     def writes_broadcast_state(self) -> bool:
-        """Return whether this subtask writes broadcast state, which is equal in all subtasks.
+        """Return whether this subtask includes the broadcast state in its snapshots.
 
-        A finished subtask writes nothing, so a single writer is safe only if it is known to be
-        running.
+        Broadcast state is equal in all subtasks. A finished subtask writes no state, so a single
+        writer is safe only if it is known to be running.
         """
         return True
 
@@ -411,7 +411,10 @@ class FunctionOperator(Operator[S]):
         )
 
     def snapshot(self, checkpoint: CheckpointRequest) -> Iterator[Piece]:
-        """Call `snapshot_state` on the checkpointed functions, then snapshot the state."""
+        """Call `snapshot_state` on the checkpointed functions, then snapshot the state.
+
+        In BATCH mode, both steps are skipped. A finished operator contributes no state.
+        """
         if self.dead_letters_enabled:
             self.context.flush_dead_letters()
         if self.context.batch:
@@ -445,7 +448,8 @@ class FunctionOperator(Operator[S]):
     def _checked_key_type(self, saved: str) -> str:
         """Return the key type as stored in snapshots, or "" if the program declares none.
 
-        Raises `StateError` if the declared type is incompatible with `saved`.
+        Raises `StateError` if the declared type is incompatible with `saved`, the key type of a
+        restored snapshot.
         """
         declared = next(filter(None, self.context.blob.key_types), None)
         if declared is None:

@@ -39,8 +39,9 @@ RIGHT: Final = 1
 #: is the namespace of its table.
 _TABLE_NAMES: Final = ("_interval-join/left", "_interval-join/right")
 
-#: The minimum span length in ms. Otherwise a span is half of the join interval. A record is
-#: retained at most one span longer than necessary, and its matches are in at most three spans.
+#: The minimum length in ms of a span, the time range of buffered records that expire together.
+#: Otherwise a span is half of the join interval, so a record's matches are in only a few spans. A
+#: record is retained at most one span longer than necessary.
 _SPAN_MS_MIN: Final = 1000
 _SPANS_OF_INTERVAL: Final = 2
 

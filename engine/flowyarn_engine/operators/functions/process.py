@@ -79,5 +79,8 @@ class GroupsOperator(KeyedProcessOperator):
 
 @implements(KeyedProcessSpec)
 def keyed_process(spec: KeyedProcessSpec) -> KeyedProcessOperator:
-    """Create the operator for a spec. Both operator classes are savepoint-compatible."""
+    """Create the operator for a keyed process function.
+
+    `GroupsOperator` and `KeyedProcessOperator` can restore each other's savepoints.
+    """
     return GroupsOperator(spec) if spec.by_batch else KeyedProcessOperator(spec)

@@ -1,9 +1,9 @@
 """Stateless operators: map, flat_map, filter, map_batches, project and split.
 
-Plain functions are called in simple loops, so no other engine code runs per record. This also makes
-a `StopIteration` from a function an error, whereas `map()` would treat it as the end of the batch.
-On a keyed stream, the current key is set for every record if the function is an object that may use
-state.
+Functions are called in plain loops with little overhead per record. This also makes a
+`StopIteration` from a function an error, whereas `map()` would treat it as the end of the batch. On
+a keyed stream, map, flat_map and filter set the current key for every record if the function is an
+object that may use state.
 """
 
 from __future__ import annotations
@@ -150,8 +150,8 @@ class MapOperator(_RowFunctionOperator[MapSpec]):
         return result is not None
 
     def _mapped(self, batch: RecordBatch, rows: list[Any]) -> RecordBatch:
-        # A function that only reads its argument creates a new record on each call, so its results
-        # are not shared.
+        # The results of a read-only function are not copied and may share objects with the input.
+        # They are private only if the input was.
         return mapped(batch, rows, private=batch.private or not self.only_reads)
 
 

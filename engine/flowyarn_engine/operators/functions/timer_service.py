@@ -61,8 +61,9 @@ class UnkeyedTimerService(TimerService):
 class KeyedTimerService(UnkeyedTimerService):
     """Timer service whose timers are scoped to the backend's current key.
 
-    In BATCH mode, time does not advance until the end of the input or of the current key's records.
-    All timers then fire. Timers registered during that phase are discarded, so that it terminates.
+    In BATCH mode, all pending timers fire at the end of the input or of the current key's records.
+    Timers registered during that phase are discarded, so that it terminates. With
+    `execution.batch.interleave-timers`, event-time timers also fire between a key's records.
 
     Attributes:
         event: The queue of event-time timers, which the operator fires.
@@ -119,7 +120,10 @@ class KeyedTimerService(UnkeyedTimerService):
             self.schedule_callback(timestamp_ms)
 
     def schedule_callback(self, timestamp_ms: int) -> None:
-        """Schedule a processing-time callback, unless an earlier one is already scheduled."""
+        """Schedule a processing-time callback, unless an earlier one is already scheduled.
+
+        Does nothing in BATCH mode.
+        """
         if timestamp_ms < self._scheduled_ms and not self._context.batch:
             self._scheduled_ms = timestamp_ms
             self._context.register_timer(timestamp_ms)

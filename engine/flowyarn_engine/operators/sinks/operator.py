@@ -63,8 +63,8 @@ LAST: Final = b"."
 #: MiB.
 EVENT_BYTES_MAX: Final = 1 << 20
 
-#: The number of commit attempts at the end of a stream without checkpointing, which has no later
-#: opportunity to retry.
+#: The number of attempts for the final commit of a sink that commits immediately (an unbounded
+#: stream without checkpointing). There is no later opportunity to retry.
 FINAL_COMMIT_TRIES: Final = 3
 
 
@@ -175,8 +175,8 @@ class SinkWriterOperator(Operator[SinkSpec]):
         self._finished = False
         #: Maps checkpoint IDs to their prepared committables, until a checkpoint completes.
         self._prepared: dict[int, list[bytes]] = {}
-        #: The committer for immediate commits in unbounded streams without checkpointing. None in
-        #: all other streams.
+        #: The committer of a two-phase sink that commits immediately, as it does in an unbounded
+        #: stream without checkpointing. None otherwise.
         self._committer: Committer | None = None
         self._ready: Sequence[Any] = ()
 
@@ -265,7 +265,7 @@ class SinkWriterOperator(Operator[SinkSpec]):
         return iter([items_piece(name, items) for name, items in pieces.items() if items])
 
     def _prepare(self, checkpoint_id: int) -> None:
-        """Collect the writer's committables for this checkpoint and later checkpoints."""
+        """Store the writer's new committables under `checkpoint_id`, for use in snapshots."""
         if self._writer is not None and self._sink.two_phase:
             ready = [*self._ready, *self._writer.prepare_commit()]
             self._prepared.setdefault(checkpoint_id, []).extend(map(encode, ready))
@@ -310,7 +310,11 @@ class SinkWriterOperator(Operator[SinkSpec]):
         )
 
     def close(self) -> None:
-        """Close the writer and the committer, after a final commit if commits are immediate."""
+        """Close the writer and the committer.
+
+        A sink that commits immediately first commits once more, unless it has finished or a call to
+        its writer failed.
+        """
         with self.context.user_code(), ExitStack() as stack:
             if self._committer is not None:
                 stack.callback(self._committer.close)

@@ -61,8 +61,8 @@ class DiscardOperator(Operator[DiscardSpec]):
 class PrintOperator(Operator[PrintSpec]):
     """Writes records to standard output or standard error, with one write per batch.
 
-    Each line starts with `identifier:N> `, `N> ` or `identifier> `. As in Flink, the 1-based
-    subtask number N is printed only if the parallelism is greater than 1.
+    Each record has the prefix `identifier:N> `, `N> ` or `identifier> `, or no prefix. As in Flink,
+    the 1-based subtask number N is printed only if the parallelism is greater than 1.
     """
 
     only_reads = True

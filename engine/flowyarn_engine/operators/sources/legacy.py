@@ -148,8 +148,9 @@ class Handoff(SourceFunction.SourceContext):
         self._mark(("watermark", int(value)))
 
     def mark_as_temporarily_idle(self) -> None:
-        """Mark the source as idle until its next record, so that it does not hold back
-        watermarks.
+        """Mark the source as idle, so that it does not hold back downstream watermarks.
+
+        The next record or watermark makes the source active again.
         """
         with self.lock, self._mutex:
             if not self._idle:
@@ -351,7 +352,10 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
             super().restore_piece(piece)
 
     def _had_ended(self) -> bool:
-        """Return whether this subtask's function had finished. After rescaling, all must have."""
+        """Return whether this subtask's function had finished before the restore.
+
+        After rescaling, return True only if the functions of all previous subtasks had finished.
+        """
         task, ended = self.context.task, self._ended
         return ended.get(
             (task.parallelism, task.subtask_index), bool(ended) and all(ended.values())

@@ -4,8 +4,9 @@ Splits are read at different rates, so each split has its own `EventTime`. The s
 the minimum of the split watermarks, excluding idle and finished splits.
 
 A source can declare a split to be *enumerator-driven* (`Source.uses_enumerator_watermarks`). The
-watermark of such a split is the last watermark that the enumerator sent before the split. When the
-split finishes, the watermark of its own records is reported to the enumerator.
+watermark of such a split is the last watermark that the enumerator sent before the split. While a
+reader has such splits, they alone determine its watermark. When the split finishes, the watermark
+of its own records is reported to the enumerator.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ These windows end at the same time for all keys, so they need no per-key timers 
 state. Each window has tables that map keys to contents, and records are added in batches. All keys
 of a window fire when the watermark or processing time passes the window's end. Processing time is
 the same for a whole batch. With allowed lateness, a fired window is retained separately from the
-windows that have yet to fire. Keys fire in the order of their first records.
+windows that have yet to fire.
 """
 
 from __future__ import annotations
@@ -274,8 +274,8 @@ class AlignedWindows(Windows):
         rest: list[tuple[int, Sequence[int]]] = []
         for start, chosen in windows:
             takes_columns = not (start in self._windows.fired or self._is_over(start))
-            # Records for the other windows are late. They are dropped, or each of them fires the
-            # window again.
+            # Records for a window that has ended or already fired are added as rows, where late
+            # records are handled.
             if takes_columns:
                 if start not in self._windows.open:
                     self._window(start).dense = dense.new_window(values)

@@ -24,7 +24,8 @@ from flowyarn_engine.operators.windows.restored import (
     type_of_tables,
 )
 
-#: The name of the state in which the count window assigner stores its counts when it is called.
+#: The name of the state in which `CountTumblingWindowAssigner` stores each key's record count. The
+#: fast path does not call the assigner, but imports this state after a restore.
 _COUNTS: Final = "tumble-count-assigner"
 
 

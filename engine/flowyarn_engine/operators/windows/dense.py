@@ -1,8 +1,8 @@
 """Array-based contents of aligned windows, for vectorized built-in aggregates.
 
-Adding records and emitting results creates no Python object per key (see `aggregates.arrays`).
-Windows that use the same `DenseKeys` share their key IDs. `tables` converts the contents to the
-dicts that `contents.Fields` works on.
+Adding records and emitting results creates no Python objects for known keys (see
+`aggregates.arrays`). Windows that use the same `DenseKeys` share their key IDs. `tables` converts
+the contents to the dicts that `contents.Fields` works on.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ from flowyarn_engine.operators.aggregates.results import AggregateResults
 
 _ALL: Final = slice(None)
 
-#: Key IDs are reassigned when they outnumber the keys of the largest live window by this factor.
+#: Key IDs are reassigned when they outnumber the keys of recently ended windows by this factor. The
+#: factor also limits the growth of `min_by` and `max_by` candidates before they are merged.
 _STALE_FACTOR: Final = 4
 
 

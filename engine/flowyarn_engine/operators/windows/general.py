@@ -1,8 +1,8 @@
 """Window implementation for arbitrary assigners, triggers and evictors.
 
 The API objects make the decisions, and this module stores their state. State is scoped by key and
-window, or by key and state window for merging windows. Each window has its trigger's timers and a
-cleanup timer at its end plus the allowed lateness.
+window, or by key and state window for merging windows. Each window has its trigger's timers. Unless
+it never expires, it also has a cleanup timer at its end plus the allowed lateness.
 """
 
 from __future__ import annotations
@@ -170,8 +170,8 @@ class GeneralWindows(Windows):
         context.window, context.merged = result, list(merged)
         now = self._timers.watermark if event_time else context.get_current_processing_time()
         ends = map(self._cleanup_time, context.merged)
-        # Processing time may have advanced since the record arrived, so the other merged windows
-        # may have expired too.
+        # An expired result is an error only if one of the merged windows has not expired. All of
+        # them can have expired, because processing time may have advanced since the record arrived.
         if self._cleanup_time(result) <= now < max(ends):
             raise ProgramError(
                 f"{type(self._assigner).__name__} merged windows into an expired window: {result}",
@@ -217,7 +217,7 @@ class GeneralWindows(Windows):
         elements = operator.own_elements([record.value for record in records])
         elements = self._contents.of_records(key, elements)
         yield from operator.apply(window, (key,), (elements,), out)
-        # The evictor removes elements after the function has seen all of them.
+        # `evict_after` runs only after the window function has processed the elements.
         evictor.evict_after(records, len(records), window, self._evictor_context)
         self._cursor.key = (key, state_window)
         self._records.update(records)

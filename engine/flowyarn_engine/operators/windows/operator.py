@@ -131,8 +131,8 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         self._joins = joins
         self.handles_watermarks = not joins
         self.takes_columns = make_windows.prefers_batches and isinstance(spec.aggregation, tuple)
-        # BATCH mode can leave the input unsorted if the windows store one value per key and handle
-        # many keys at once cheaply.
+        # In BATCH mode, the input need not be sorted by key if the windows store one value per key
+        # and handle many keys at once cheaply.
         self.keeps_keys = make_windows.prefers_batches and spec.aggregation is not None
 
     def setup(self, context: OperatorContext, output: Output) -> None:

@@ -106,7 +106,7 @@ class PanedWindow:
         self._entries: Mapping[Any, Any] | None = None
 
     def __bool__(self) -> bool:
-        return True  # the pane exists, since a record fell into it
+        return True  # a paned window is created only for a record, so it is never empty
 
     def __len__(self) -> int:
         return len(self._merged())

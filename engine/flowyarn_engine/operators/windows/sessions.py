@@ -129,7 +129,7 @@ class SessionWindows(Windows):
                 continue
             contents = merged.contents
             merged.contents = first(row) if contents is None else add(row, contents)
-            # The session has fired already: each late record makes it fire again.
+            # The watermark has passed the session's end, so each late record fires the session.
             if not merged.due:
                 yield from self._fire_session(key, merged, out)
         if late:

@@ -102,7 +102,7 @@ class AlignedWindow:
             for table in self._tables:
                 table.type = table.type or self._windows.type
             dense, self.dense = self.dense, None
-            if dense:  # a dense window is empty if its first records did not fit
+            if dense:  # a dense window is empty if its first records could not be stored in arrays
                 for table, entries in zip(self._tables, dense.tables(), strict=True):
                     table.put_all(entries)
         return self._tables

@@ -1,7 +1,8 @@
 """The `rocksdb` backend, which stores keyed state on disk so that it can exceed memory.
 
-It shares its state objects, operators and snapshot format with the hashmap backend. Only the tables
-differ (see `rocks.rows`), so either backend can restore a snapshot of the other.
+It has its own tables (see `rocks.rows`), list and map states, and timer queues. Operators use it
+through the same interface as the hashmap backend, and either backend can restore a snapshot of the
+other.
 """
 
 from __future__ import annotations
@@ -33,12 +34,12 @@ from flowyarn_engine.state.snapshot import Piece, PieceFiles
 from flowyarn_engine.state.table import StateTable
 from flowyarn_engine.state.values import Keep
 
-#: The size of the Python object cache in front of RocksDB, as a fraction of RocksDB's memory. The
-#: cache uses this memory in addition to RocksDB's.
+#: The nominal size of the Python object caches in front of RocksDB, as a fraction of RocksDB's
+#: memory. The caches use this memory in addition to RocksDB's.
 _OBJECTS_RATIO: Final = 0.25
 
-#: The minimum number of tables assumed to share the object cache. A window operator has several
-#: tables.
+#: The number of tables assumed to share the cache memory, since a window operator has several. Each
+#: table gets one such share, regardless of the actual number of tables.
 _TABLES_MIN: Final = 4
 
 
@@ -128,7 +129,7 @@ class RocksDBStateBackend(KeyedStateBackend):
         return RocksTimerQueue(self._store, _unused_queue(used_numbers))
 
     def snapshot(self, as_files: bool = False) -> Iterator[Piece]:
-        """Take a snapshot of all tables from one view of the database, or as database files."""
+        """Take a snapshot of all tables and timers, as serialized entries or database files."""
         for table in self._live.values():
             table.write_back()
         if not as_files:

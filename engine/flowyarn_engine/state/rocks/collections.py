@@ -1,9 +1,9 @@
 """List state and map state in RocksDB, with one row per map entry or list piece.
 
-A map entry can therefore be read and written on its own, and appending to a list needs no read. For
-recently used keys, a `CachedCollection` holds the parts that were read or changed. As in the
-`table` module, `entries` holds the collections that may be dirty, and they move to `_clean` when
-they are written back.
+A list piece is a run of consecutive values. A map entry can therefore be read and written on its
+own, and appending to a list needs no read. For recently used keys, a `CachedCollection` holds the
+parts that were read or changed. As in the `table` module, `entries` holds the collections that may
+be dirty, and they move to `_clean` when they are written back.
 
 Maps are iterated in the order of their encoded keys (integers ascending), regardless of which
 entries are cached.
@@ -30,11 +30,11 @@ from flowyarn_engine.state.values import Keep, check_elements
 
 _MISSING: Final = object()
 
-#: A map with more entries than this is never loaded into memory completely. Each iteration reads it
-#: from RocksDB.
+#: A map with more entries than this in RocksDB is not loaded into the cache for iteration. Each
+#: iteration reads it from RocksDB instead.
 CACHED_MAP_ENTRIES_MAX: Final = 1024
 
-#: The maximum number of list values per row.
+#: The number of list values at which a row is full. A bulk append can exceed it.
 PIECE_VALUES_MAX: Final = 256
 
 #: A list is compacted on read if it has more pieces than this and more than twice as many as it
@@ -239,8 +239,8 @@ class RocksCollections(RocksRows):
                     batch.put(start + encode_part(part), data)
             collection.changed = {}
         size = max(self._size, 1)
-        # Evict a collection that is large enough to fill the cache by itself. Otherwise, every
-        # change would trigger another write.
+        # Evict a collection that takes a quarter of the cache or more. If it filled the cache by
+        # itself, every change would trigger another write.
         self._clean = {
             key: collection
             for key, collection in entries.items()

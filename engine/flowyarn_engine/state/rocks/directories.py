@@ -52,7 +52,7 @@ def _create_locked_directory(base: str) -> tuple[Path, int]:
         try:
             lock = _acquire_lock(path, os.O_CREAT)
         except BlockingIOError:
-            continue  # `remove_stale_directories` in another process has just deleted it
+            continue  # `remove_stale_directories` in another process is deleting it
         if (path / _LOCK).exists():
             return path, lock
         os.close(lock)

@@ -36,8 +36,8 @@ class Database:
 
     Attributes:
         manifest: The contents of the manifest files, by file name.
-        tables: For each table, the number that prefixes its row keys, the number of its last list
-            piece, and its state's metadata.
+        tables: For each state table, the number that prefixes its row keys, its
+            `RocksRows.last_piece` counter, and its state's metadata.
         timers: For each timer queue, the number that prefixes its row keys and its name.
     """
 

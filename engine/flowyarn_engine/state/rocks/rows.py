@@ -5,8 +5,9 @@ that encoding, and the namespace. The rows of a key group are therefore contiguo
 rows of each key. A row value contains the pickled value, followed by the pickled key if the key
 cannot be decoded from the row key.
 
-A list has one row per piece, and a map has one row per entry. The piece number or map key is
-appended to the row key. It is also pickled in the row value, between the value and the key.
+A list is split into pieces of consecutive elements and has one row per piece. A map has one row per
+entry. The piece number or map key is appended to the row key. It is also pickled in the row value,
+between the value and the key.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ COLLECTIONS: Final[dict[str, Any]] = {"list": list, "map": dict}
 #: The first bytes of every pickle that `pickling` writes.
 _PICKLE: Final = b"\x80\x05"
 
-#: Two-byte table numbers are below this limit. Higher two-byte numbers are reserved for timers.
+#: The highest two-byte table number. Higher two-byte numbers are reserved for timers.
 NUMBERS_MAX: Final = 0xFF00
 
 #: Each window may have its own table, so two-byte numbers can run out. Numbers from this value up
@@ -75,8 +76,8 @@ class RocksRows(StateTable):
         cache_bytes: The approximate memory limit for cached entries.
 
     Attributes:
-        last_piece: The highest piece number used by any list. Piece numbers define the order within
-            a list.
+        last_piece: The highest piece number used by any list in the table. A piece is a row with
+            consecutive elements of a list. Piece numbers define the order within a list.
     """
 
     __slots__ = (

@@ -54,11 +54,11 @@ _DELETE_BATCH_ROWS: Final = 1024
 #: The maximum number of open files. Each file uses a few KiB in addition to the cache.
 _OPEN_FILES_MAX: Final = 512
 
-#: The number of files that triggers compaction when compaction is expensive. A lookup has to search
-#: each uncompacted file.
+#: The number of files that triggers universal compaction, which is used with incremental
+#: checkpoints. A lookup has to search each uncompacted file.
 _FILES_UNMERGED_MAX: Final = 8
 
-#: A full compaction runs when obsolete rows exceed this percentage of the size of the live rows.
+#: The size amplification, in percent, above which universal compaction merges all files.
 _OUTDATED_PERCENT_MAX: Final = 100
 
 #: The name of the database subdirectory in the store's directory.
@@ -68,7 +68,7 @@ _DATABASE: Final = "db"
 _TABLE: Final = ".sst"
 _MANIFEST: Final = ("CURRENT", "MANIFEST-")
 
-#: Counts the databases that this process has opened.
+#: A counter for choosing among the configured RocksDB directories round-robin.
 _numbers = itertools.count()
 
 
@@ -409,9 +409,9 @@ def _database_options(memory: SharedMemory) -> rocksdict.Options:
 def _use_universal_compaction(database_options: rocksdict.Options) -> None:
     """Enable universal compaction, which merges files of similar size instead of all older data.
 
-    The next incremental checkpoint has to store the compacted files. If 1% of the state changes
-    between checkpoints, they store twice the changed data with universal compaction, and 15 times
-    the changed data without it.
+    An incremental checkpoint has to store every file that compaction has rewritten. If 1% of the
+    state changes between checkpoints, a checkpoint stores twice the changed data with universal
+    compaction, and 15 times the changed data without it.
     """
     from rocksdict import DBCompactionStyle, UniversalCompactOptions
 

@@ -98,7 +98,10 @@ class RocksTimerQueue(TimerQueue):
         self._store.write(batch)
 
     def __bool__(self) -> bool:
-        """Return whether any timer exists in memory or on disk."""
+        """Return whether any timer may exist in memory or on disk.
+
+        The result can still be true after the last timer on disk was deleted.
+        """
         return super().__bool__() or self._first != b""
 
     def next_ms(self) -> int | None:

@@ -1,4 +1,4 @@
-"""Handling of remote requests to list and read a TaskManager's log files."""
+"""Handling of remote requests for a TaskManager's log files and thread dump."""
 
 from __future__ import annotations
 

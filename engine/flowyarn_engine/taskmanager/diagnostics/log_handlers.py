@@ -130,7 +130,10 @@ class RotatingFileHandler(logging.Handler):
 
 
 def make_private(path: str | Path) -> None:
-    """Create a log file that only this user can read. An existing file keeps its permissions."""
+    """Create a log file that only this user, and on YARN also its group, can read.
+
+    An existing file keeps its permissions.
+    """
     Path(path).touch(mode=_mode())
 
 

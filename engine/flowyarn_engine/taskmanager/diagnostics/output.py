@@ -20,7 +20,7 @@ from flowyarn.system.text import printable
 from flowyarn_engine.taskmanager.diagnostics.log_handlers import RotatingFile
 
 #: A callback that receives a process's output in complete lines. The last line may be incomplete if
-#: the process has exited.
+#: the process has exited or the line exceeds `_LINE_BYTES_MAX`.
 Sink = Callable[[str], None]
 
 _READ_BYTES: Final = 65_536

@@ -200,7 +200,10 @@ def _times(thread: threading.Thread) -> tuple[float, float]:
 
 
 def _is_backpressured(innermost: FrameType) -> bool:
-    """Return whether a source function is blocked by backpressure from its task."""
+    """Return whether a source function's thread is waiting for its task.
+
+    The thread waits during backpressure and while a snapshot is pending.
+    """
     caller = innermost.f_back
     return caller is not None and caller.f_code is _BACKPRESSURE_WAIT_CODE
 

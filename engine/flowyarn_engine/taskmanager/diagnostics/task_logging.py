@@ -52,15 +52,17 @@ _FORMATTER: Final = logging.Formatter()
 
 
 def job_tag(job_name: str, job_id: str) -> str:
-    """Return the prefix for each line that a job prints or logs."""
+    """Return the prefix for each line that a job prints or logs on a cluster."""
     return f"{shortened(printable(job_name), _NAME_MAX)} {job_id[:8]}"
 
 
 def install(start: pb.StartSlot) -> None:
     """Configure this process to log to its parent's log file.
 
-    A later `logging.basicConfig()` has no effect, because the root logger already has a handler.
-    User code can still log elsewhere by passing `force=True` or adding handlers.
+    Nothing is configured if the parent has no log file or if this process sends its records to the
+    user's main program. Otherwise, a later `logging.basicConfig()` has no effect, because the root
+    logger already has a handler. User code can still log elsewhere by passing `force=True` or
+    adding handlers.
 
     Args:
         start: The slot's start message, which identifies the job.
@@ -82,8 +84,9 @@ def follow(loggers: Mapping[str, LoggerSettings], send: Send | None) -> None:
 
     Args:
         loggers: The settings of the main program's loggers, by name.
-        send: Sends records to the main program's handlers. It is None on a cluster, which has its
-            own log and format. In that case, the levels that the program has set still apply.
+        send: Sends records to the main program's handlers. It is None in a job coordinator process,
+            and on a cluster, which has its own log and format. In that case, the levels that the
+            program has set still apply, except to flowyarn's own loggers.
     """
     for name, settings in loggers.items():
         logger = logging.getLogger(name)

@@ -4,9 +4,9 @@ A *failed call* is the record of such a call, as plain data (`flowyarn.records.l
 contains the function's location in the operator, its arguments, the state and timers of the current
 key, and the time.
 
-The call is captured only after the failure. Successful records therefore incur no overhead, and the
-captured state includes the changes that the function made before it raised.
-`flowyarn.testing.failed_call_replay` replays the call.
+The call is captured only after the failure. The captured state therefore includes the changes that
+the function made before it raised, unless the operator copied the state before the call (see
+`with_state_capture`). `flowyarn.testing.failed_call_replay` replays the call.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ from flowyarn_engine.state.timers import EVENT_TIMERS, PROCESSING_TIMERS
 from flowyarn_engine.taskmanager.failures.error_report import is_ours, users_call
 
 #: The maximum length of a serialized function call, in characters. A call that exceeds it is
-#: captured again with its large values truncated further.
+#: captured again with its large values truncated further. A dead letter may exceed the limit,
+#: because its record is never truncated.
 TEXT_MAX: Final = 1 << 20
 #: The maximum length of the error message.
 ERROR_MAX: Final = 2_000

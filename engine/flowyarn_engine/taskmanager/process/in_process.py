@@ -1,8 +1,8 @@
 """Slots that run on the main thread of the user's own process.
 
-In this mode, `breakpoint()` works in user functions and jobs start immediately. The process is not
-changed permanently. The handler of the signal that cancels tasks is restored afterward, and the
-working directory and `sys.path` are not modified.
+In this mode, `breakpoint()` works in user functions and jobs start immediately. The handler of the
+signal that cancels tasks is restored afterward, and the working directory and `sys.path` are not
+modified. The memory allocator settings from `allocator.tune` remain in effect.
 """
 
 from __future__ import annotations
@@ -132,14 +132,14 @@ class InProcessLauncher:
         if current is not None:
             current.stop()
         elif threading.current_thread() is threading.main_thread():
-            # The main thread was interrupted before it called `run`, so the queued slots will never
-            # run. Close them here.
+            # The main thread is not in `run`, for example because it was interrupted before the
+            # call. The queued slots will never run, so close them here.
             self._has_run = True
             self._end_waiting()
         self._waiting.put(None)
 
     def remove_at_end(self, directory: Path) -> None:
-        """Do nothing, because an in-process slot has no directories of its own."""
+        """Do nothing, because an in-process slot has no work or blob directory to remove."""
 
     async def close(self) -> None:
         """Remove the temporary directory that contains the cached files."""

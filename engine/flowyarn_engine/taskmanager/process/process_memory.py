@@ -17,7 +17,7 @@ _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 
 
 def resident_bytes(pids: Iterable[int]) -> int:
-    """Return the total resident set size of this process and `pids`, as YARN counts it."""
+    """Return the sum of the resident set sizes of this process and `pids`, in bytes."""
     return sum(_resident(pid) for pid in {os.getpid(), *pids})
 
 

@@ -9,8 +9,9 @@ Pipelines have separate threads because a function that waits for a web service 
 every task on its thread. Within a pipeline, a task has no work other than its predecessor's output.
 A batch that stays on one thread is also still in the CPU cache when the next task reads it.
 
-A task's functions are called on a single thread from `open` to `close`. A thread-bound object, such
-as a sqlite3 connection, can be created in `open` and used in `map`.
+A task stays on one thread from `open` to `close`. A thread-bound object, such as a sqlite3
+connection, can be created in `open` and used in `map`. Some operators use an additional thread, for
+example for `SourceFunction.run`.
 """
 
 from __future__ import annotations
@@ -111,7 +112,7 @@ class Slot:
             loop.deliver(message)
 
     def stop(self) -> None:
-        """Cancel all tasks and make `run` return, for use when the TaskManager is unavailable."""
+        """Cancel all tasks and make `run` return, without a request from the TaskManager."""
         self.deliver(
             pb.ToSlot(shutdown=pb.Shutdown(reason="the TaskManager is no longer available"))
         )

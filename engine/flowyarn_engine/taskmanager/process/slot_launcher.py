@@ -73,7 +73,7 @@ class SlotLauncher(Protocol):
         ...
 
     async def close(self) -> None:
-        """Stop all remaining slots."""
+        """Release the launcher's resources and stop any remaining slot processes."""
         ...
 
 

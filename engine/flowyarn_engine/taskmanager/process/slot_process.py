@@ -146,7 +146,8 @@ def start_pause_detector(control: ControlSocket, start: pb.StartSlot) -> PauseDe
     """Start a detector for long pauses of this process, such as a machine suspend.
 
     The process may have been declared dead during such a pause. The detector therefore asks the
-    TaskManager whether this slot is still needed. A `ResumeProcess` reply lets the slot resume.
+    JobMaster, through the TaskManager, whether this slot is still needed. A `ResumeProcess` reply
+    lets the slot resume.
     """
     question = pb.FromSlot(process_paused=pb.ProcessPaused())
     limit_s = start.max_pause_ms / 1000 or math.inf

@@ -47,7 +47,10 @@ class SharedUpload:
         ).start()
 
     def drop(self) -> None:
-        """Abort the upload and remove the uploaded files in the background."""
+        """Abort a running upload and remove its files in the background.
+
+        The files of an upload that has already ended are not removed.
+        """
         self._dropped = True
 
     def _run(self, files: LinkedFiles) -> None:

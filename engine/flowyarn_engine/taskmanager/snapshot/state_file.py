@@ -69,7 +69,7 @@ class StateFile:
         self._parts.put(None)
 
     def drop(self) -> None:
-        """Abort writing and remove the file in the background."""
+        """Abort writing and remove the file in the background, unless writing has already ended."""
         self._dropped = True
         self._parts.put(None)
 

@@ -13,8 +13,8 @@ import threading
 import time
 from typing import Final, NamedTuple
 
-#: The maximum number of rows passed to an operator as Python objects in one call. In measurements,
-#: larger batches overflowed the L2 cache.
+#: The default limit on the rows passed to an operator as Python objects in one call. In
+#: measurements, larger batches overflowed the L2 cache.
 ROWS_MAX: Final = 1024
 #: The maximum number of rows passed to an operator in one columnar batch. Vectorized kernels
 #: benefit from large batches, up to about one network buffer.

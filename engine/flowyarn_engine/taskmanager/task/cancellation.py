@@ -24,8 +24,8 @@ from flowyarn_engine.operators.functions.thread_interrupt import raise_cancelled
 
 SIGNAL: Final = signal.SIGURG
 
-#: If user code swallows TaskCancelled, the exception is raised again after this many seconds. The
-#: delay lets the user's `finally` blocks finish.
+#: The minimum time in seconds before TaskCancelled is raised again in user code that swallowed it.
+#: The delay lets the user's `finally` blocks finish.
 RAISE_AGAIN_S: Final = 0.2
 
 

@@ -29,10 +29,10 @@ user_log = logging.getLogger("flowyarn.job")
 
 
 class TaskMailbox:
-    """A wrapper around the slot's mailbox that runs posted actions on behalf of one task.
+    """A wrapper around a task loop's mailbox that runs posted actions for one task.
 
     Args:
-        mailbox: The slot's mailbox.
+        mailbox: The mailbox of the loop that runs the task.
         run: Runs an action on behalf of the task, or drops it if the task has ended.
     """
 
@@ -47,7 +47,7 @@ class TaskMailbox:
 
 
 class SlotServices:
-    """Services shared by all tasks in a slot.
+    """Slot services shared by all tasks of one task loop.
 
     Args:
         configuration: The job's effective configuration.
@@ -60,7 +60,8 @@ class SlotServices:
             in milliseconds.
         work_dir: The slot's private directory, which is removed when the slot exits, or "" if it
             has none.
-        job_dir: A local directory shared by the job's slots, or "" if there is only one slot.
+        job_dir: A local directory shared by the job's slots on this TaskManager, or "" if the slot
+            runs in the user's own process.
         send: Sends a message to the JobManager.
     """
 
@@ -89,9 +90,10 @@ class SlotServices:
         self._has_warned = False
 
     def warn(self, text: str) -> None:
-        """Log a user-facing warning, but only the first warning of the job.
+        """Log a user-facing warning, but only the job's first on this TaskManager.
 
         Slots that share `job_dir` use a marker file in it, so that only one of them logs a warning.
+        Without `job_dir`, each task loop logs its first warning.
         """
         if self._has_warned:
             return

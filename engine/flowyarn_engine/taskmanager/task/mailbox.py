@@ -44,7 +44,8 @@ class SlotMailbox:
     def __init__(self, io: IoLoop | Waker) -> None:
         self._io = io
         self._actions: deque[Callable[[], None]] = deque()
-        #: Wakes the thread because a channel has data or credit; may be called from any thread.
+        #: Wakes the thread to look for work, such as new data or credit on a channel. May be called
+        #: from any thread.
         self.wake: Callable[[], None] = io.wake
 
     def post(self, action: Callable[[], None]) -> None:

@@ -1,7 +1,7 @@
 """Subtask support for rehearsals (dry runs of a job with sinks disabled).
 
-Rehearsed subtasks monitor user functions and record resource usage. They behave the same in the
-`flow rehearse` process and in a cluster slot.
+Rehearsed subtasks report errors of user functions, blocked side effects and resource usage. They
+behave the same in the `flow rehearse` process and in a cluster slot.
 """
 
 from __future__ import annotations
@@ -62,8 +62,8 @@ def prepare_process(settings: str) -> None:
 class RehearsedContext(TaskOperatorContext):
     """The operator context for rehearsals (dry runs), which only counts dead letters.
 
-    Dead letters (records on which a user function failed) are not sent to the JobManager. To store
-    them, the JobManager would evict the dead letters of real jobs.
+    Dead letters (records on which a user function failed) are neither stored nor reported to the
+    JobManager.
 
     Attributes:
         errors: The number of dead letters by exception class and operator.

@@ -1,9 +1,9 @@
 """One subtask: a chain of operators between an input gate and result partitions.
 
-The slot's main loop calls `run_slice`. A slice ends when its time is up, no input is available, or
-an output is full. During a slice, the task polls the gate or its source, divides batches into
-sub-batches that fit the time slice, and feeds them to the chain. It also combines the watermarks of
-its channels, and finishes the chain when all inputs have ended.
+The `TaskLoop` of the task's thread calls `run_slice`. A slice ends when its time is up, no input is
+available, or an output is full. During a slice, the task polls the gate or its source, divides
+batches into sub-batches that fit the time slice, and feeds them to the chain. It also combines the
+watermarks of its channels, and finishes the chain when all inputs have ended.
 
 With checkpointing, the task is in one of four states:
 
@@ -531,7 +531,10 @@ class Task:
     # -------------------------------------------------------------------------------- output
 
     def flush(self) -> None:
-        """Send all buffered output. Called when the task has nothing else to do."""
+        """Flush all partitions. Called when the task is idle or its loop makes no progress.
+
+        A partition that was flushed very recently may postpone sending.
+        """
         for partition in self.partitions:
             partition.flush()
 
@@ -553,7 +556,7 @@ class Task:
                 partition.flush(until_ms)
 
     def next_flush_ms(self) -> float | None:
-        """Return the time of the next due flush, or None if nothing is buffered."""
+        """Return the monotonic time of the next due flush, or None if no flush is scheduled."""
         earliest: float | None = None
         for partition in self.partitions:
             due = partition.next_flush_ms()

@@ -98,7 +98,8 @@ class TaskFactory:
         cached_files: The local paths of cached files, by name.
         clock: The time source.
         work_dir: The slot's private directory, or "" if it has none.
-        job_dir: A local directory shared by the job's slots, or "" if there is only one slot.
+        job_dir: A local directory shared by the job's slots on this TaskManager, or "" if the slot
+            runs in the user's own process.
     """
 
     metrics_interval_ms = METRICS_INTERVAL_MS

@@ -124,9 +124,9 @@ class TaskLoop:
         #: The number of loop iterations so far. If it stops increasing, the watchdog knows that a
         #: call is blocking the thread.
         self.turns = 0
-        #: Whether a canceled task is finalizing results that would otherwise be lost, such as a
-        #: sink's last commit. While this is true, the slot's shutdown waits for the thread beyond
-        #: its usual deadline.
+        #: Whether a canceled or failed task is finalizing results that would otherwise be lost,
+        #: such as a sink's last commit. While this is true, the slot's shutdown waits for the
+        #: thread beyond its usual deadline.
         self.completes = False
         self._clock = clock
         self._interrupted = interrupted

@@ -149,6 +149,6 @@ def _operator_counts(task: Task) -> dict[str, float]:
 def _count(counted: object, name: str) -> int:
     """Return the counter `name` of an input gate or result partition, or 0 if it has none.
 
-    For example, local channels do not count bytes.
+    The result is also 0 if `counted` is None, as the gate of a source task is.
     """
     return int(getattr(counted, name, 0))

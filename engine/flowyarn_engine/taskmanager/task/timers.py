@@ -1,4 +1,4 @@
-"""A heap of processing-time timers for a slot's operators. Uses no clock or I/O."""
+"""A heap of processing-time timers for a task loop's operators. Uses no clock or I/O."""
 
 from __future__ import annotations
 

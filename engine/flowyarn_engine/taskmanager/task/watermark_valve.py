@@ -145,7 +145,7 @@ class WatermarkValve:
         if self._active:
             return Progress(watermark=self._advance())
         # All channels are idle or have ended. The watermarks that they sent earlier remain valid,
-        # so use the highest.
+        # so use the highest. If all channels have ended, use the lowest instead.
         furthest = max((c.watermark for c in self._channels), default=NO_TIMESTAMP)
         if not self._open:
             furthest = min((c.watermark for c in self._channels), default=MAX_WATERMARK)

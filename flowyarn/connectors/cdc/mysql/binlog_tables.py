@@ -165,7 +165,7 @@ _WORD_FIELDS: Final = {ENUM: _ENUM_WORDS, SET: _SET_WORDS}
 def _collations(
     optional_fields: Mapping[int, bytes], default: int, per_column: int, count: int
 ) -> list[int]:
-    """Return the collation ID of each string column.
+    """Return the collation IDs of the string columns, or of the ENUM and SET columns.
 
     The binlog lists either all collations, or a default and the exceptions to it.
     """
@@ -210,7 +210,8 @@ def _word_lists(data: bytes) -> Iterator[list[bytes]]:
 
 # ----------------------------------------------------------------------------------------- strings
 
-#: Maps MySQL character sets to Python codecs where the names differ.
+#: Maps MySQL character sets to Python codecs, or to "" if Python has no codec. Other character sets
+#: have the same name in Python.
 _CODECS: Final[Mapping[str, str]] = {
     "armscii8": "",
     "cp932": "cp932",

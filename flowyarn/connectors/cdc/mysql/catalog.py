@@ -39,7 +39,7 @@ _TYPE_CODES: Final = {
     "char": binlog_tables.STRING,
     "binary": binlog_tables.STRING,
 }
-#: The type code for all other types, which are the spatial types.
+#: The binlog type code of spatial types. It is assumed for any type that is not in `_TYPE_CODES`.
 _GEOMETRY: Final = 255
 
 
@@ -116,7 +116,7 @@ class Catalog:
         return file, offset
 
     def executed(self) -> str:
-        """Return the GTIDs of the transactions that are guaranteed to be visible.
+        """Return the GTIDs of the committed transactions, which any later snapshot contains.
 
         The result is empty on MariaDB or if GTIDs are disabled.
         """

@@ -36,7 +36,7 @@ _RESPONSE_TIMEOUT_S: Final = 60.0
 
 
 class BinlogServerError(Exception):
-    """An error packet with which the server terminated a stream.
+    """An error packet with which the server ended a binlog stream or a query.
 
     Attributes:
         number: The MySQL error code, such as 1236 if the server cannot send the binlog.

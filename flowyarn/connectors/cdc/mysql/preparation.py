@@ -142,7 +142,10 @@ class Preparation:
         return log_end(self._server, catalog)
 
     def _at(self, catalog: Catalog, file: str, offset: int) -> Position:
-        """Return the position at a file offset, including the GTIDs that precede it."""
+        """Return the position at a file offset, with the preceding GTIDs where needed.
+
+        At the start of a MySQL file, the GTIDs are left empty because the file's header lists them.
+        """
         if file not in catalog.log_files():
             raise ConfigurationError(
                 f"{self._server.address} has no binlog file {file}",

@@ -42,8 +42,7 @@ class Server:
 
     Attributes:
         timeout_s: The timeout of one connection attempt, in seconds.
-        retry_timeout_s: The time in seconds that the server may be unavailable before the job
-            fails.
+        retry_timeout_s: The time in seconds for which `connect` retries failed attempts.
         replica_ids: The inclusive range of server IDs for binlog readers. Each reader needs a
             unique ID. None selects a random ID above one million.
     """

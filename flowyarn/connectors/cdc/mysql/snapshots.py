@@ -147,7 +147,10 @@ def open_snapshot(
     low: Key | None,
     high: Key | None,
 ) -> SnapshotMarker:
-    """Begin a snapshot transaction for a key range and return the snapshot's marker."""
+    """Begin a snapshot transaction for a key range and return its `SnapshotMarker`.
+
+    The marker identifies the transactions that count as included in the snapshot.
+    """
     connection = catalog.connection
     query(connection, "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
     if catalog.is_mariadb:

@@ -22,7 +22,7 @@ class MySqlSourceBuilder(CdcSourceBuilder):
     def database_list(self, *databases: str) -> MySqlSourceBuilder:
         """Set the databases whose tables are all read.
 
-        This setting applies only if `table_list` selects no tables.
+        This setting is ignored if any tables are passed to `table_list`.
 
         Args:
             *databases: Database names, or regular expressions that match whole names.

@@ -38,8 +38,8 @@ _SKIPPED: Final = "debezium.skipped.operations"
 _USE_TLS: Final = "jdbc.properties.useSSL"
 _TLS_MODE: Final = "jdbc.properties.sslMode"
 
-#: Additional options that are accepted but ignored because their purpose is already met, mapped to
-#: their accepted values.
+#: MySQL-specific Flink CDC options that are accepted but have no effect. Maps each option to its
+#: accepted values. An empty collection accepts any value.
 _FULFILLED: Final[Mapping[str, Collection[str]]] = {
     "connection.pool.size": (),
     "chunk-key.even-distribution.factor.lower-bound": (),
@@ -128,8 +128,9 @@ class MySqlCdc(CdcTable):
         )
 
     def adjustments(self, table: TableDescriptor) -> Adjustments:
-        """Return the converters for TIMESTAMP columns (to local time) and ARRAY columns (from
-        SET).
+        """Return the value converters for TIMESTAMP and ARRAY columns, by column name.
+
+        An instant becomes a local time, and a MySQL SET becomes a list.
         """
         zone = table.options.get(_TIME_ZONE) or TableConfig(Configuration()).get_local_timezone()
         try:

@@ -62,8 +62,9 @@ def select_rows(
 
 
 def _expression(column: Column) -> str:
-    """Return the SQL for a column's full-precision value. MySQL prints only six digits of a
-    FLOAT.
+    """Return the SQL expression that selects a column with full precision.
+
+    MySQL prints only six digits of a FLOAT.
     """
     name = quoted(column.name)
     return f"{name} + 0e0" if column.data_type == "float" else name

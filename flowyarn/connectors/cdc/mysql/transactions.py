@@ -124,7 +124,8 @@ class TransactionReader:
         """Process the next event and append its changes to `changes`.
 
         Raises:
-            InputLostError: If the binlog does not contain the changed rows.
+            InputLostError: If the changed rows cannot be determined from the binlog, or if the
+                binlog uses an unsupported feature such as tagged GTIDs.
         """
         header = binlog.read_header(event)
         if header.event_type == binlog.ROTATE:
@@ -163,7 +164,8 @@ class TransactionReader:
         elif self._commit is None and not self._begins_by_gtids:
             if event_type == binlog.PREVIOUS_GTIDS and isinstance(self._gtids, GtidSet):
                 self._gtids = self._gtids or GtidSet.decoded(event[binlog.HEADER_BYTES :])
-            # The event may be the last one of the log.
+            # Also advance past events between transactions, because such an event may be the last
+            # one in the binlog.
             if header.end > self._position.offset:
                 self._position = self._position._replace(offset=header.end, emitted_count=0)
 

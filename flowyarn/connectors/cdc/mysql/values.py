@@ -65,7 +65,7 @@ def decimal_type(precision: int, scale: int) -> FixedType:
 
 
 def _fraction(digits: int) -> tuple[int, int]:
-    """Return the byte size of fractional seconds and the factor that gives microseconds."""
+    """Return the byte size of fractional seconds and their multiplier to microseconds."""
     size = (digits + 1) // 2
     return size, 10 ** (6 - size * 2)
 

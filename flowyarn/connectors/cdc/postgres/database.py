@@ -1,8 +1,9 @@
 """The PostgreSQL implementation of the `Database` interface in `cdc/database.py`.
 
-A snapshot marker holds a transaction snapshot (`txid_current_snapshot`), which identifies the
-visible transactions exactly. An LSN would be inexact because a transaction is written to the WAL
-before it becomes visible. The delay can be seconds if a replica has to confirm the commit.
+For each chunk (key range) that is copied, a `SnapshotMarker` records the transaction snapshot
+(`txid_current_snapshot`), which identifies the visible transactions exactly. An LSN would be
+inexact because a transaction is written to the WAL before it becomes visible. The delay can be
+seconds if a replica has to confirm the commit.
 """
 
 from __future__ import annotations
@@ -36,10 +37,11 @@ if TYPE_CHECKING:
 
 #: The time budget of one call to `split_into_chunks`, in seconds.
 _SPLIT_BUDGET_S: Final = 1.0
-#: The maximum number of chunks per table if no chunk size is configured. Each chunk needs a
-#: snapshot marker until the WAL reader has passed it.
+#: The approximate maximum number of chunks per table if no chunk size is configured. The source
+#: retains a `SnapshotMarker` for each chunk until the WAL reader has passed the chunk's snapshot.
 _CHUNKS_MAX: Final = 1000
-#: The assumed row size of a table that was never analyzed, in bytes.
+#: The assumed row size in bytes, used to estimate a table's row count from its size on disk in case
+#: its statistics are missing or too low.
 _ROW_BYTES_MAX: Final = 200
 #: The size of a WAL page. Each page begins with a header.
 _PAGE_BYTES: Final = 8192
@@ -67,14 +69,15 @@ class PostgresDatabase(Database):
     """The captured tables of a PostgreSQL database.
 
     Attributes:
-        slot: The replication slot, which a fresh start creates together with its publication.
+        slot: The replication slot and the publication to read from.
         chunk_rows: The number of rows per chunk. None chooses a size that results in at most about
             1000 chunks.
         fetch_rows: The number of rows per fetch.
         ignores_truncate: Whether to ignore TRUNCATE.
-        ends_with_job: Whether to drop the slot when the job is canceled.
-        source_id: The source that uses the database; see `for_source`.
-        released: Set by `release`, to stop a preparation that is still waiting.
+        ends_with_job: Whether to drop the slot when the job is canceled and its last checkpoint is
+            not retained.
+        source_id: The ID of the source that uses the database. See `for_source`.
+        released: Set by `release`, to stop a `prepare` call that is still waiting.
     """
 
     startup_modes = (
@@ -103,7 +106,7 @@ class PostgresDatabase(Database):
             self.server, self.selection, self.slot, self.source_id, self.released or Event()
         )
         start = preparation.start(startup)
-        # The option `debezium.slot.drop.on.stop` asks to drop a slot that the job has adopted.
+        # With `debezium.slot.drop.on.stop`, the slot is dropped even if this job did not create it.
         return start._replace(owner=ON_REQUEST) if self.ends_with_job and not start.owner else start
 
     def split_into_chunks(self, table: Table, low: Key | None) -> tuple[Sequence[Key], bool]:
@@ -193,7 +196,8 @@ def _chunk_rows(connection: Connection[Any], table: Table) -> int:
     return max(CHUNK_ROWS, int(row[0]) // _CHUNKS_MAX)
 
 
-#: The default of `scan.incremental.snapshot.chunk.size`, as in Flink CDC.
+#: The minimum number of rows per chunk if no chunk size is configured. Equals Flink CDC's default
+#: for `scan.incremental.snapshot.chunk.size`.
 CHUNK_ROWS: Final = 8096
 
 

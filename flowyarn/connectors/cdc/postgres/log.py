@@ -147,7 +147,8 @@ class PostgresLog(Log):
         The WAL does not report a renamed or dropped table. Its changes simply stop.
 
         Raises:
-            InputLostError: If a table was renamed, dropped, recreated or unpublished.
+            InputLostError: If a table was renamed, dropped, recreated or unpublished. With
+                `ignores_truncate`, only if the table still exists but is no longer published.
         """
         now_s = time.monotonic()
         if now_s < self._publication_s:
@@ -171,7 +172,7 @@ class PostgresLog(Log):
                 before is None or before.oid == published_tables[names].oid
             ):
                 continue
-            # If TRUNCATE is ignored, dropping a table is ignored too.
+            # If TRUNCATE is ignored, a dropped, renamed or recreated table is ignored too.
             if self._ignores_truncate and (names in published_tables or table in missing_tables):
                 continue
             raise InputLostError(

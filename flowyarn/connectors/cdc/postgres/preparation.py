@@ -35,7 +35,8 @@ ORDER BY 1, 2
 _CHILDREN_SQL: Final = """
 SELECT inhrelid::regclass::text FROM pg_inherits WHERE inhparent = %s AND inhrelid <> ALL(%s::oid[])
 """
-#: Since PostgreSQL 18, publishing a table without these columns makes its updates fail.
+#: Selects a table's generated columns on PostgreSQL 18 and later, where publishing the table
+#: without these columns makes its updates fail.
 _GENERATED_SQL: Final = """
 SELECT attname FROM pg_attribute a
 WHERE attrelid = (quote_ident(%s) || '.' || quote_ident(%s))::regclass AND NOT attisdropped
@@ -88,7 +89,7 @@ class Preparation:
 
     Args:
         source_id: The owner to record for a new slot.
-        released: Set when the job has ended. Nothing is created after that.
+        released: Set when the job has ended, to abort the preparation with `InputError`.
     """
 
     def __init__(
@@ -101,9 +102,7 @@ class Preparation:
         self._released = released
 
     def start(self, startup: Startup) -> Start:
-        """Validate the tables, set up the slot and return the start state for
-        `Database.prepare`.
-        """
+        """Validate the tables, set up the slot, and return the tables and start position."""
         with self._server.session() as connection:
             self._check_settings(connection)
             catalog_tables = self._find(connection)
@@ -343,7 +342,10 @@ class Preparation:
             raise InputError("the job ended while its replication slot was being prepared")
 
     def _await_old_transactions(self, connection: Connection[Any]) -> None:
-        """Wait until all currently running transactions have ended."""
+        """Wait for the running transactions that are older than the newest completed one.
+
+        Age is determined by transaction ID, so read-only transactions are not awaited.
+        """
         newest = _value(connection, "SELECT txid_snapshot_xmax(txid_current_snapshot())")
         retry_until_s = time.monotonic() + _OPEN_TRANSACTION_S
         outage = OutageLog(logger)

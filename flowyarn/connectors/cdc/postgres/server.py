@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: Types that are converted to native Python values. All other types remain strings in the server's
-#: text format.
+#: Types that are converted to native Python values. Arrays of built-in types become lists. All
+#: other types remain strings in the server's text format.
 _NATIVE_TYPES: Final = (
     *("bool", "int2", "int4", "int8", "float4", "float8", "numeric"),
     *("text", "varchar", "bpchar", "name", "char", "bytea"),
@@ -40,8 +40,7 @@ class Server:
 
     Attributes:
         timeout_s: The timeout of one connection attempt, in seconds.
-        retry_timeout_s: The time in seconds that the server may be unavailable before the job
-            fails.
+        retry_timeout_s: The time in seconds for which `connect` retries failed attempts.
         parameters: Additional libpq parameters, such as `sslmode`.
         application_name: The name of the connections in `pg_stat_activity`.
     """

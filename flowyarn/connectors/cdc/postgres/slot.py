@@ -29,7 +29,8 @@ logger = logging.getLogger(__name__)
 ON_REQUEST: Final = "on request"
 #: Prefix of the comment on a publication that flowyarn created. The owner follows the prefix.
 _COMMENT_PREFIX: Final = "Created by flowyarn for "
-#: Maximum time to release the slot when a job ends, in seconds.
+#: The timeout in seconds for each of the two waits before a slot is dropped: connecting to the
+#: server, and waiting until the slot is unused.
 _RELEASE_MAX_S: Final = 10
 _PAUSE_S: Final = 0.1
 _NAME_LENGTH_MAX: Final = 63
@@ -70,14 +71,14 @@ class Slot(NamedTuple):
         return connection.execute(sql, (f"flowyarn slot {self.name}",)).fetchone() == (True,)
 
     def is_owned_by(self, connection: Connection[Any], owner: str) -> bool:
-        """Return whether the ownership record names `owner`."""
+        """Return whether `owner` is recorded on the server as the creator of this slot."""
         markers = self._markers(connection)
         return self._marker(owner) in markers or self._commented_owner(connection) == owner
 
     def record_owner(self, connection: Connection[Any], owner: str) -> None:
-        """Replace the ownership record.
+        """Record `owner` on the server as the creator of this slot, replacing any earlier owner.
 
-        The slot must not exist, and the caller must hold the lock.
+        The slot must not exist, and the caller must hold the lock from `try_lock`.
         """
         from psycopg import errors, sql
 
@@ -91,13 +92,17 @@ class Slot(NamedTuple):
                 comment = sql.SQL("COMMENT ON PUBLICATION {} IS {}")
                 connection.execute(comment.format(name, _COMMENT_PREFIX + owner))
         except (errors.InsufficientPrivilege, errors.DuplicateObject):
-            # Without the REPLICATION privilege, creating the real slot reports the error.
+            # If the user lacks the REPLICATION privilege, the error is reported later, when the
+            # logical slot is created.
             with suppress(errors.InsufficientPrivilege):
                 create = "SELECT pg_create_physical_replication_slot(%s)"
                 connection.execute(create, (self._marker(owner),))
 
     def _commented_owner(self, connection: Connection[Any]) -> str | None:
-        """Return the owner in the comment, or None if flowyarn has not created the publication."""
+        """Return the owner named in the publication's comment.
+
+        Return None if flowyarn has not created the publication.
+        """
         row = connection.execute(
             "SELECT obj_description(oid, 'pg_publication') FROM pg_publication WHERE pubname = %s",
             (self.own_publication,),
@@ -123,7 +128,10 @@ class Slot(NamedTuple):
             connection.execute("SELECT pg_drop_replication_slot(%s)", (name,))
 
     def release(self, server: Server, owner: str) -> None:
-        """Drop the slot and its own publication if they belong to `owner`. Failures are logged."""
+        """Drop the slot and the publication created for it, if they belong to `owner`.
+
+        The owner `ON_REQUEST` drops them regardless of who created the slot. Failures are logged.
+        """
         try:
             with replace(
                 server, timeout_s=_RELEASE_MAX_S, retry_timeout_s=0
@@ -177,7 +185,7 @@ def _own_publication(name: str) -> str:
     publication = f"flowyarn_{name}"
     if len(publication) <= _NAME_LENGTH_MAX:
         return publication
-    # Slots whose names differ only at the end must not share a record.
+    # Append a hash so that slots whose names differ only at the end get different publications.
     return f"{publication[: _NAME_LENGTH_MAX - 17]}_{_digest(name)}"
 
 

@@ -15,7 +15,8 @@ from flowyarn.errors import ConfigurationError
 class PostgresSourceBuilder(CdcSourceBuilder):
     """Builder for a PostgreSQL CDC source.
 
-    The hostname, username, password, database, tables, slot name and deserializer are required.
+    The hostname, username, password, database, slot name and deserializer are required, and so is
+    at least one of `table_list` and `schema_list`.
     """
 
     default_port = 5432
@@ -50,6 +51,7 @@ class PostgresSourceBuilder(CdcSourceBuilder):
         """Set the replication slot.
 
         Each job needs its own slot, and creates the slot when it starts without restored state.
+        With `StartupOptions.committed()`, the job uses an existing slot instead.
 
         Args:
             slot_name: The slot name, 1 to 63 lowercase letters, digits or underscores.

@@ -15,8 +15,9 @@ from typing import Final
 from packaging.requirements import InvalidRequirement, Requirement
 from packaging.utils import canonicalize_name
 
-#: Large development tools that no job imports. Their dependencies are also excluded, unless they
-#: were installed explicitly or an included package needs them.
+#: Large development tools that are not shipped unless a shipped package depends on them. Their
+#: dependencies are also excluded, unless they were installed explicitly or a shipped package needs
+#: them.
 _TOOLS: Final = re.compile(
     r"pip|build|mypy|ruff|black|isort|flake8|pylint|pyright|pytest(-.*)?|tox|nox|coverage|twine"
     r"|hypothesis|import-linter|grpcio-tools|pre-commit|virtualenv|uv|conda-pack|venv-pack"
@@ -120,8 +121,8 @@ def _left_out(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
     excluded = {name for name in installed if _TOOLS.fullmatch(name)}
     excluded |= {name for name in _needed_elsewhere(installed) if not needed_by[name]}
     while True:
-        # Repeat until nothing changes. A package is shipped after all if a shipped package depends
-        # on it. A package is excluded if only excluded packages depend on it, unless it was
+        # Repeat until nothing changes. An excluded package is included again if a shipped package
+        # depends on it. A package is excluded if only excluded packages depend on it, unless it was
         # installed explicitly.
         restored = {name for name in excluded if needed_by[name] - excluded}
         orphaned = {

@@ -18,7 +18,8 @@ from flowyarn.deployment.yarn.environment.distributions import (
     scan_distributions_cached,
 )
 
-#: Directories of the standard library that no job needs.
+#: Directories that are skipped when the standard library is packed. Jobs do not need them, except
+#: for the site directories, which are added separately.
 _EXCLUDED_STDLIB_DIRECTORIES: Final = re.compile(
     r"test|tests|idlelib|ensurepip|tkinter|turtledemo|config-.*|site-packages|dist-packages"
 )
@@ -97,8 +98,9 @@ def find_installation(cache: Path) -> Installation:
 
 
 def fingerprint(files: dict[str, str], *more: str) -> str:
-    """Return a digest of the files' names, sizes and modification times, to detect changes
-    cheaply.
+    """Return a digest of the files' names, paths, sizes and modification times.
+
+    The digest detects changes without reading the files. It also covers the strings in `more`.
     """
     digest = hashlib.sha256("\n".join(more).encode())
     for name in sorted(files):
@@ -193,7 +195,10 @@ def _add_tree(files: dict[str, str], name: str, path: str) -> None:
 def _walk(
     directory: str, excluded: re.Pattern[str] | None = None, prefix: str = ""
 ) -> Iterator[tuple[str, str]]:
-    """Recursively yield each file's relative name and path, skipping bytecode and hidden files."""
+    """Recursively yield each file's relative name and path.
+
+    Bytecode, hidden files and directories, and directories that match `excluded` are skipped.
+    """
     with os.scandir(directory) as entries:
         for entry in entries:
             name = entry.name

@@ -188,9 +188,7 @@ class _ArchiveCache:
         return requirement
 
     def _keep_archive(self, packed: Path, sha256: str) -> None:
-        """Cache an archive on this machine and delete all but the newest `_ARCHIVES_MAX`
-        archives.
-        """
+        """Cache an archive locally and delete all but the newest `_ARCHIVES_MAX` archives."""
         cached_archive = self.directory / f"{sha256}{SUFFIX}"
         cached_archive.unlink(missing_ok=True)
         cached_archive.hardlink_to(packed)

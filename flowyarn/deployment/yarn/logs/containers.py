@@ -26,7 +26,8 @@ _ID = re.compile(r"container_(?:e(\d+)_)?\d+_\d+_(\d+)_(\d+)")
 #: refresh does this to find finished containers that the ResourceManager no longer lists.
 _LOOKAHEAD: Final = 4
 #: Limits for looking up finished containers on the NodeManagers. `_CONCURRENT_REQUESTS` is the
-#: number of parallel requests, and `_SEARCHES_MAX` is the maximum number of requests per search.
+#: number of parallel requests, and `_SEARCHES_MAX` is the maximum number of requests for one batch
+#: of container IDs.
 _CONCURRENT_REQUESTS: Final = 16
 _SEARCHES_MAX: Final = 4000
 

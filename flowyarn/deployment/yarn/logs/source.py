@@ -33,8 +33,8 @@ from flowyarn.system.clock import SystemClock
 COLLECT_TIMEOUT_S: Final = 60.0
 #: The time in seconds that a container may keep running after the ResourceManager has stopped it.
 STOP_TIMEOUT_S: Final = 5.0
-#: If YARN does not report the log aggregation status, aggregation is assumed to be complete once
-#: the newest log file on HDFS is this old, in seconds.
+#: If YARN hides an application's details from this user, log aggregation is assumed to be complete
+#: once the newest log file on HDFS is this old, in seconds.
 SETTLED_S: Final = 10.0
 #: The final states of log aggregation, after which no more logs are uploaded.
 _COLLECTED: Final = ("SUCCEEDED", "FAILED", "TIME_OUT", "DISABLED")
@@ -299,9 +299,8 @@ class YarnLogs:
 def _is_hidden(app: Mapping[str, Any]) -> bool:
     """Return whether YARN hides the application's details from this user.
 
-    YARN hides the details of other users' applications. If `yarn.acl.enable` is on and YARN's web
-    UI does not require Kerberos authentication, YARN hides the details of the user's own
-    applications too.
+    If `yarn.acl.enable` is on, YARN hides the details from users who may not view the application.
+    Unless YARN's web UI requires Kerberos authentication, this affects the application's owner too.
     """
     return not int(app.get("startedTime") or 0)
 

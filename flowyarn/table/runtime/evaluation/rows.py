@@ -1,7 +1,9 @@
 """Code generation that compiles each SQL expression into one Python expression over a row.
 
-NULL is represented as None. Strict functions are not called with None, and null checks are omitted
-for non-nullable types. As in Flink, AND, OR and CASE short-circuit.
+NULL is represented as None. Strict functions, which return NULL for any NULL argument, are not
+called with None. Null checks are omitted for non-nullable types. As in Flink, AND, OR and CASE
+short-circuit. Calls of vectorized user-defined functions are an exception, because they are
+evaluated for all rows first.
 """
 
 from __future__ import annotations
@@ -138,7 +140,11 @@ class RowSource:
     def _null_checks(
         self, arguments: Sequence[Expression], test: str
     ) -> tuple[list[str], list[str]]:
-        """Return the null checks for nullable arguments, and each argument's source after them."""
+        """Return the source of the null checks, and the source of each argument's value.
+
+        A check may assign its argument to a variable, so the checks must be evaluated before the
+        values.
+        """
         tests, values = [], []
         for argument in arguments:
             value = self.value(argument)

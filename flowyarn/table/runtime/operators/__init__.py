@@ -1,6 +1,6 @@
-"""Stateful query operators, written as keyed stream functions on the public DataStream API.
+"""Query operators, most of which are written as keyed DataStream functions.
 
 Records are tuples. In an updating stream, the last field is the numeric `RowKind` value for
-`INSERT`, `UPDATE_BEFORE`, `UPDATE_AFTER` or `DELETE`. BATCH mode has no changelog, and each
-function emits its result after the last record of a key.
+`INSERT`, `UPDATE_BEFORE`, `UPDATE_AFTER` or `DELETE`. BATCH mode has no changelog, so a function
+whose result would be updating emits it after the last record of a key.
 """

@@ -19,13 +19,16 @@ from flowyarn.table.runtime.operators.changelog import (
     key_fields,
 )
 
-#: Batches with fewer records than this emit the change for each record. Larger batches, and batches
-#: of pre-aggregated records, emit one net change per key.
+#: With mini-batch aggregation enabled, a record batch of at least this size emits one net change
+#: per key. A smaller batch emits a change for each record, unless its records are pre-aggregated.
 _MERGE_CHANGES_MIN_RECORDS: Final = 128
 
 
 def _argument(aggregate: Aggregate) -> Callable[[Record], Any]:
-    """Return a function that extracts an aggregate's argument, or None for a record to skip."""
+    """Return a function that extracts an aggregate's argument from a record.
+
+    The function returns None if the aggregate must skip the record.
+    """
     where, arguments = aggregate.condition, aggregate.arguments
     if aggregate.function is not None or aggregate.name == "LAG" or len(arguments) > 1:
         get_arguments = fields(arguments)

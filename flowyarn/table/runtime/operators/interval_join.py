@@ -15,8 +15,8 @@ from flowyarn.table.runtime.operators.changelog import QueryFunction, Record
 from flowyarn.table.runtime.operators.join import LEFT, OUTER, RIGHT, JoinCondition
 from flowyarn.table.runtime.operators.windows import to_ms
 
-#: The minimum span length in ms. Rows are stored in time spans that are long enough for all matches
-#: of a row to fall into at most three spans.
+#: The minimum length in ms of the time spans by which rows are grouped in state. A span is at least
+#: half as long as the join interval, so finding a row's matches reads only a few spans.
 _SPAN_MS_MIN: Final = 1000
 
 

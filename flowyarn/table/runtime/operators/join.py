@@ -80,7 +80,7 @@ class JoinCondition:
 
 
 class RegularJoin(QueryFunction, KeyedCoProcessFunction):
-    """Regular join of two unbounded inputs, each of which may be updating.
+    """Regular join in streaming mode. Each of the two inputs may be updating.
 
     Args:
         kind: The join type, as in `Join`.
@@ -314,8 +314,8 @@ class TemporalRowTimeJoin(QueryFunction, KeyedCoProcessFunction):
     def open(self, runtime_context: RuntimeContext) -> None:
         #: State: time in ms -> the rows that wait for the watermark to reach it.
         self._waiting = runtime_context.get_map_state(self._changes.map_state("waiting"))
-        #: State: time from which a version of the right row is valid -> the row, or None if it was
-        #: deleted then.
+        #: State: time from which a version of the right row is valid -> `(row,)`, or `(None,)` if
+        #: the row was deleted then.
         self._versions = runtime_context.get_map_state(self._changes.map_state("versions"))
 
     def process_element1(self, value: Record, ctx: KeyedCoProcessFunction.Context) -> Any:

@@ -53,11 +53,11 @@ class OverAggregation(QueryFunction, KeyedProcessFunction):
     def open(self, runtime_context: RuntimeContext) -> None:
         self._aggregator = Aggregator(self._aggregates, retracts=self._limit is not None)
         self._aggregator.open(runtime_context)
-        #: State: the aggregates so far, and the records in the frame if it has a limit.
+        #: State: the accumulators, and the records in the frame if the frame is bounded.
         self._frame = runtime_context.get_state(self._changes.value_state("frame"))
         #: State: time in ms -> the records that wait for the watermark to reach it.
         self._waiting = runtime_context.get_map_state(self._changes.map_state("waiting"))
-        #: State: the time of the last processed records; older ones are late.
+        #: State: the time of the last processed records. Records at or before this time are late.
         self._last_processed_ms = runtime_context.get_state(self._changes.value_state("taken"))
         self._late = runtime_context.get_metrics_group().counter(LATE_RECORDS)
 

@@ -258,7 +258,7 @@ class TimeSort(QueryFunction, KeyedProcessFunction):
 
     def open(self, runtime_context: RuntimeContext) -> None:
         self._rows = runtime_context.get_map_state(self._changes.map_state("rows"))
-        #: State: the time of the last emitted rows; older ones are late.
+        #: State: the time of the last emitted rows. Rows at or before this time are late.
         self._last_emitted_ms = runtime_context.get_state(self._changes.value_state("given"))
         self._late = runtime_context.get_metrics_group().counter(LATE_RECORDS)
 

@@ -47,8 +47,8 @@ class RowWindowAggregation(QueryFunction, KeyedProcessFunction):
     def open(self, runtime_context: RuntimeContext) -> None:
         self._aggregator = Aggregator(self._aggregates, self._changes.input_has_row_kind)
         self._aggregator.open(runtime_context)
-        #: State: the number of rows since the last window began, and the groups of windows that are
-        #: not full yet.
+        #: State: the number of rows since the last window began, and the accumulators of each
+        #: window that is not full yet.
         self._open = runtime_context.get_state(self._changes.value_state("windows"))
         self._rows = runtime_context.get_list_state(self._changes.list_state("rows"))
 

@@ -35,8 +35,8 @@ class SinkUpsertMaterializer(QueryFunction, KeyedProcessFunction):
                 if encode_nan(stored_row) == row_key
             ]
             if not before:
-                # The state of the key has expired, or an old savepoint had none. The table still
-                # has the row, so it is deleted there.
+                # The key's state has expired, or an old savepoint had none. The sink table may
+                # still contain the row, so forward the deletion.
                 return [(*row, DELETE)]
             if not indices:
                 return None

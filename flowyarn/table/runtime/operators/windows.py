@@ -79,7 +79,10 @@ class Timeline:
         return to_ms(from_local(to_time(local_ms), self._zone))
 
     def local_range_ms(self, time_ms: int) -> tuple[int, int]:
-        """Return the first and last local time at an instant. They differ at a DST change."""
+        """Return the local time in ms of an instant, before and after any DST change at it.
+
+        The two values are equal unless the UTC offset changes at `time_ms`.
+        """
         if self._zone is None:
             return time_ms, time_ms
         before, after = [
@@ -141,7 +144,7 @@ class WindowAssignment:
     """
 
     passes = None
-    #: None, as for calculations that read all columns: every column is passed on.
+    #: The input columns that are read. None means all columns, because each one is forwarded.
     fields = None
     functions: Sequence[Any] = ()
 
@@ -205,7 +208,10 @@ class WindowAssignment:
 
 
 class WindowQueryFunction(QueryFunction, ABC):
-    """Accumulates the contents of event-time windows by key, for a `WindowTablesSpec`."""
+    """Base class for functions that collect event-time window contents by key.
+
+    The operator of a `WindowTablesSpec` stores the contents and calls these methods.
+    """
 
     _timeline: Timeline
 
@@ -262,7 +268,7 @@ class _Aggregation(QueryFunction):
     def _results(
         self, start_ms: int, end_ms: int, contents: Iterable[tuple[Any, Any]]
     ) -> Iterator[Record]:
-        """Yield a window's result row for each key, skipping empty groups."""
+        """Yield a window's result row for each key that has rows in the window."""
         window, count = self._timeline.columns(start_ms, end_ms), len(self._keys)
         for key, group in contents:
             if group[0]:
@@ -353,7 +359,7 @@ class SlicedAggregation(_Windowed):
 
     def open(self, runtime_context: RuntimeContext) -> None:
         super().open(runtime_context)
-        #: State: end of a slice -> the group of its rows.
+        #: State: end of a slice -> the accumulators of its rows.
         self._slices = runtime_context.get_map_state(self._changes.map_state("slices"))
 
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> None:
@@ -439,7 +445,7 @@ class SessionAggregation(_Windowed):
 
     def open(self, runtime_context: RuntimeContext) -> None:
         super().open(runtime_context)
-        #: State: the open sessions, each as (start, end, group).
+        #: State: the open sessions, each as (start, end, accumulators).
         self._sessions = runtime_context.get_state(self._changes.value_state("sessions"))
 
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> None:
@@ -463,7 +469,7 @@ class SessionAggregation(_Windowed):
         self._register_timer(ctx, end)
 
     def _joined(self, groups: list[Any], value: Record) -> Any:
-        """Merge the groups of the sessions that a record connects, and add the record."""
+        """Merge the accumulators of the sessions that a record connects, and add the record."""
         group = self._aggregator.merged(groups or [self._aggregator.start()])
         self._count(group, value)
         return group
@@ -519,13 +525,14 @@ class WindowGroupAggregation(_Windowed):
 
     def open(self, runtime_context: RuntimeContext) -> None:
         super().open(runtime_context)
-        #: State: end of windows -> (start -> group), since several sessions may end together.
+        #: State: window end -> (window start -> accumulators), because several sessions may end
+        #: together.
         self._groups = runtime_context.get_map_state(self._changes.map_state("windows"))
 
     def _ending(self, end: int) -> dict[int, list[Any]]:
-        """Return the groups of the windows that end at `end`, keyed by window start."""
+        """Return the accumulators of the windows that end at `end`, keyed by window start."""
         stored = self._groups.get(end) or {}
-        # Version 0.1.0 of flowyarn stored a single (start, group) pair.
+        # Old savepoints store a single (start, group) pair.
         return dict([stored]) if isinstance(stored, tuple) else stored
 
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> None:

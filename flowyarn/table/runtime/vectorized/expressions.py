@@ -41,7 +41,8 @@ _PLAIN: Final = (
     "TIMESTAMP_LTZ",
 )
 
-#: A decimal type that is wide enough for every number which Arrow's casts accept.
+#: The intermediate type for parsing decimal strings before rounding, with 38 digits on each side of
+#: the decimal point.
 _EXACT: Final = pa.decimal256(76, 38)
 
 #: Precision in TO_TIMESTAMP_LTZ -> unit, and the range of numbers that Python's datetime can

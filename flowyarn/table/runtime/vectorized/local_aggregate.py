@@ -84,7 +84,7 @@ class LocalAggregate:
         self._time = time
 
     def of_columns(self, batches: list[pa.RecordBatch]) -> list[Partial] | None:
-        """Return one `Partial` per key and slice.
+        """Return one `Partial` per key, or per key and window slice if the aggregation has windows.
 
         Returns None if only row-by-row processing produces the exact result.
         """

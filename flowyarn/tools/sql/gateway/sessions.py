@@ -222,7 +222,7 @@ class SqlSessions(Gateway):
         response: dict[str, Any]
         if page.fields is None:
             uri = f"{path}/{number}?rowFormat={row_format}"
-            # Include an empty `results` field, because some clients read it before checking
+            # Include an empty `results` field, in case a client reads it before checking
             # `resultType`.
             empty_results = {"columns": [], "rowFormat": row_format, "data": []}
             response = {"resultType": _NOT_READY, "results": empty_results, "nextResultUri": uri}

@@ -23,7 +23,8 @@ _ROOTS: Final = {
     "TIMESTAMP": "TIMESTAMP_WITHOUT_TIME_ZONE",
     "TIMESTAMP_LTZ": "TIMESTAMP_WITH_LOCAL_TIME_ZONE",
 }
-#: Maps each parameterized SQL type to the JSON field names of its parameters, in order.
+#: Maps each SQL type with a length or precision to the JSON field names of its parameters, in
+#: order.
 _PARAMETERS: Final = {
     "DECIMAL": ("precision", "scale"),
     **dict.fromkeys(("TIME", "TIMESTAMP", "TIMESTAMP_LTZ"), ("precision",)),

@@ -131,11 +131,10 @@ def _add_entry(
 ) -> None:
     """Add an entry of a site directory, unless it is packed separately or excluded."""
     name = entry.name
-    if (
-        entry.path in excluded_paths
-        or name == "__pycache__"
-        or name.startswith(("__editable__", "~"))
-    ):
+    # The .pth file of an editable package is read below, so its import finder is not needed.
+    # `_add_flowyarn_packages` adds flowyarn itself.
+    ignored_prefixes = ("__editable___", "__editable__.flowyarn-", "~")
+    if entry.path in excluded_paths or name == "__pycache__" or name.startswith(ignored_prefixes):
         return
     if name.endswith(".pth"):
         _add_pth_file(installation, Path(entry.path))

@@ -135,7 +135,10 @@ def _is_no_op(key: str, raw: Any) -> bool:
     value = flink_keys().get(key)
     if value is None:
         return False
-    return raw is None or bool(value) and format_value(raw).strip().lower() == value.lower()
+    if raw is None:
+        return True
+    text = format_value(raw).strip().lower()
+    return bool(value) and value.lower() == ("0" if text == "0 ms" else text)
 
 
 def _reject_unsupported(key: str, prefix: str) -> None:

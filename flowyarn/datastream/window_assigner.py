@@ -212,7 +212,7 @@ class CountSlidingWindowAssigner(WindowAssigner[Any, CountWindow]):
     def assign_windows(
         self, element: Any, timestamp: int, context: WindowAssigner.WindowAssignerContext
     ) -> Collection[CountWindow]:
-        """Count the record for its key and return the windows that contain it, newest first.
+        """Return the windows that contain the record, newest first, and count it for its key.
 
         Args:
             element: The record to assign.

@@ -291,7 +291,7 @@ class Decoder:
 
 
 def _timestamps(messages: list[Message]) -> array[int] | None:
-    """Return the message timestamps, or None if the first message has no timestamp."""
+    """Return the message timestamps, or None if the first has none (formats before 2016)."""
     # `timestamp()` returns `(timestamp_type, timestamp)`.
     timestamps = array("q", [message.timestamp()[1] for message in messages])
     return None if timestamps[0] < 0 else timestamps

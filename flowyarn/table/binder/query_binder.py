@@ -307,7 +307,7 @@ class QueryBinder(LateralBinder):
         return replace(changed, relation=values.joined_relation())
 
     def _as_plain(self, query: Query) -> Select | None:
-        """Return the SELECT of a query that only filters and projects, otherwise None."""
+        """Return the SELECT of a query without ordering, grouping or aggregation, or else None."""
         body = query.body
         if not isinstance(body, Select) or query != Query(body):
             return None

@@ -4,7 +4,8 @@ A *failed call* is the record of such a call, as plain data (`flowyarn.records.l
 contains the function's location in the operator, its arguments, the state and timers of the current
 key, and the time.
 
-The call is captured only after the failure. The captured state therefore includes the changes that
+The call is captured only after the failure, so successful calls normally have no overhead.
+The captured state therefore includes the changes that
 the function made before it raised, unless the operator copied the state before the call (see
 `with_state_capture`). `flowyarn.testing.failed_call_replay` replays the call.
 """

@@ -151,3 +151,10 @@ def test_values_of_non_sensitive_keys_are_not_masked(key):
 )
 def test_secret_embedded_in_value_is_masked(value, shown):
     assert hide_secrets({"x": value}) == {"x": shown}
+
+
+def test_latency_tracking_interval_of_zero_is_accepted_with_or_without_a_unit() -> None:
+    for value in ("0", "0 ms"):
+        check({"metrics.latency.interval": value}, "conf")
+    with pytest.raises(ConfigurationError, match="metrics.latency.interval"):
+        check({"metrics.latency.interval": "10 ms"}, "conf")

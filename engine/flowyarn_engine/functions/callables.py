@@ -1,9 +1,9 @@
-"""Names the user functions in an operator, so that a call can be replayed elsewhere.
+"""Identifiers for an operator's user functions, used to replay a call that raised.
 
 An operator can hold a function as a lambda, a method of an object or a `partial`, in a decorator's
 closure, or in a query expression. All of these are found by traversing the operator's object graph.
-Functions are identified by their qualified names. Lambdas with the same name are distinguished by
-traversal order.
+Functions are identified by their qualified names, so that the replay can find them in another
+process. Lambdas with the same name are distinguished by traversal order.
 """
 
 from __future__ import annotations
@@ -20,15 +20,16 @@ OBJECTS_MAX: Final = 20_000
 _OWN_PACKAGES: Final = ("flowyarn", "flowyarn_engine")
 _WITHOUT_PARTS: Final = (str, bytes, int, float, type(None), ModuleType, CodeType)
 
-#: The name of a callable and its index among the callables with that name.
+#: Identifies a callable within an operator: (qualified name, index among the callables with that
+#: name).
 Place = tuple[str, int]
 
 
 def callables_in(*roots: Any) -> Iterator[tuple[Place, Callable[..., Any]]]:
     """Yield the functions, methods and classes reachable from `roots`, breadth first.
 
-    Each is yielded with its identifier. Callables that flowyarn defines are skipped, and the search
-    stops after `OBJECTS_MAX` objects.
+    Each callable is yielded with its identifier, a (qualified name, index) pair. Callables that
+    flowyarn defines are skipped. The search stops after `OBJECTS_MAX` objects.
     """
     counts: dict[str, int] = {}
     for name, function in _named(roots):
@@ -96,12 +97,15 @@ def _contents(cells: Iterable[Any]) -> Iterator[Any]:
 
 
 def place_of_code(code: CodeType, owner: Any, *roots: Any) -> Place | None:
-    """Return the identifier of the function with this code object, or None if not found.
+    """Find the function with this code object, and return its (name, index) identifier.
 
     Args:
         code: The code object of the function that was called.
         owner: The first argument of the call, which is `self` for a method.
         roots: The operator's objects to search.
+
+    Returns:
+        The identifier that `callables_in` assigns to the function, or None if it is not found.
     """
     for place, function in callables_in(*roots):
         if getattr(function, "__code__", None) is code and (

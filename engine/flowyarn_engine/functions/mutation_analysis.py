@@ -25,8 +25,8 @@ from flowyarn.common.types import Row
 from flowyarn.datastream.state import ListState, MapState, ValueState
 from flowyarn.records.values import all_immutable
 
-#: Functions that neither mutate nor retain their arguments, and classes whose new instances
-#: reference at most parts of the arguments.
+#: Callables that a read-only user function may call. The functions neither mutate nor retain their
+#: arguments. The classes create new instances, which may only reference parts of the arguments.
 _READING_FUNCTIONS: Final[tuple[Any, ...]] = (
     *(abs, all, any, bool, bytes, chr, divmod, enumerate, float, format, hash, int, isinstance),
     *(len, max, min, ord, range, repr, reversed, round, str, sum, zip),
@@ -34,11 +34,12 @@ _READING_FUNCTIONS: Final[tuple[Any, ...]] = (
     *(datetime.date, datetime.datetime, datetime.time, datetime.timedelta),
 )
 
-#: State classes that do not mutate the values stored in them. The other state classes call user
-#: functions.
+#: State classes that a read-only user function may use, because they do not mutate the values
+#: stored in them. The other state classes are excluded because they call user functions.
 _STATES: Final = (ValueState, ListState, MapState)
 
-#: State methods that return live views of the state.
+#: State methods that return live views of the state, as `dict.items` does. A function that calls
+#: them is not considered read-only.
 _VIEWS: Final = {"items", "keys", "values"}
 
 #: More functions that neither mutate nor retain their arguments. They are listed by module and name
@@ -63,8 +64,8 @@ _GETTERS: Final = (operator.itemgetter, operator.attrgetter)
 #: Substrings of the names of opcodes that may mutate something other than a local variable.
 _CHANGING: Final = ("STORE", "DELETE", "IMPORT", "WITH", "SEND", "AWAIT", "AITER", "SUPER")
 
-#: Opcodes that load an attribute, and substrings of the names of opcodes that access local
-#: variables.
+#: `_ATTRIBUTE_OPCODES` are the opcodes that load an attribute. An opcode accesses a local variable
+#: if its name contains one of the `_LOCAL_OPCODE_MARKERS`.
 _ATTRIBUTE_OPCODES: Final = ("LOAD_ATTR", "LOAD_METHOD")
 _LOCAL_OPCODE_MARKERS: Final = ("FAST", "CLOSURE", "CELL", "DEREF")
 
@@ -85,9 +86,11 @@ _NULL_AFTER_CALLABLE: Final = sys.version_info >= (3, 13)
 
 
 def only_reads(function: Any) -> bool:
-    """Return whether a function or function object neither mutates nor retains its arguments.
+    """Return whether a user function neither mutates nor retains its arguments.
 
-    An opened function object may store records in state, provided that it does not mutate them.
+    `function` is a callable or a `Function` object. Storing a record in keyed state does not count
+    as retaining it, provided that the record is not mutated. This exception applies only after the
+    object's `open` method has run.
     """
     if type(function) is FunctionType:
         return _reads(function, {})
@@ -174,8 +177,8 @@ def _is_read_only_code(code: CodeType, function: Any, cache: dict[CodeType, bool
     self_name = (
         code.co_varnames[0] if code is function.__code__ and hasattr(function, "__self__") else ""
     )
-    # The module, state or function object just loaded. The next instruction must load an attribute
-    # of it.
+    # The module, state object or `self` that the previous instruction loaded, if any. The function
+    # counts as read-only only if it then loads an attribute of this object.
     holder: Any = None
     loads_attribute = False  # whether the previous instruction loaded an attribute of `holder`
     for instruction in dis.get_instructions(code):
@@ -209,10 +212,11 @@ def _is_read_only_code(code: CodeType, function: Any, cache: dict[CodeType, bool
 
 
 def _static_attribute(holder: Any, name: str) -> Any:
-    """Look up an attribute without running user code, since a property may not be ready yet.
+    """Look up an attribute without running user code such as a property getter.
 
-    This avoids the instance's `__dict__`. Before Python 3.13, accessing it permanently slows the
-    object's attribute reads by about a third.
+    A property may depend on fields that are not initialized yet. The lookup also avoids the
+    instance's `__dict__`. Before Python 3.13, accessing `__dict__` permanently slows the object's
+    attribute reads by about a third.
     """
     part = inspect.getattr_static(type(holder), name, None)
     if hasattr(type(part), "__get__") and type(part) is not FunctionType:
@@ -224,7 +228,10 @@ def _static_attribute(holder: Any, name: str) -> Any:
 
 
 def _is_among(name: str, names: Any) -> bool:
-    """Return whether an instruction's argument, one local name or a pair, includes `name`."""
+    """Return whether `name` is among the local variables that an instruction accesses.
+
+    `names` is the instruction's argument, which is one variable name or a pair of names.
+    """
     return name in names if isinstance(names, tuple) else name == names
 
 
@@ -242,7 +249,10 @@ def _may_change(instruction: dis.Instruction) -> bool:
 
 
 def _is_harmless(value: Any, cache: dict[CodeType, bool]) -> bool:
-    """Return whether a read-only function may use or call this non-local value."""
+    """Return whether a function can use or call `value` and still count as read-only.
+
+    `value` is a non-local value, such as a global or an attribute of `self`.
+    """
     if any(value is builtin for builtin in _READING_FUNCTIONS):
         return True
     if isinstance(value, type):

@@ -1,9 +1,9 @@
-"""Properties of an operator's functions, computed once when the job graph is built.
+"""Static properties of an operator's user functions, such as the fields they read.
 
-The result is shipped with the operator (`OperatorBlob.facts`). Operators rely on it instead of
-inspecting functions, so they behave the same on every machine. The exception is a keyed process
-function, whose behavior also depends on state that exists only after it is opened. Its operator
-runs `mutation_analysis.only_reads` again.
+The properties are computed once when the job graph is built, and are shipped with the operator
+(`OperatorBlob.facts`). Operators rely on them instead of inspecting functions, so they behave the
+same on every machine. The exception is a keyed process function, whose behavior also depends on
+state that exists only after it is opened. Its operator runs `mutation_analysis.only_reads` again.
 
 Two properties are determined earlier, when the program declares the function, and are shipped with
 that declaration. They are the field that a key selector reads (`FieldSelector`) and the field that
@@ -39,7 +39,8 @@ from flowyarn_engine.functions.mutation_analysis import fields_read, only_reads
 if TYPE_CHECKING:
     from flowyarn.expressions.tree import Expression
 
-#: The specs of operators whose functions may be translated into expressions.
+#: The operator types whose user functions may be translated into expression trees for vectorized
+#: execution.
 EXPRESSIVE: Final = (MapSpec, FlatMapSpec, FilterSpec, ReduceSpec)
 
 
@@ -62,7 +63,7 @@ def facts_of(
 
 
 def operator_expression(spec: MapSpec | FlatMapSpec | FilterSpec | ReduceSpec) -> Expression:
-    """Translate an operator's function into an expression.
+    """Translate an operator's user function into an expression for vectorized execution.
 
     Raises:
         UnsupportedFunction: If the function must be called for each record. The message explains
@@ -92,7 +93,12 @@ def _expression(spec: OperatorSpec, configuration: Mapping[str, str]) -> Express
 
 
 def _merges_parts(spec: OperatorSpec, keys: Sequence[Any]) -> bool:
-    """Return whether sliding window slices can be aggregated separately (`expressions.merging`)."""
+    """Return whether a sliding window can aggregate its slices separately and merge them.
+
+    Slices are the non-overlapping time intervals that overlapping windows share.
+    `expressions.merging` checks that the `merge` method of the user's `AggregateFunction` can be
+    trusted.
+    """
     return (
         isinstance(spec, WindowSpec)
         and isinstance(spec.aggregation, AggregateFunction)

@@ -1,1 +1,1 @@
-"""Mapping of keys to key groups and to dense array indices."""
+"""Mapping of keys to key groups, and to consecutive integer IDs for indexing arrays."""

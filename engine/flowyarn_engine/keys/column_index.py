@@ -1,8 +1,9 @@
-"""Assigns dense indices, stable across batches, to the distinct values of Arrow columns.
+"""Assignment of integer indices (0, 1, 2, ...) to the distinct values of Arrow columns.
 
-Data associated with a value, such as its subtask or its sum, can then be stored in arrays instead
-of dicts. Integers and short strings use a vectorized numpy lookup, and are converted to Python
-objects only when first seen. Longer strings cost one dict lookup per distinct value in a batch.
+A value keeps its index across batches. Data associated with a value, such as its subtask or its
+sum, can then be stored in arrays instead of dicts. Integers and short strings use a vectorized
+numpy lookup, and are converted to Python objects only when first seen. Longer strings cost one dict
+lookup per distinct value in a batch.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ if TYPE_CHECKING:
 
     Numbers = npt.NDArray[np.int32]
 
-#: The maximum size, in UTF-8 bytes, of a string that fits in two 64-bit words with its length.
+#: The maximum size of a short string, in UTF-8 bytes. A short string and its length are packed into
+#: two 64-bit words for a vectorized lookup.
 SHORT_BYTES_MAX: Final = 15
 
 
@@ -42,8 +44,9 @@ class ColumnIndex:
         self.values: list[Any] = []
         self._table = NumberTable()
         self._long: dict[str, int] = {}
-        #: Position of a value in the table -> its index. None as long as the two are equal, which
-        #: is until the first long string is indexed.
+        #: Maps a value's ID in the hash table `_table` to its index in `values`. The two are equal
+        #: until the first long string is indexed, because long strings bypass `_table`. Until then,
+        #: this is None.
         self._numbers: Numbers | None = None
 
     @staticmethod
@@ -109,10 +112,10 @@ class ColumnIndex:
 
 
 def _words(column: pa.Array) -> tuple[Any, Any, Any]:
-    """Pack each string into two words, and return the low words, high words and lengths.
+    """Pack each string into two 64-bit words; return the low words, high words and lengths.
 
     The low word contains the first 8 bytes. The high word contains up to 7 more bytes and the
-    length plus one. The words do not uniquely identify longer strings.
+    length plus one. The words do not uniquely identify a string of more than 15 bytes.
     """
     import numpy as np
     import pyarrow as pa

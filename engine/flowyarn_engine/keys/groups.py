@@ -39,8 +39,8 @@ if TYPE_CHECKING:
 #: The maximum number of key groups in a job (2**15, as in Flink).
 MAX_PARALLELISM_MAX: Final = 1 << 15
 
-#: The minimum default number of key groups. It leaves a small job room to scale up, because the
-#: number cannot change once the job has state.
+#: The lower bound for the default max parallelism (the number of key groups). It leaves a small job
+#: room to scale up, because the max parallelism cannot change once the job has state.
 MAX_PARALLELISM_DEFAULT_MIN: Final = 128
 
 #: The number of keys that a KeyGrouper caches before it clears its cache (about 10 MiB for short
@@ -201,8 +201,8 @@ def encode_key(key: Any) -> bytes:
     return encode(key)
 
 
-#: The types of keys that `decode_key` can restore; keys of other types may share an encoding with
-#: them.
+#: The key types that `decode_key` can restore. A key of another type may have the same encoding and
+#: would be decoded as the wrong type. For example, `True` is decoded as `1`.
 DECODABLE_KEYS: Final = frozenset((str, int, bytes))
 
 
@@ -274,7 +274,8 @@ class KeyGrouper:
         self.max_parallelism = max_parallelism
         self.parallelism = parallelism
         self.subtask_cache: dict[Any, int] = {}
-        #: For columnar keys: an index that assigns IDs to values, and the subtask of each ID.
+        #: Caches for columnar keys. `_index` assigns an integer ID to each distinct key, and
+        #: `_subtask_of` stores the subtask index for each ID.
         self._index: ColumnIndex | None = None
         self._subtask_of: np.ndarray[Any, Any]
 
@@ -306,11 +307,11 @@ class KeyGrouper:
         return subtasks
 
     def subtasks_of_column(self, column: pa.Array) -> tuple[np.ndarray[Any, Any], KeyIds | None]:
-        """Compute the subtask of each value in a column, hashing only distinct values.
+        """Compute the subtask of each key in a column, hashing only distinct keys.
 
         Returns:
-            The subtask indices as int64, and the key IDs of the values if a `ColumnIndex` was used
-            (otherwise None).
+            The subtask indices as int64, and the integer ID that a `ColumnIndex` assigned to each
+            key. The IDs are None if no `ColumnIndex` was used.
         """
         import numpy as np
         import pyarrow as pa
@@ -336,7 +337,11 @@ class KeyGrouper:
         return table[indices.to_numpy(zero_copy_only=False)], None
 
     def _by_index(self, column: pa.Array) -> tuple[np.ndarray[Any, Any], KeyIds]:
-        """Look up subtasks by key ID. Most IDs are already cached from earlier batches."""
+        """Return the subtask of each key in a column, and the key's ID in a `ColumnIndex`.
+
+        The subtask is cached per ID, so only new keys are hashed. Most keys are already cached from
+        earlier batches.
+        """
         import numpy as np
 
         from flowyarn_engine.keys.column_index import ColumnIndex

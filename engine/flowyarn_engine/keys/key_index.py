@@ -28,12 +28,14 @@ class KeyIndex:
 
     def __init__(self) -> None:
         self._columns: list[ColumnIndex] = []
-        #: One table per column after the first. Each assigns IDs to pairs of the ID of the key
-        #: prefix (the preceding columns) and the ID of this column's value.
+        #: Hash tables that assign IDs to multi-column keys, one table per column after the first.
+        #: Each table maps a pair (ID of the preceding columns' values, ID of this column's value)
+        #: to a combined ID.
         self._joined: list[NumberTable] = []
         self.values: list[Any] = []
-        #: Maps an exchange's key index to an array that translates its key IDs to the IDs of this
-        #: index (-1 if not yet translated).
+        #: An upstream `key_by` exchange assigns its own integer IDs to keys. For each upstream
+        #: index, this stores an array that translates its IDs to the IDs of this index (-1 if not
+        #: yet translated).
         self._translations: WeakKeyDictionary[object, Numbers] = WeakKeyDictionary()
 
     def number(
@@ -78,7 +80,10 @@ class KeyIndex:
         return numbers
 
     def _translate_ids(self, columns: Sequence[pa.Array], upstream_ids: KeyIds) -> Numbers:
-        """Translate an exchange's key IDs, reading the columns only for new keys."""
+        """Translate the key IDs assigned by an upstream exchange to the IDs of this index.
+
+        The key columns are read only for upstream IDs that have not been translated before.
+        """
         table = self._translations.get(upstream_ids.key_index)
         total = int(upstream_ids.numbers.max()) + 1
         if table is None or total > len(table):

@@ -23,7 +23,8 @@ if TYPE_CHECKING:
 #: A new table has 2**_BITS_MIN buckets.
 _BITS_MIN: Final = 12
 
-#: Marks an empty bucket. As an index, it refers to the last pair, which is never used.
+#: Marks an empty hash bucket. Used as an array index, -1 selects the last row of
+#: `NumberTable._pairs`. That row is never filled, so an empty bucket matches no pair.
 _FREE: Final = -1
 
 # Odd hash multipliers with well-mixed bits, from the golden ratio and from splitmix64.
@@ -32,9 +33,10 @@ _MIX: Final = 0xBF58476D1CE4E5B9
 
 
 class NumberTable:
-    """Assigns consecutive IDs from 0 to (low, high) pairs, roughly in arrival order.
+    """A hash table that assigns consecutive IDs to (low, high) pairs of 64-bit words.
 
-    `high` must not be 0, which marks an unused entry.
+    IDs start at 0 and are assigned roughly in arrival order. `high` must be nonzero, because 0
+    marks an unused entry.
     """
 
     def __init__(self) -> None:
@@ -58,7 +60,12 @@ class NumberTable:
         self._pairs = pairs
 
     def number(self, low: Words, high: Words) -> tuple[Numbers, Places]:
-        """Return the ID of each pair, and the first position of each new pair in ID order."""
+        """Look up the ID of each (low, high) pair, assigning IDs to new pairs.
+
+        Returns:
+            Two arrays. The first contains the ID of each input pair. The second contains the input
+            position at which each new pair first occurs, ordered by ID.
+        """
         import numpy as np
 
         numbers = self._numbers.take(self._initial_buckets(low, high))
@@ -69,14 +76,14 @@ class NumberTable:
         self._probe(low, high, numbers, np.flatnonzero(~matches))
         new = np.zeros(self._count - before, np.int64)
         if len(new):
-            # Assign in reverse order, so that the first position of each new ID is written last and
-            # wins.
+            # A new ID can occur at several input positions, and the last write to an array element
+            # wins. Write the positions in reverse order to keep the first position.
             fresh = np.flatnonzero(numbers >= before)[::-1]
             new[numbers[fresh] - before] = fresh
         return numbers, new
 
     def _match_mask(self, numbers: Numbers, low: Words, high: Words) -> npt.NDArray[np.bool_]:
-        """Return a mask of the IDs that match their pairs."""
+        """Return a mask that is true where the pair stored for an ID equals (low, high)."""
         pairs = self._pairs.take(numbers, axis=0)
         matches: npt.NDArray[np.bool_] = pairs[:, 0] == low
         matches &= pairs[:, 1] == high
@@ -93,7 +100,11 @@ class NumberTable:
         return mixed.view(np.int64)
 
     def _probe(self, low: Words, high: Words, numbers: Numbers, left: Places) -> None:
-        """Find the IDs of the pairs at `left` by linear probing, inserting new pairs."""
+        """Find the IDs of unresolved pairs by linear probing, inserting new pairs.
+
+        `left` contains the positions of these pairs in `low` and `high`. Their IDs are written to
+        the same positions in `numbers`.
+        """
         import numpy as np
 
         low, high = low[left], high[left]
@@ -116,7 +127,11 @@ class NumberTable:
             places = (places[mismatches] + 1) & ((1 << self._bits) - 1)
 
     def _put(self, places: Places, low: Words, high: Words, at: Places) -> None:
-        """Assign the next IDs to the pairs at `at`, in order, and store them in `places`."""
+        """Insert new pairs, and assign the next IDs to them in input order.
+
+        `at` contains the positions of the pairs in `low` and `high`. `places` contains the empty
+        bucket for each pair.
+        """
         import numpy as np
 
         order = np.argsort(at)

@@ -1,8 +1,8 @@
-"""Per-operator metrics: registration by user functions and collection for reports.
+"""Per-operator metrics: registration by user functions and collection for reporting.
 
-Reports read the metrics on the task's thread, where most user code also runs. Updates are not
-guarded by a lock. A metric's full name is `<group>.<group>.<name>`, which the report prefixes with
-the operator's name. A key-value group appears in the name as `<key>:<value>`.
+Metrics are collected on the task's thread, where most user code also runs. Updates are not guarded
+by a lock. A metric's full name is `<group>.<group>.<name>`, and is prefixed with the operator's
+name when it is reported. A key-value group appears in the name as `<key>:<value>`.
 """
 
 from __future__ import annotations
@@ -37,7 +37,8 @@ class Rates:
     All counters are assumed to be 0 when this object is created.
     """
 
-    #: The number of intervals in the time span. For one minute, each is 5 s, as in Flink.
+    #: The number of sampling intervals in the time span over which rates are averaged. For a
+    #: one-minute span, counters are sampled every 5 s, as in Flink.
     PARTS = 12
 
     def __init__(self, span_s: float = 60, clock_s: Callable[[], float] = time.monotonic) -> None:

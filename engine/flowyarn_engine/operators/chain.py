@@ -5,11 +5,11 @@ their outputs and forwards the task's calls. Between two operators, it does the 
 batch:
 
 * Converts records to the declared output type where required (see `conversion`).
-* Splits a batch at its inline watermarks, unless the operator handles them itself.
+* Splits a batch at the watermarks embedded in it, unless the operator handles them itself.
 * Queues input, in order, for an operator that is suspended (has unfinished work). An operator that
   only signals backpressure (`Operator.full`) still receives its input.
 * Holds back input that must be sorted (BATCH mode) until all of it has arrived.
-* Ensures that an operator that may mutate records receives unshared records.
+* Copies shared records before passing them to an operator that may mutate them.
 * Records which operator raised an exception (`failed_operator`).
 
 The chain is unaware of threads and mailboxes. The task slices large input batches before it passes
@@ -36,8 +36,8 @@ from flowyarn_engine.operators.operator import (
 )
 from flowyarn_engine.state.snapshot import Piece
 
-#: The number of rows converted from columns at once, until the task adapts it. More rows would not
-#: fit in the CPU cache.
+#: The initial number of records that are converted from Arrow columns to rows at once. The task
+#: adjusts the number at run time. More rows would not fit in the CPU cache.
 PIECE_ROWS = 1024
 
 #: Creates an operator's context from its descriptor and blob.
@@ -50,12 +50,13 @@ PartitionBinding = tuple[int, str, ResultPartition]
 class Chain:
     """The chained operators of one subtask.
 
-    While `suspended` is true, the task passes no input to the chain. It calls `resume()` instead,
-    whenever `available()` is true. `finish()` can also suspend the chain.
+    The chain is `suspended` while an operator has unfinished work, for example under backpressure.
+    The task then passes no input to the chain. It calls `resume()` instead, whenever `available()`
+    is true. `finish()` can also suspend the chain.
 
     Args:
         vertex: The operator tree, parents before children. Operator 0 is the head.
-        load_blob: Returns the bytes of a blob for its digest.
+        load_blob: Returns an operator's serialized definition (blob), given the blob's digest.
         make_context: Creates an operator's context. Called once per operator, head first.
         partitions: The vertex's output edges, each with the operator and tag that feed it.
     """
@@ -74,8 +75,8 @@ class Chain:
         self._nodes: list[ChainNode] = []
         self._blamed: ChainNode | None = None
         self._finishing: Iterator[None] | None = None
-        #: The ID of the checkpoint whose barrier is about to pass, and the remaining preparation
-        #: steps.
+        #: Set while the operators emit their pending records before a checkpoint barrier. Contains
+        #: the checkpoint ID and an iterator over the remaining `prepare_barrier` calls.
         self._preparing: tuple[int, Iterator[None]] | None = None
         contexts = []
         for descriptor in vertex.operators:
@@ -130,7 +131,10 @@ class Chain:
 
     @property
     def completes(self) -> bool:
-        """Whether closing the chain finalizes results that would otherwise be lost."""
+        """Whether an operator's `close` must run to completion so that no results are lost.
+
+        An example is a sink that makes its last commit in `close`, even on cancellation.
+        """
         return any([node.operator.completes for node in self._nodes])
 
     def available(self) -> bool:
@@ -151,7 +155,10 @@ class Chain:
 
     @property
     def single_record_mode(self) -> bool:
-        """Whether functions get their records one at a time; set by the task."""
+        """Whether user functions receive one record at a time, because a call may be slow.
+
+        The task sets this property.
+        """
         return self._head.operator.single_record_mode
 
     @single_record_mode.setter
@@ -193,7 +200,10 @@ class Chain:
         return any(node.operator.awaits_event_time() for node in self._nodes)
 
     def unfinished(self) -> tuple[tuple[int, int, int, bool], ...]:
-        """Return a value that changes whenever suspended work makes progress."""
+        """Return a progress marker for the operators' suspended (unfinished) work.
+
+        The task compares the values before and after `resume` to detect whether it made progress.
+        """
         return tuple(
             (
                 node.records_in + node.sorting_steps,
@@ -205,19 +215,23 @@ class Chain:
         )
 
     def blame(self, node: ChainNode) -> None:
-        """Record the operator that raised. The first report, from the innermost operator, wins."""
+        """Record `node` as the operator that raised an exception, unless one is recorded.
+
+        An exception propagates through the upstream operators that called `node`. Only the first
+        report, from the innermost operator, is retained.
+        """
         if self._blamed is None:
             self._blamed = node
 
     def blame_owner(self, action: Callable[[], None]) -> None:
-        """Record the operator that owns `action`, a bound-method callback that has raised."""
+        """Attribute the failure of a callback to the operator that `action` is a method of."""
         owner = getattr(action, "__self__", None)
         for node in self._nodes:
             if node.operator is owner:
                 self.blame(node)
 
     def clear_failure(self) -> str | None:
-        """Clear the failed operator so that the task can continue, and return its name."""
+        """Reset `failed_operator` so that the task can continue; return its previous value."""
         name, self._blamed = self.failed_operator, None
         return name
 
@@ -290,7 +304,10 @@ class Chain:
         node.guard(node.operator.handle_event, payload)
 
     def resume(self) -> None:
-        """Resume suspended work, last operator first, while the outputs have capacity."""
+        """Continue the operators' unfinished work while their outputs are not backpressured.
+
+        The operators are resumed from the last to the first.
+        """
         for node in reversed(self._nodes):
             if node.stuck:
                 if not node.output.available():
@@ -302,13 +319,14 @@ class Chain:
     # --------------------------------------------------------------------------- checkpoints
 
     def prepare_barrier(self, checkpoint: CheckpointRequest) -> bool:
-        """Let the operators emit the records that must precede the barrier, head first.
+        """Let the operators emit the records that must precede a checkpoint barrier.
 
-        An operator's output reaches the downstream operators before they prepare.
+        Each operator's `prepare_barrier` is called, starting at the head of the chain. The records
+        that an operator emits reach the downstream operators before those are called.
 
         Returns:
-            True if `snapshot` can be called next. False if the chain is suspended, in which case
-            the caller must resume it and call this method again.
+            True if `snapshot` can be called next. False if an operator has unfinished work. The
+            caller must then `resume` the chain and call this method again.
         """
         if self._preparing is None or self._preparing[0] != checkpoint.checkpoint_id:
             self._preparing = checkpoint.checkpoint_id, self._barrier_steps(checkpoint)
@@ -317,9 +335,9 @@ class Chain:
     def _barrier_steps(self, checkpoint: CheckpointRequest) -> Iterator[None]:
         waited = True
         while waited:
-            # A mailbox action that runs during a wait may make an operator emit records to an
-            # operator that has already prepared. All operators therefore prepare again after a
-            # wait.
+            # While the chain is suspended, the task runs mailbox actions. An action may emit
+            # records to an operator whose `prepare_barrier` was already called. After a suspension,
+            # `prepare_barrier` is therefore called again on all operators.
             waited = False
             for node in self._nodes:
                 node.guard(node.operator.prepare_barrier, checkpoint)

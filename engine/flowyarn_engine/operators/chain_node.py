@@ -1,6 +1,7 @@
-"""Nodes and outputs of an operator chain, which pass batches and watermarks between operators.
+"""Nodes and outputs of an operator chain, which pass data between its operators.
 
-Input for a suspended operator is queued in arrival order.
+The data consists of record batches and watermarks. While an operator is suspended (has unfinished
+work), its input is queued in arrival order.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ class Target(Protocol):
     """A consumer of an operator's output."""
 
     def take(self, batch: RecordBatch) -> None:
-        """Accept a batch, including its inline watermarks."""
+        """Accept a batch, including any watermarks embedded between its records."""
 
     def take_watermark(self, timestamp_ms: int) -> None:
         """Accept a watermark that is not part of a batch."""
@@ -108,8 +109,8 @@ class ChainOutput:
         self.emitted += 1
         if batch.watermarks:
             if self._side:
-                # Side outputs are emitted separately from the batch, so its inline watermarks must
-                # be sent separately, too.
+                # The side outputs do not receive this batch, so they would miss the watermarks
+                # embedded in it. Split the batch and send each watermark to all outputs.
                 for piece in batch.split_at_watermarks():
                     if isinstance(piece, int):
                         self.emit_watermark(piece)
@@ -142,7 +143,8 @@ class ChainOutput:
         if not targets:
             return
         batch = convert(batch)
-        # Precomputed keys belong to the upstream exchange and do not apply to downstream operators.
+        # Drop the record keys that the upstream `key_by` exchange attached to the batch. They are
+        # not valid for the operators downstream of this one.
         batch = batch.with_keys(None)
         self.records_out += len(batch)
         if len(targets) > 1:
@@ -182,10 +184,12 @@ class ChainNode(Target):
         self.output: ChainOutput
         self.records_in = 0
         self.closed = False
-        #: Calls that arrived while the operator was suspended: (method, argument).
+        #: Input (batches, watermarks and status changes) that arrived while the operator had
+        #: unfinished work. Each entry is a deferred call: (method, argument).
         self.waiting: deque[tuple[Callable[[Any], None], Any]] = deque()
-        #: The number of input sorting steps executed so far, and the watermark to deliver after
-        #: sorting.
+        #: For input that is sorted by key in BATCH mode. `sorting_steps` counts the sorting steps
+        #: executed so far. `held_watermark` is the latest watermark, which is delivered after the
+        #: sorted records.
         self.sorting_steps = 0
         self.held_watermark = NO_TIMESTAMP
 
@@ -204,7 +208,7 @@ class ChainNode(Target):
 
     @property
     def busy(self) -> bool:
-        """Whether the operator is suspended or sorting steps are pending."""
+        """Whether the operator has unfinished work, or its input is being sorted (BATCH mode)."""
         order = self.operator.sorted_input
         return self.operator.suspended or (order is not None and order.busy)
 
@@ -231,7 +235,10 @@ class ChainNode(Target):
             self.feed(batch, input_index)
 
     def rows_at_once(self, batch: RecordBatch) -> int:
-        """Return the number of records to pass to the operator now. `resume` passes the rest."""
+        """Return how many records of `batch` to pass to the operator in one call.
+
+        The remaining records are queued and passed later by `resume`.
+        """
         operator = self.operator
         if operator.takes_columns:
             return len(batch)
@@ -302,11 +309,12 @@ class ChainNode(Target):
             waiting, self.waiting = self.waiting, deque()
             call, argument = waiting.popleft()
             call(argument)
-            # Calls that this call has deferred go before those that were deferred earlier.
+            # The call above may have queued part of its own input again. Append the remaining calls
+            # after that part to preserve the input order.
             self.waiting.extend(waiting)
 
     def sort(self) -> None:
-        """Execute the next sorting step and pass any resulting records to the operator."""
+        """Advance the BATCH mode input sort by one step; pass any output to the operator."""
         order = self.operator.sorted_input
         assert order is not None, "operator has no sorted input"
         self.sorting_steps += 1

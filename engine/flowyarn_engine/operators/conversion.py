@@ -27,16 +27,18 @@ Warn = Callable[[str], None]
 
 
 class OutputConverter:
-    """The converter for the main and side outputs of one operator.
+    """The converter of one operator's main and side outputs to their declared types.
 
     Args:
         operator_name: The name of the operator.
-        blob: Specifies the declared types, the declaring operator and the conversion modes.
+        blob: The operator's definition. It specifies the declared types, the operator that declared
+            them and the conversion modes.
         warn: Reports a warning to the user.
     """
 
     def __init__(self, operator_name: str, blob: OperatorBlob, warn: Warn) -> None:
-        #: The operator that an error names when a record does not fit its declared type.
+        #: The operator name to use in messages about a record that does not match its declared
+        #: type.
         self._name = blob.declared_by or operator_name
         self._blob = blob
         self._warn = warn
@@ -107,7 +109,11 @@ class _CheckSample(_AttachType):
 
 
 class _Enforce:
-    """A conversion to the declared type, with mismatches handled by `convert_rows`."""
+    """A conversion that converts every batch to the declared type.
+
+    The `convert_rows` function determines whether a mismatching record causes an error or a
+    warning.
+    """
 
     def __init__(
         self, name: str, type_info: TypeInformation, convert_rows: Callable[..., list[Any]]

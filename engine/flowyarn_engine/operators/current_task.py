@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from flowyarn_engine.operators.operator import TaskInfo
 
-#: The attributes of `current` by thread ID. The entry of a terminated thread remains until a new
-#: thread reuses the ID.
+#: Maps each thread ID to that thread's attributes of the thread-local `current`, so that other
+#: threads can read them. The entry of a terminated thread remains until a new thread reuses the ID.
 _by_thread: Final[dict[int, dict[str, Any]]] = {}
 
 

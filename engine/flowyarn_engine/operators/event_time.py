@@ -26,11 +26,12 @@ from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import Clock
 from flowyarn.system.text import short
 
-#: The number of timestamps from which numpy finds the maximum faster than Python.
+#: The minimum batch size at which numpy finds the maximum timestamp faster than Python's `max`.
 _NUMPY_ROWS_MIN: Final = 512
 
 #: If the periodic watermark timer fires at least this many ms late, the task is assumed to have
-#: been busy or backpressured. Smaller delays are caused by timers and by other tasks' time slices.
+#: been busy or backpressured. Such a delay does not count toward the idle timeout. Smaller delays
+#: are normal, and are caused by timers and by other tasks' time slices.
 _LATE_MS_MIN: Final = 100
 
 
@@ -63,8 +64,9 @@ class EventTime:
         self._greatest = NO_TIMESTAMP
         self._idle_timeout_ms = strategy.idle_timeout_ms if watermarks else None
         self._clock = clock
-        #: Whether records arrived since the last periodic call and, if not, when the inactivity
-        #: began.
+        #: State for idleness detection. `_active` is whether records arrived since the last
+        #: `periodic` call. `_quiet_since_ms` is when the current period without records began, or
+        #: None.
         self._active = False
         self._quiet_since_ms: int | None = None
         self._generator: Any = None
@@ -91,17 +93,20 @@ class EventTime:
 
     @property
     def reached(self) -> int:
-        """The current event time, which may not have been emitted as a watermark yet."""
+        """The event-time progress: the watermark that the records seen so far would allow.
+
+        It can be ahead of `watermark`, because watermarks may be emitted only periodically.
+        """
         if self._bound_ms is None or self._greatest == NO_TIMESTAMP:
             return self.watermark
         return max(self.watermark, self._greatest - self._bound_ms - 1)
 
     def stay_active(self) -> None:
-        """Reset the idle timeout, because the caller is not reading records at the moment."""
+        """Reset the idle timeout for an input that is not being read, such as a paused split."""
         self._active = True
 
     def assign(self, batch: RecordBatch) -> RecordBatch:
-        """Return the batch with its timestamps and any generated inline watermarks."""
+        """Assign timestamps to a batch, and return it with any generated watermarks embedded."""
         timestamps = batch.timestamps
         if self._extract is not None:
             timestamps = self._timestamps(batch)
@@ -172,7 +177,10 @@ class EventTime:
         return watermarks
 
     def _watermarks(self, times: array[int], bound_ms: int) -> list[tuple[int, int]]:
-        """Return an inline watermark after each record that advances event time."""
+        """Return a (position, watermark) pair for each record that advances event time.
+
+        The position is the index after that record, where the watermark is embedded in the batch.
+        """
         watermarks, greatest = [], self._greatest
         for index, time_ms in enumerate(times, 1):
             if time_ms > greatest:
@@ -203,7 +211,10 @@ class EventTime:
         return self.watermark > before
 
     def _quiet_ms(self, late_ms: int) -> int:
-        """Return the time in ms during which records could have been read but none arrived."""
+        """Return for how many ms the input has had no records, for the idle timeout.
+
+        Time during which the task was too busy or backpressured to read records is excluded.
+        """
         now_ms = self._clock.now_ms()
         if self._active:
             self._active, self._quiet_since_ms = False, None
@@ -248,7 +259,10 @@ def _is_time(value: Any) -> bool:
 
 
 def _timestamps_of_column(batch: RecordBatch, field: int | str) -> array[int] | None:
-    """Return an integer column as timestamps, or None for nulls, uint64 and other types."""
+    """Return an integer column as timestamps.
+
+    The result is None if the column contains nulls, is uint64 or is not an integer column.
+    """
     import numpy as np
     import pyarrow as pa
 

@@ -9,16 +9,20 @@ from flowyarn.errors import StateError
 
 
 def is_programming_error(error: Exception) -> bool:
-    """Return whether `error` is a built-in exception unrelated to I/O or memory, like TypeError."""
+    """Return whether `error` is probably a bug in the program, such as a TypeError.
+
+    All built-in exceptions count as bugs, except for I/O and memory errors.
+    """
     from_outside = isinstance(error, OSError | EOFError | MemoryError)
     return type(error).__module__ == "builtins" and not from_outside
 
 
 @contextmanager
 def flag_programming_errors() -> Iterator[None]:
-    """Set `persists` on an exception raised in the block, to true for a programming error.
+    """Mark programming errors that are raised in the block as likely to recur.
 
-    The JobMaster stops restarting a job whose flagged error keeps recurring.
+    Every exception gets a `persists` attribute, which is true for a programming error. The
+    JobMaster stops restarting a job if such an error keeps recurring.
     """
     try:
         yield

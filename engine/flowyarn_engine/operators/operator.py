@@ -87,7 +87,11 @@ class Output(Protocol):
         ...
 
     def available(self) -> bool:
-        """Return whether more can be emitted. If not, stop as soon as the contract allows."""
+        """Return whether more records can be emitted without backpressure.
+
+        If the result is false, the operator should stop emitting as soon as it can. See "Time
+        slices" in the module docstring.
+        """
         ...
 
 
@@ -162,7 +166,10 @@ class OperatorContext(Protocol):
     work_dir: str
 
     def user_code(self) -> AbstractContextManager[None]:
-        """Return the context manager for user code. Cancellation interrupts only inside it."""
+        """Return the context manager that must wrap calls to user code.
+
+        Canceling a task can interrupt the task's thread only inside this context.
+        """
         ...
 
     def register_timer(self, when_ms: int) -> None:
@@ -173,7 +180,10 @@ class OperatorContext(Protocol):
         ...
 
     def send_event(self, payload: bytes) -> None:
-        """Send an event to this operator's coordinator. It arrives in order, or the task fails."""
+        """Send an event to this operator's coordinator.
+
+        Events arrive in order. If an event cannot be delivered, the task fails.
+        """
         ...
 
     def cached_file(self, name: str) -> str:
@@ -181,7 +191,9 @@ class OperatorContext(Protocol):
         ...
 
     def dead_letter(self, operator: Operator[Any], checkpoint_id: int, error: Exception) -> bool:
-        """Store the record on which a function has just failed as a dead letter.
+        """Store the record on which a user function has just failed as a dead letter.
+
+        A dead letter is a record that is saved for later replay instead of failing the job.
 
         Args:
             operator: The operator whose function failed.
@@ -195,7 +207,7 @@ class OperatorContext(Protocol):
         ...
 
     def flush_dead_letters(self) -> None:
-        """Make the records from `dead_letter` durable, or raise `OutputError`."""
+        """Persist the failed records that were passed to `dead_letter`, or raise `OutputError`."""
         ...
 
     def warn(self, text: str) -> None:
@@ -231,37 +243,43 @@ class Operator(ABC, Generic[S]):
     output: Output
     #: Whether the last call left unfinished work, which `resume` continues.
     suspended: bool = False
-    #: Whether the operator wants no more input for now, although its snapshot covers all pending
-    #: work. The task stops polling input for it. Barriers still pass, and records from chained
-    #: operators are still accepted. The operator posts to the mailbox when it has capacity again.
+    #: Whether the operator signals backpressure: it wants no more input for now. The task then
+    #: stops polling input. Unlike `suspended`, this does not delay checkpoint barriers, because the
+    #: operator's snapshot includes all pending work. Records from chained operators are still
+    #: accepted. The operator posts to the mailbox when it has capacity again.
     full: bool = False
-    #: Whether a full operator regains capacity only when a checkpoint completes. If so, once a
-    #: barrier is expected, the operator receives all input that precedes the barrier.
+    #: Whether only a completed checkpoint can end the operator's backpressure (`full`). To avoid a
+    #: deadlock, such an operator keeps receiving input once a checkpoint is triggered, until the
+    #: barrier arrives.
     awaits_checkpoint: bool = False
-    #: Whether the operator handles the inline watermarks of a batch. Otherwise the chain splits
-    #: batches at their watermarks.
+    #: Whether the operator itself handles watermarks that are embedded between the records of a
+    #: batch. Otherwise the chain splits the batch at each watermark.
     handles_watermarks: bool = False
     #: Whether the operator is vectorized. If so, the chain passes batches to it without slicing
     #: them, and a source that is chained directly to it is asked to produce columnar batches.
     takes_columns: bool = False
-    #: Whether the operator is vectorized for some batches. If so, `process_columns` is tried first
-    #: for columnar batches, and a source that is chained directly to it is asked to produce them.
+    #: Whether the operator is vectorized for some batches only. If so, the chain tries
+    #: `process_columns` first for a columnar batch. A source that is chained directly to the
+    #: operator is asked to produce columnar batches.
     tries_columns: bool = False
     #: Whether the operator neither mutates its input records nor calls functions that may mutate or
-    #: retain them. All other operators receive unshared records. The output of a read-only operator
-    #: may share objects with its input, so such batches are not `private`.
+    #: retain them. All other operators receive copies of any shared records. The output of a
+    #: read-only operator may share objects with its input, so its batches are not marked as
+    #: exclusively owned (`RecordBatch.private`).
     only_reads: bool = False
     #: Whether the operator calls user functions for each record.
     calls_functions: bool = False
-    #: Whether functions receive one record at a time and their results are emitted immediately,
-    #: because the next call may be slow. Set by the task.
+    #: Whether user functions receive one record at a time, with each result emitted immediately.
+    #: The task enables this mode when calls may be slow, so that a result does not wait for the
+    #: next call.
     single_record_mode: bool = False
     #: Whether the operator emits only unchanged input records.
     forwards_input: bool = False
-    #: Whether `close` finalizes results that would otherwise be lost. If so, `close` is allowed to
-    #: finish even on cancellation.
+    #: Whether `close` finalizes results that would otherwise be lost, such as a sink's last commit.
+    #: If so, `close` is allowed to finish even on cancellation.
     completes: bool = False
-    #: In BATCH mode, the buffer that sorts the records until the input ends. See the module
+    #: In BATCH mode, the buffer that collects the input and sorts it by key, or None if the input
+    #: is not sorted. The operator receives the records after the input ends. See the module
     #: docstring.
     sorted_input: SortedInput | None = None
 

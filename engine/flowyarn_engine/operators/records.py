@@ -13,7 +13,10 @@ _names_of_row = attrgetter("_fields")
 
 
 class ResolvedField:
-    """A field reference that resolves to a position for records with positional fields."""
+    """A reference to a record field, by position or by name.
+
+    A name is resolved to a position if the record has positional fields, as a tuple or `Row` does.
+    """
 
     def __init__(self, field: int | str | None) -> None:
         self._field = field
@@ -36,7 +39,10 @@ class ResolvedField:
 
 
 def replace_fields(rows: list[Any], field: int | str, values: list[Any]) -> list[Any]:
-    """Return copies of `rows` with one field replaced, avoiding a helper call per record."""
+    """Return copies of `rows` in which `field` is replaced by the matching item of `values`.
+
+    This is the bulk version of `replace_field`, which avoids a function call per record.
+    """
     if not rows:
         return []
     kinds = set(map(type, rows))

@@ -1,9 +1,9 @@
-"""Protection of function results against later mutation.
+"""Defensive copying of the results of user functions.
 
 A function is called for many records before its results are forwarded. A function that returns a
 list and refills it for the next record would change its earlier result. Each result is therefore
-detached with `defensive_copy` before the function runs again, unless analysis shows that the
-function cannot mutate its results (see `flowyarn_engine.functions`).
+copied with `defensive_copy` before the function runs again. The copy is skipped if analysis shows
+that the function cannot mutate its results (see `flowyarn_engine.functions`).
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ def reuses_objects(context: OperatorContext) -> bool:
 
 
 def detached_records(result: Any, input_value: Any) -> Iterable[Any]:
-    """Return a function's output records, detaching each before a generator can resume."""
+    """Return defensive copies of the records that a user function returned or yields.
+
+    Each record of a generator is copied before the generator resumes and can mutate it.
+    """
     if type(result) is list:
         return defensive_copies(result)
     return map(defensive_copy, records_of(result, input_value))

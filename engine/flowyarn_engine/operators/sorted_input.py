@@ -31,28 +31,34 @@ from flowyarn_engine.state.backends import local_directory
 if TYPE_CHECKING:
     from flowyarn_engine.operators.operator import OperatorContext
 
-#: The input index of a batch that has records from both inputs, each as `(input, record)`.
+#: A special input index for a batch that mixes records from both inputs of a two-input operator.
+#: Each element of such a batch is an `(input index, record)` pair.
 BOTH: Final = 2
 
-#: The maximum number of records per sorted run and of keys sorted per step. The limits let a slot
-#: notice a cancellation within a second.
+#: `_RUN_ROWS_MAX` is the maximum number of records per sorted run, and `_KEYS_AT_ONCE` is the
+#: maximum number of keys sorted at once. Both keep `SortedInput.step` calls short, so that a
+#: cancellation is noticed within a second.
 _RUN_ROWS_MAX: Final = 1 << 20
 _KEYS_AT_ONCE: Final = 1 << 16
 
-#: Runs are read in blocks of this many records, so that hundreds of runs can be merged in memory.
+#: Sorted runs are written to disk and read back in blocks. A block has at most `_BLOCK_ROWS_MAX`
+#: records and about `_BLOCK_BYTES` bytes. The merge holds one block per run in memory, so small
+#: blocks allow it to merge hundreds of runs.
 _BLOCK_ROWS_MAX: Final = 1024
 _BLOCK_BYTES: Final = 256 * 1024
 
-#: The memory overhead in bytes per record (list entry, timestamp and key number) and per entry in
-#: the table of key numbers.
+#: Memory overhead in bytes, for estimating the buffer's size. `_RECORD_BYTES` is per record (list
+#: entry, timestamp and integer key ID). `_KEY_BYTES` is per distinct key (an entry in the dict of
+#: key IDs).
 _RECORD_BYTES: Final = 20
 _KEY_BYTES: Final = 100
 
-#: The number of records from which numpy sorts faster than Python, even including its import.
+#: The minimum number of records at which numpy sorts faster than Python, including the time to
+#: import numpy.
 _NUMPY_ROWS_MIN: Final = 16_384
 
-#: The growth factor for the size of output batches. They start small because a function may take a
-#: second per record.
+#: Each batch of sorted output may be this many times larger than the previous batch. Batches start
+#: small because a user function may take a second per record.
 _GROWTH: Final = 8
 
 _NO_TIME: Final = array("q", [NO_TIMESTAMP])
@@ -106,7 +112,8 @@ class SortedInput:
     def _begin(self) -> None:
         self._numbers = _Numbers()
         self._count = self._bytes = 0
-        #: The records, timestamps and key numbers of each input.
+        #: The buffered data, per input: the records (`_rows`), their timestamps (`_times`) and the
+        #: integer IDs of their keys (`_key_numbers`).
         self._rows: list[list[Any]] = [[] for _ in self._readers]
         self._times = [array("q") for _ in self._readers]
         self._key_numbers = [array("i") for _ in self._readers]
@@ -118,7 +125,11 @@ class SortedInput:
         return self._readers[input_index] is not None
 
     def add(self, batch: RecordBatch, input_index: int) -> None:
-        """Buffer a batch. If `busy` is then true, call `step` until done before adding more."""
+        """Buffer a batch, and start a spill to disk if the buffer is full.
+
+        During a spill, `busy` is true. The caller must call `step` until `busy` is false before it
+        adds another batch.
+        """
         rows = batch.rows()
         if not rows:
             return
@@ -142,11 +153,16 @@ class SortedInput:
 
     @property
     def busy(self) -> bool:
-        """Whether steps are pending."""
+        """Whether spilling, sorting or output is in progress, so that `step` must be called."""
         return self._work is not None
 
     def step(self, rows_max: int) -> Piece | None:
-        """Do one unit of pending work and return up to `rows_max` records, or None."""
+        """Do one short unit of spilling, sorting or merging.
+
+        Returns:
+            A batch of up to `rows_max` sorted records and its input index, or None if this call
+            produced no records.
+        """
         assert self._work is not None, "no step is pending"
         self._rows_max = rows_max
         for piece in self._work:
@@ -163,7 +179,10 @@ class SortedInput:
     # -------------------------------------------------------------------------------- sorting
 
     def _sorted(self) -> Iterator[Block | None]:
-        """Yield the in-memory records as sorted blocks, and None after each intermediate step."""
+        """Sort the buffered records and yield them in blocks of limited size.
+
+        None is yielded between the phases of the sort, so that the task can do other work.
+        """
         size, count = self._bytes, self._count
         keys = list(self._numbers)
         codes: list[bytes] = []
@@ -226,7 +245,11 @@ class SortedInput:
             yield from self._split_block(previous, None)
 
     def _split_block(self, block: Block, following: bytes | None) -> Iterator[Piece]:
-        """Split a block into batches. `following` is the next block's first encoded key, if any."""
+        """Split a block of sorted records into batches for the operator.
+
+        `following` is the first encoded key of the next block, or None for the last block. It shows
+        whether this block's last key continues in the next block.
+        """
         codes, keys, times, records = block
         count = len(codes)
         ends: list[int] = []
@@ -256,7 +279,11 @@ def _joined(parts: list[array[int]]) -> array[int]:
 
 
 def _order(keys: list[int], numbers: array[int], times: array[int] | None) -> Sequence[int]:
-    """Return the record indices, sorted by their key's position in `keys`, then by timestamp."""
+    """Return the record indices, sorted by key and then by timestamp.
+
+    `keys` contains the distinct integer key IDs in sort order. `numbers` contains the key ID of
+    each record.
+    """
     count = len(numbers)
     if count < _NUMPY_ROWS_MIN:
         places = [0] * len(keys)

@@ -101,8 +101,9 @@ class SortedRuns:
         """Yield the records of all runs as sorted blocks, breaking ties by run order."""
         runs = [_Run(self._read(places), self._tags) for places in self._runs]
         while runs := [run for run in runs if run.more()]:
-            # The run whose block ends with the lowest sort key limits this round. No run has unread
-            # records on disk that sort before that key.
+            # Each run has one block in memory. Find the block whose last sort key is the lowest.
+            # Records up to that key can be merged now, because no record that is still on disk
+            # sorts before it.
             limiting_run = min(runs, key=lambda run: run.tags[-1])
             last, index = limiting_run.tags[-1], runs.index(limiting_run)
             parts = [run.take(last, with_equals=at <= index) for at, run in enumerate(runs)]
@@ -123,7 +124,8 @@ class SortedRuns:
             keys, times = batch.keys, batch.timestamps
             assert keys is not None and times is not None, "a block must have keys and timestamps"
             if not set(map(type, keys)) <= PLAIN_KEYS:
-                # An unpickled NaN is a new object, which is not equal to the NaN key in the state.
+                # Restore the canonical NaN object in keys. NaN keys match only by identity, and an
+                # unpickled NaN is a new object that would not match the NaN key in the state.
                 keys = list(map(normalize_key, keys))
             yield Block(list(map(_Codes().__getitem__, keys)), keys, times, batch.rows())
 
@@ -158,7 +160,13 @@ class _Run:
         return True
 
     def take(self, last: Any, *, with_equals: bool) -> tuple[list[Any], Block]:
-        """Consume the records up to the sort key `last`, and return their sort keys and block."""
+        """Consume the records of the current block up to the sort key `last`.
+
+        Records equal to `last` are included only if `with_equals` is true.
+
+        Returns:
+            The sort keys of the consumed records, and those records as a block.
+        """
         find = bisect_right if with_equals else bisect_left
         start, end = self._start, find(self.tags, last, self._start)
         self._start = end

@@ -33,7 +33,7 @@ class TimestampsAndWatermarksOperator(Operator[TimestampsAndWatermarksSpec]):
         self._functions = CalledFunctions()
 
     def open(self) -> None:
-        """Open the strategy's functions and schedule the first periodic call."""
+        """Open the watermark strategy's functions and start the periodic watermark timer."""
         times = self.spec.strategy.batch_times
         self._functions.open([] if times is None else times.functions, self.context)
         if self._interval_ms > 0 and not self._time.silent:
@@ -47,7 +47,7 @@ class TimestampsAndWatermarksOperator(Operator[TimestampsAndWatermarksSpec]):
         self.context.register_timer(self._due_ms)
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Assign timestamps and emit a punctuated generator's watermarks inline in the batch."""
+        """Assign timestamps, and emit the batch with any per-record watermarks embedded."""
         with self.context.user_code():
             assigned = self._time.assign(batch)
         if assigned.watermarks:

@@ -37,10 +37,10 @@ if TYPE_CHECKING:
 #: The content type that identifies timers in a snapshot.
 TIMERS: Final = "timers"
 
-#: The name of a state, and the namespace of one of its tables.
+#: Identifies one state table of a state that has a table per namespace, as (state name, namespace).
 Namespace = tuple[str, int]
 
-#: The number of keys that are read from a table per chunk.
+#: The number of keys to read at a time when iterating over a state table.
 KEYS_PER_CHUNK: Final = 1024
 
 
@@ -62,7 +62,10 @@ NO_KEY: Final = _NoKey()
 
 
 class Cursor:
-    """The holder of a state object's lookup key, which is set before user code runs."""
+    """Holds the key under which a state object reads and writes its value.
+
+    The operator sets `key` before it calls user code.
+    """
 
     __slots__ = ("key",)
 
@@ -73,7 +76,8 @@ class Cursor:
 class KeyedStateBackend(ABC):
     """The store for the keyed state of one operator in one subtask.
 
-    The backend also acts as the cursor for states that have no namespace.
+    Each state is stored in a state table, which maps keys to values. State objects without a
+    namespace read the current key directly from the backend, so they need no separate `Cursor`.
 
     Args:
         max_parallelism: The number of key groups.
@@ -82,8 +86,8 @@ class KeyedStateBackend(ABC):
 
     Attributes:
         key: The current key, which the operator sets and the state objects read.
-        in_memory: Whether the tables and their keys fit in memory, so that operators may hold them
-            in other representations.
+        in_memory: Whether the state tables and their keys fit in memory. If so, operators may hold
+            the state in other representations, such as arrays.
     """
 
     in_memory = False
@@ -100,7 +104,7 @@ class KeyedStateBackend(ABC):
         self._states: dict[tuple[str, type, int], tuple[State, TypeInformation]] = {}
 
     def keep_only(self, key: Any) -> None:
-        """Discard the state of all other keys. Used for in-memory state in BATCH mode."""
+        """Discard the state of all keys except `key`. Used for in-memory state in BATCH mode."""
         raise AssertionError(f"{type(self).__name__} does not support keep_only()")
 
     def key_group(self, key: Any) -> int:
@@ -161,7 +165,9 @@ class KeyedStateBackend(ABC):
             self.key = previous_key
 
     def table(self, name: str, kind: str, by_namespace: bool, with_ttl: bool = False) -> StateTable:
-        """Return the table of a state, creating it if it does not exist or was not restored.
+        """Return the state table (per-key storage) of the state called `name`.
+
+        The table is created unless it already exists or was restored.
 
         Raises:
             StateError: If the name is already used by a state of another kind.
@@ -186,10 +192,10 @@ class KeyedStateBackend(ABC):
     def new_table(
         self, name: str, kind: str, by_namespace: bool = False, with_ttl: bool = False
     ) -> StateTable:
-        """Create an empty table without registering it in the backend."""
+        """Create an empty state table (per-key storage) without registering it in the backend."""
 
     def drop_table(self, table: StateTable) -> None:  # noqa: B027
-        """Release the resources of a table created by `new_table`."""
+        """Release the resources of a state table created by `new_table`."""
 
     @abstractmethod
     def value_state(
@@ -210,14 +216,17 @@ class KeyedStateBackend(ABC):
         """Create a map state backed by `table`."""
 
     def namespace(self, name: str, namespace: int) -> StateTable:
-        """Return the value table for a name and namespace, creating it if necessary."""
+        """Return the state table that holds one value per key for a state name and namespace.
+
+        The table is created if necessary.
+        """
         table = self._tables.get((name, namespace))
         if table is None:
             table = self._tables[name, namespace] = self.new_table(name, "value")
         return table
 
     def namespaces(self, name: str) -> list[int]:
-        """Return the namespaces that have a table called `name`."""
+        """Return the namespaces in which the state called `name` has a state table."""
         return [
             table_key[1]
             for table_key in self._tables
@@ -225,16 +234,19 @@ class KeyedStateBackend(ABC):
         ]
 
     def rename_namespace(self, name: str, namespace: int, new_name: str) -> None:
-        """Rename the table of a namespace. The new name must be unused in that namespace."""
+        """Move a namespace's state table from the state `name` to the state `new_name`.
+
+        The new name must be unused in that namespace.
+        """
         table = self._tables[new_name, namespace] = self._tables.pop((name, namespace))
         table.name = new_name
 
     def drop_namespace(self, name: str, namespace: int) -> None:
-        """Remove the table of a namespace and all its entries."""
+        """Delete the state table of the state `name` in one namespace, with all its entries."""
         self.drop_table(self._tables.pop((name, namespace)))
 
     def is_filled(self, name: str) -> bool:
-        """Return whether a table called `name` has entries in any namespace."""
+        """Return whether the state called `name` has a value for any key in any namespace."""
         return any(
             table.name == name and next(iter(table.key_chunks(1)), None) is not None
             for table in self._tables.values()
@@ -287,12 +299,13 @@ class KeyedStateBackend(ABC):
     def piece(
         self, name: str | Namespace, entries: dict[Any, Any], type_text: str | None = None
     ) -> Piece:
-        """Serialize entries of a value table that the operator holds in another representation.
+        """Serialize value state that an operator holds outside the backend, as a snapshot chunk.
 
         Args:
-            name: The table's name, optionally with a namespace.
-            entries: All or some of the table's entries.
-            type_text: See `StateInfo.type`. If None, the table must exist and its type is used.
+            name: The name of the state table, optionally with a namespace.
+            entries: The values by key, for all or some of the keys.
+            type_text: The state's type description (see `StateInfo.type`). If None, the state table
+                must exist and its type is used.
         """
         declared = self._tables[name].type if type_text is None else type_text
         name, namespace = name if isinstance(name, tuple) else (name, None)
@@ -301,12 +314,12 @@ class KeyedStateBackend(ABC):
         return Piece(info, len(entries), data)
 
     def abort_snapshot(self) -> None:
-        """Discard the unwritten part of the last snapshot."""
+        """Abort the snapshot in progress, discarding the data that is not yet written."""
         for table in self._tables.values():
             table.abort_snapshot()
 
     def restore(self, piece: Piece) -> None:
-        """Restore the entries of a snapshot piece that belong to this subtask.
+        """Restore one chunk of a snapshot, skipping keys outside this subtask's key groups.
 
         Call this method before any state is accessed.
         """
@@ -347,7 +360,11 @@ class KeyedStateBackend(ABC):
 
 
 def normalize_restored_keys(keys: list[Any], by_namespace: bool) -> list[Any]:
-    """Normalize restored keys for lookup, because an unpickled NaN is a different object."""
+    """Normalize restored keys so that they match the keys of new records.
+
+    An unpickled NaN is a new object and does not equal any other NaN, so a dict lookup would miss
+    it.
+    """
     if set(map(type, [key for key, _ in keys] if by_namespace else keys)) <= PLAIN_KEYS:
         return keys
     if by_namespace:

@@ -40,7 +40,7 @@ class HashMapStateBackend(KeyedStateBackend):
     def new_table(
         self, name: str, kind: str, by_namespace: bool = False, with_ttl: bool = False
     ) -> MemoryTable:
-        """Create an empty table without registering it for lookup through `table`."""
+        """Create an empty in-memory state table without registering it in the backend."""
         return MemoryTable(name, kind, by_namespace, with_ttl)
 
     def value_state(
@@ -60,5 +60,5 @@ class HashMapStateBackend(KeyedStateBackend):
         return HashMapMapState(table, cursor, keep)
 
     def new_timer_queue(self) -> TimerQueue:
-        """Create a timer queue without registering it for lookup through `timer_queue`."""
+        """Create an in-memory timer queue without registering it in the backend."""
         return TimerQueue()

@@ -1,7 +1,8 @@
 """State objects for user functions.
 
-The list and map states here are specific to the hashmap backend. Each state object looks up its
-value by the `key` of its cursor, which the operator sets before it calls user code.
+The list and map states here are specific to the hashmap backend. Each state object has a cursor, an
+object whose `key` attribute holds the current key. The operator sets that attribute before it calls
+user code.
 """
 
 from __future__ import annotations
@@ -35,7 +36,10 @@ class MergingListState(ListState[Any]):
 
 
 class Cell:
-    """Storage for one value per key, for reducing, aggregating and TTL value state."""
+    """Reads and writes the current key's single value in a state table.
+
+    Used by reducing state, aggregating state and value state with TTL.
+    """
 
     def __init__(self, table: StateTable, cursor: Cursor | KeyedStateBackend) -> None:
         self.table = table

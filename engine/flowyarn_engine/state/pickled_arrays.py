@@ -10,12 +10,15 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
-#: NumPy type codes whose values are plain bytes without object references.
+#: Matches the NumPy dtype codes whose values are plain bytes without object references.
 _PLAIN_TYPE: Final = re.compile(r"[biufcSUMm?]\d*")
 
 
 class _Type:
-    """A stand-in for a dtype that stores its name and the argument of `dtype.__setstate__`."""
+    """A safe stand-in for `numpy.dtype` during unpickling.
+
+    It only stores the dtype's name and its pickled state (the argument of `__setstate__`).
+    """
 
     __slots__ = ("_name", "_state")
 

@@ -6,13 +6,13 @@ import io
 import pickletools
 from collections.abc import Iterator
 
-#: The function that `pickling` writes in place of a class that was shipped by value. Its arguments
-#: are the module and name of the class.
+#: The (module, name) of the function that the `pickling` module references in place of a class that
+#: was shipped by value. The function's pickled arguments are the module and name of that class.
 _BY_NAME = ("flowyarn_engine.state.pickling", "find_class")
 
 
 def names_in(data: bytes) -> set[str]:
-    """Return the result of `references_in` as `module.name` strings."""
+    """Return the classes and functions that pickles reference, as `module.name` strings."""
     return {f"{module}.{name}" for module, name in references_in(data)}
 
 
@@ -32,7 +32,10 @@ def references_in(data: bytes) -> set[tuple[str, str]]:
 
 
 def _names(stream: io.BytesIO) -> Iterator[tuple[str, str]]:
-    """Yield the references in the next pickle, each from the two strings before its opcode."""
+    """Yield the (module, name) of each class or function in the stream's next pickle.
+
+    The module and name are the two strings that precede the opcode of the reference.
+    """
     strings: list[str] = []
     memo: dict[int, str] = {}
     last: str | None = None

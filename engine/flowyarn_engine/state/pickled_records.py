@@ -1,5 +1,6 @@
-"""Reads state without the program that wrote it, by loading objects as `Record`s.
+"""Unpickling of state without the program that wrote it.
 
+Each pickled object is loaded as a `Record`, a generic stand-in that holds only the object's data.
 No name in a pickle is imported or called, except for Python's plain data types. It is therefore
 safe to inspect a savepoint from an untrusted source.
 """
@@ -33,7 +34,10 @@ class Fields(dict[str, Any]):
 
 
 class Record:
-    """A stand-in for a pickled object that records the data passed to its class."""
+    """A stand-in for a pickled object whose real class is not loaded.
+
+    The stand-in stores the constructor arguments, state and items that the unpickler passes to it.
+    """
 
     __slots__ = ("_added", "_arguments", "_called", "_state")
 
@@ -51,8 +55,8 @@ class Record:
         return record
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
-        # Not reached for pickles that only call `__new__`. Their arguments are fields rather than
-        # call arguments.
+        # The unpickler runs `__init__` only if the pickle calls the class. If the pickle only calls
+        # `__new__`, `_called` remains False and the arguments are treated as the object's fields.
         self._called = True
 
     def __setstate__(self, state: Any) -> None:
@@ -83,7 +87,8 @@ class Record:
         if self._added is not None:
             return self._added
         if self._called and len(self._arguments) == 1:
-            # The object is an enum member, or a container other than a list.
+            # The pickle called the class with one argument, as it does for an enum member or for a
+            # container other than a list. That argument is the content.
             return self._arguments[0]
         return numbered(self._arguments) if self._arguments else type(self).__qualname__
 
@@ -101,9 +106,10 @@ def _row(names: list[str] | None, values: Iterable[Any], *_: Any) -> Record:
 
 
 class _Attribute(Record):
-    """A stand-in for the result of `getattr`: a method that the pickle calls, or an enum member.
+    """A stand-in for the result of a `getattr` call in a pickle.
 
-    Early Python 3.11 releases pickle enum members this way, by name and without their values.
+    The result is either a method that the pickle then calls, or an enum member. Early Python 3.11
+    releases pickle an enum member as `getattr(enum_class, name)`, without its value.
     """
 
     __slots__ = ()
@@ -123,8 +129,8 @@ class _Uuid(Record):
 class _Unpickler(pickle.Unpickler):
     def __init__(self, file: io.BytesIO) -> None:
         super().__init__(file)
-        #: Stand-ins for pickled classes. They are not shared between unpicklers, because a pickle
-        #: could modify them.
+        #: The stand-in class for each (module, name) that the pickle references. Each unpickler
+        #: creates its own stand-in classes, because a malicious pickle could modify them.
         self._classes: dict[tuple[str, str], Any] = {}
 
     def find_class(self, module: str, name: str) -> Any:
@@ -158,14 +164,19 @@ class _Unpickler(pickle.Unpickler):
 
 
 def _wrap_in_class(function: Callable[..., Any]) -> type:
-    """Wrap a function in a class, so that a pickle can call the function but not access it."""
+    """Wrap a function in a class whose constructor calls it.
+
+    An untrusted pickle can then call the function, but cannot access the function object itself.
+    """
     return type(
         "Call", (), {"__slots__": (), "__new__": lambda _, *arguments: function(*arguments)}
     )
 
 
 def records_in(data: bytes) -> Iterator[Any]:
-    """Yield the values of concatenated `pickling.dumps` results, with objects as `Record`s.
+    """Yield each value in a sequence of concatenated pickles from `pickling.dumps`.
+
+    Objects other than plain data are loaded as `Record` stand-ins, without importing their classes.
 
     Raises:
         StateError: If the data cannot be unpickled.

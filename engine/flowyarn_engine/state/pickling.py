@@ -1,10 +1,13 @@
 """Serialization of state as concatenated pickles that reference classes by name.
 
-A class defined in the program's main file has no module that a task could import, so it is shipped
-to tasks by value. State still references such a class by module and name, so that restored objects
-get the methods of the program that restores them. `find_class` looks for the class among those
-shipped with this process's functions, and then among those shipped with the job's other functions
-(see `program_classes`).
+A task cannot import a class that is defined in the program's main file. Such a class is therefore
+shipped to tasks by value: its definition is pickled along with the user functions. Pickled state
+still references the class only by module and name, so that restored objects get the methods of the
+program that restores them.
+
+To resolve such a name, `find_class` first searches the classes shipped with the user functions that
+this process runs. It then searches the classes shipped with the job's other functions (see
+`program_classes`).
 """
 
 from __future__ import annotations
@@ -22,12 +25,14 @@ from flowyarn.errors import StateError
 from flowyarn.system import cloudpickle_io
 from flowyarn.system.moved_modules import home_of
 
-#: Maps the old to the new names of flowyarn classes that occur in savepoints. Add a class here when
-#: it is renamed or moved without its module (`test_pickling.py` tracks the relevant names). Add a
-#: moved module to `system/moved_modules.py` instead.
+#: Maps the old (module, name) of a flowyarn class to its new one, so that older savepoints remain
+#: readable. Add a class here when it is renamed or moved to another module. If a whole module
+#: moves, add it to `system/moved_modules.py` instead. `test_pickling.py` tracks the class names
+#: that occur in savepoints.
 MOVED: Final[dict[tuple[str, str], tuple[str, str]]] = {}
 
-#: The standard library classes that `find_class_of_data` permits in a record rebuilt from text.
+#: The standard library classes that may be instantiated when a stream record is rebuilt from text,
+#: such as a replayed dead letter. `find_class_of_data` enforces this allowlist.
 _DATA_CLASSES: Final = re.compile(
     r"(collections|fractions|ipaddress|pathlib|pathlib\._local|zoneinfo)\.[A-Z]\w+"
     r"|collections\.defaultdict|types\.SimpleNamespace|__main__\..*"
@@ -37,19 +42,23 @@ _DATA_PACKAGES: Final = re.compile(
     r"flowyarn\.(cep|common|datastream|records|table)\b.*|.*\.records"
 )
 
-#: Classes that this process's job pickled by value. `_index` maps "module:qualname" to the blob
-#: that contains the class, `_load` loads a blob, and `_loaded` keeps the loaded classes alive.
+#: The job's classes that were pickled by value, that is, with their definitions. `_index` maps
+#: "module:qualname" to the digest of the pickled blob that contains the class. `_load` fetches and
+#: unpickles a blob. `_loaded` references the loaded blobs so that their classes are not garbage
+#: collected.
 _index: Mapping[str, str] = {}
 _load: Callable[[str], Any] | None = None
 _loaded: dict[str, Any] = {}
 
 
 def program_classes(index: Mapping[str, str], load: Callable[[str], Any]) -> None:
-    """Register classes that state may need but that were not shipped to this process.
+    """Register where to find the job's classes that were not shipped to this process.
+
+    `find_class` loads such a class on demand when restored state refers to it.
 
     Args:
-        index: Maps "module:qualname" to the blob that contains the class.
-        load: Loads the contents of a blob.
+        index: Maps "module:qualname" to the digest of the pickled blob that contains the class.
+        load: Fetches and unpickles the blob with a given digest.
     """
     global _index, _load
     _index, _load = index, load
@@ -101,7 +110,8 @@ def find_class_of_data(module: str, name: str, *, may_import: bool = True) -> An
             hint="import the module at the top of the program",
         )
     data_class = find_class(module, name)
-    # A module also exposes the classes that it has imported.
+    # Check again with the module that defines the class. Otherwise, a forbidden class could be
+    # reached through a permitted module that imports it.
     _check_data_class(
         str(getattr(data_class, "__module__", "builtins")), getattr(data_class, "__name__", "")
     )
@@ -120,7 +130,7 @@ def _check_data_class(module: str, name: str) -> None:
 
 
 def _by_value(module: str, name: str) -> Any:
-    """Return the newest class with this name that was shipped by value, or None."""
+    """Return the newest class with this name that cloudpickle shipped by value, or None."""
     for candidate in reversed(cloudpickle_io.classes_by_value()):
         if (candidate.__module__, candidate.__qualname__) == (module, name):
             return candidate
@@ -137,7 +147,7 @@ def dumps(value: Any, description: str) -> bytes:
     try:
         return pickle.dumps(value, cloudpickle_io.PROTOCOL)
     # Pickling runs user code, which may raise any exception. Retry with cloudpickle, which supports
-    # more classes and otherwise raises the error to report.
+    # more classes. If cloudpickle fails too, its error is the one reported to the user.
     except Exception:
         return cloudpickle_io.dumps(
             value,
@@ -153,9 +163,10 @@ def dumps(value: Any, description: str) -> bytes:
 def _pickler() -> Any:
     class Pickler(cloudpickle_io.pickler_class()):  # type: ignore[misc]
         def reducer_override(self, obj: Any) -> Any:
-            """Pickle a class by name if the name resolves to that class."""
-            # A function that defines a class creates a new class of the same name on each call.
-            # Only one of these classes can be pickled by name.
+            """Pickle a class by name if looking up that name returns the same class."""
+            # Several classes can have the same name, for example if a function defines a class on
+            # each call. A lookup by name finds only one of them, so only that class is pickled by
+            # name.
             if isinstance(obj, type) and _by_value(obj.__module__, obj.__qualname__) is obj:
                 return find_class, (obj.__module__, obj.__qualname__)
             return super().reducer_override(obj)
@@ -176,7 +187,11 @@ def loads_all(data: bytes) -> Iterator[Any]:
 
 
 def load(stream: io.BytesIO) -> Any:
-    """Read the next value. Faster than `loads_all` if no class has moved since pickling."""
+    """Unpickle the next value from `stream`.
+
+    The standard unpickler is tried first, which is faster than `loads_all`. If it cannot find a
+    class, for example because the class has moved, the value is read again with `find_class`.
+    """
     start = stream.tell()
     try:
         return pickle.load(stream)
@@ -186,7 +201,11 @@ def load(stream: io.BytesIO) -> Any:
 
 
 def loads(data: bytes) -> Any:
-    """Return the first value in `data`, using the same fast path as `load`."""
+    """Unpickle the first value in `data`.
+
+    The faster standard unpickler is tried first. If it cannot find a class, the value is read again
+    with `find_class`.
+    """
     try:
         return pickle.loads(data)
     except (ImportError, AttributeError):

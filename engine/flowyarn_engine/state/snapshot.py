@@ -29,11 +29,12 @@ FORMAT_VERSION: Final = 1
 
 _MAGIC: Final = b"FLOWYARN-STATE"
 _VERSION: Final = struct.Struct(">H")
-_PIECE: Final = struct.Struct(">IQ")  # the header of a piece: length in bytes, number of entries
+_PIECE: Final = struct.Struct(">IQ")  # header of a piece: byte length, number of state entries
 _CHECKSUM: Final = struct.Struct(">I")
 _END: Final = struct.Struct(">QI")  # the end of the file: offset and crc32 of the index
 
-#: The content type of a piece that is an entire RocksDB database, stored in `Piece.files`.
+#: The `StateInfo.content` value that marks a snapshot piece as an entire RocksDB database. The
+#: database's files are in `Piece.files`.
 DATABASE: Final = "rocksdb"
 
 #: The redistribution mode of a state on restore. "keyed" assigns entries by key group. "list"
@@ -44,15 +45,17 @@ Distribution = Literal["keyed", "list", "union", "broadcast"]
 
 @dataclass(frozen=True)
 class StateInfo:
-    """The metadata needed to read a state.
+    """The metadata that a snapshot stores about a state so that the state can be read back.
 
     Attributes:
         name: The state name. Together with `distribution` and `namespace`, it is unique within an
             operator.
-        content: The kind of entries. For keyed state, this is the table's kind or "timers".
+        content: The kind of entries. For keyed state, this is "timers" or the kind of state, such
+            as "value", "list" or "map".
         by_namespace: Whether the keys are `(key, namespace)` tuples.
         with_ttl: Whether values are stored with their last access time.
-        namespace: Identifies the table if several tables have the same name.
+        namespace: Distinguishes state tables (the per-key storage of a state) that have the same
+            name.
         key_groups: For keyed state, the first and last key group that may have entries.
         type: The declared type (see the `types` module), or "" if unknown.
         key_type: For keyed state, the declared type of the key, if any.
@@ -70,12 +73,15 @@ class StateInfo:
 
     @property
     def table(self) -> str | tuple[str, int]:
-        """The key under which a backend registers this state's table."""
+        """The key under which a state backend registers this state's per-key storage."""
         return self.name if self.namespace is None else (self.name, self.namespace)
 
 
 class PieceFiles(Protocol):
-    """The immutable files of a piece. A name is never reused for a different file."""
+    """The immutable files of a RocksDB database in a snapshot (see `Piece.files`).
+
+    A file name is never reused for a different file.
+    """
 
     @property
     def names(self) -> Collection[str]:
@@ -93,13 +99,15 @@ class PieceFiles(Protocol):
 
 
 class Piece(NamedTuple):
-    """A chunk of the entries of one state.
+    """A unit of an operator's snapshot: a serialized batch of one state's entries.
+
+    A piece can also represent an entire RocksDB database.
 
     Attributes:
         entries: The number of entries.
-        data: One or more pickles: `(keys, values)` for a table, metadata for a database, and a list
-            otherwise.
-        files: The files, if the piece is an entire RocksDB database.
+        data: One or more pickles. They contain `(keys, values)` for a table of keyed state,
+            metadata for a database, and a list otherwise.
+        files: The database files, if the piece is an entire RocksDB database.
     """
 
     state: StateInfo
@@ -111,7 +119,7 @@ class Piece(NamedTuple):
 def items_piece(
     name: str, items: list[Any], distribution: Distribution = "list", type_text: str = ""
 ) -> Piece:
-    """Serialize non-keyed items into a piece immediately."""
+    """Serialize items of non-keyed state into a snapshot `Piece`, eagerly rather than lazily."""
     data = pickling.dumps(items, f"state {name!r}")
     return Piece(StateInfo(name, distribution, "items", type=type_text), len(items), data)
 
@@ -123,7 +131,7 @@ def items_of(piece: Piece) -> list[Any]:
 
 @dataclass(frozen=True)
 class Section:
-    """The location of a state's pieces in a state file."""
+    """The byte range of a snapshot file that holds the data of one state of one operator."""
 
     operator_id: str
     state: StateInfo
@@ -135,11 +143,13 @@ class Section:
 def encode_snapshot(
     operators: Mapping[str, Iterable[Piece]], sections: list[Section]
 ) -> Iterator[bytes]:
-    """Yield a state file in parts: the header, one part per piece, and the index.
+    """Yield a state file as byte strings: the header, each snapshot piece, then the index.
 
     Args:
-        operators: The pieces of each operator, which are consumed lazily.
-        sections: An output list that receives the sections of the parts yielded so far.
+        operators: The snapshot pieces (batches of serialized state) of each operator. They are
+            consumed lazily.
+        sections: An output list. As the bytes are yielded, it receives the location of each state
+            in the file.
     """
     header = _MAGIC + _VERSION.pack(FORMAT_VERSION)
     yield header
@@ -162,10 +172,11 @@ def encode_snapshot(
 
 
 def write_snapshot(file: BinaryIO, operators: Mapping[str, Iterable[Piece]]) -> Iterator[int]:
-    """Return an iterator that writes the pieces of each operator to a state file.
+    """Return an iterator that incrementally writes the operators' snapshots to a state file.
 
-    Each iteration writes one part and yields its size in bytes, so the caller can do other work in
-    between. The file is complete when the iterator is exhausted.
+    Each iteration writes the header, one `Piece` or the index, and yields the number of bytes
+    written. The caller can do other work between iterations. The file is complete when the iterator
+    is exhausted.
     """
     return map(file.write, encode_snapshot(operators, []))
 
@@ -189,7 +200,7 @@ def check_header(file: BinaryIO) -> None:
 
 
 def read_index(file: BinaryIO) -> list[Section]:
-    """Return the sections of a state file.
+    """Read a state file's index, which lists the location of each state in the file.
 
     Raises:
         StateError: If the file is not a state file, is incomplete or damaged, or has an unsupported
@@ -215,10 +226,10 @@ def _section(state: dict[str, Any], **place: Any) -> Section:
 
 
 def read_pieces(file: BinaryIO, section: Section) -> Iterator[Piece]:
-    """Yield the pieces of a section in order.
+    """Read one state from a state file and yield its batches of serialized entries in order.
 
     Raises:
-        StateError: If a piece is truncated or its checksum does not match.
+        StateError: If a batch is truncated or its checksum does not match.
     """
     offset, end = section.offset, section.offset + section.length
     while offset < end:

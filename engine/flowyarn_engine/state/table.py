@@ -1,11 +1,12 @@
-"""State tables, which store the entries of a state for state objects and operators.
+"""State tables: the per-key storage behind state objects and operators.
 
-A table maps keys, or `(key, namespace)` tuples, to values other than None. Operators that process
-records in batches work directly on dicts that they borrow from the table.
+Each table stores one state. It maps keys, or `(key, namespace)` tuples, to values other than None.
+Operators that process records in batches work directly on dicts that they borrow from the table.
 
-A snapshot captures the table's current entries and then writes them in pieces while processing
-continues. `MemoryTable` captures them with a shallow copy of its dict. Before it returns a mutable
-value, it serializes that entry for the snapshot in progress.
+A snapshot captures the table's current entries and then writes them incrementally while processing
+continues. `MemoryTable` captures the entries with a shallow copy of its dict, so the snapshot
+shares mutable values with the table. Before the table returns such a value to a caller who might
+mutate it, the table serializes that entry for the snapshot in progress.
 """
 
 from __future__ import annotations
@@ -23,13 +24,14 @@ from flowyarn_engine.state import pickling
 if TYPE_CHECKING:
     from flowyarn_engine.state.ttl import TimeToLive
 
-#: Marks an entry in a cache as deleted.
+#: A tombstone that a write-back cache stores in place of the value of a deleted key.
 DELETED: Final = object()
 
-#: The number of entries per snapshot piece, small so that pickling a piece blocks only briefly.
+#: The number of state entries that a snapshot pickles at a time. It is small so that pickling
+#: blocks record processing only briefly.
 PIECE_ENTRIES: Final = 512
 
-#: A piece of a table's snapshot, as (number of entries, serialized entries).
+#: A batch of state entries serialized for a snapshot, as (number of entries, pickled bytes).
 Part = tuple[int, bytes]
 
 
@@ -40,10 +42,11 @@ def iter_chunks(values: list[Any], size: int) -> Iterator[list[Any]]:
 
 
 class StateTable(ABC):
-    """The entries of one state.
+    """The per-key storage of one keyed state, as a mapping from keys to values.
 
-    The rocksdb backend reads and writes lists and maps incrementally through dedicated state
-    objects. The tables of those states do not implement `get`, `put` or `writable`.
+    The rocksdb backend reads and writes list state and map state incrementally, through dedicated
+    state objects. Its tables for these two kinds therefore do not implement `get`, `put` or
+    `writable`.
 
     Attributes:
         name: The state name.
@@ -79,9 +82,10 @@ class StateTable(ABC):
         raise NotImplementedError
 
     def writable(self, keys: Iterable[Any]) -> dict[Any, Any]:
-        """Return a dict for reading and writing `keys` directly, valid until the next batch.
+        """Return a dict in which the caller can read and write the state of `keys` directly.
 
-        With the rocksdb backend, the dict may map a deleted key to `DELETED`.
+        The dict is valid until the operator starts its next batch of records. With the rocksdb
+        backend, the dict may map a deleted key to the `DELETED` tombstone.
         """
         raise NotImplementedError
 
@@ -103,7 +107,10 @@ class StateTable(ABC):
         """Delete the entry for `key`."""
 
     def whole(self) -> dict[Any, Any] | None:
-        """Return all entries as one writable dict, or None if that is not possible now."""
+        """Return all entries as one writable dict, or None if direct access is unavailable.
+
+        Only an in-memory table allows direct access, and only while no snapshot is being written.
+        """
         return None
 
     @abstractmethod
@@ -245,7 +252,10 @@ class _TableSnapshot:
         self.dropped = False
 
     def write_first(self, keys: Iterable[Any]) -> None:
-        """Serialize the entries of `keys` now, unless all their values are immutable."""
+        """Serialize the snapshot's entries for `keys` now, before the caller can mutate them.
+
+        Nothing is serialized if all of these values are immutable.
+        """
         unwritten = self._unwritten
         entries = {key: unwritten[key] for key in keys if key in unwritten}
         if entries and not all_immutable(entries.values()):
@@ -258,7 +268,7 @@ class _TableSnapshot:
                 del unwritten[key]
 
     def parts(self) -> Iterator[Part]:
-        """Yield the serialized parts until all entries have been written."""
+        """Yield the snapshot's entries in serialized batches until all have been written."""
         take = self._unwritten.popitem
         while not self.dropped and (self._unwritten or self._first or self._error):
             if self._error is not None:

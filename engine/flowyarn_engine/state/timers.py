@@ -25,29 +25,32 @@ Timer = tuple[int, Any, Any]
 
 _TIME: Final = itemgetter(0)
 
-#: A bucket spans 2**10 ms. If there are too many buckets, the span grows by a factor of 16.
+#: Future timers are grouped into buckets that initially span 2**`_BUCKET_BITS` ms each. When there
+#: are more than `_BUCKETS_MAX` buckets, the span grows by a factor of 16.
 _BUCKET_BITS: Final = 10
 _BUCKETS_MAX: Final = 4_096
 
-#: A bucket starts as a list, which may contain duplicates, to avoid hashing on every registration.
-#: When it reaches this many timers, it becomes a dict without duplicates.
+#: The size at which a bucket (the timers of one time range) is converted from a list to a dict. The
+#: list avoids hashing on every registration but may contain duplicates. The dict removes them.
 _LISTED_MAX: Final = 16_384
 
 #: A time (ms) that is earlier than every timer.
 _NEVER_MS: Final = -(2**64)
 
-#: The heap of added timers is compacted when its size exceeds twice the number of live timers in
-#: the current bucket by more than this.
+#: Deleted timers remain in the heap `TimerQueue._added` until it is compacted. Compaction runs when
+#: the heap's size exceeds `2 * live + _DELETED_MAX`, where `live` is the number of pending timers
+#: in the current time bucket.
 _DELETED_MAX: Final = 64
 
 
 class TimerQueue:
-    """The timers of one time domain.
+    """A priority queue of either event-time or processing-time timers.
 
-    Future timers are stored in registration order in buckets of about one second. When a bucket
-    becomes due, it is sorted and becomes the current bucket. Timers registered for its time range
-    after that are pushed onto a heap. Timers are thus sorted in small groups that fit in the CPU
-    cache. This is a ladder queue with one rung (Tang, Goh and Thng, ACM TOMACS 15(3), 2005).
+    Future timers are grouped by timestamp into buckets of about one second, in registration order.
+    When a bucket becomes due, it is sorted and becomes the current bucket. A timer that is
+    registered later for the current bucket's time range is pushed onto a separate heap. Timers are
+    thus sorted in small groups that fit in the CPU cache. This is a ladder queue with one rung
+    (Tang, Goh and Thng, ACM TOMACS 15(3), 2005).
     """
 
     def __init__(self) -> None:
@@ -64,9 +67,10 @@ class TimerQueue:
         #: sorted.
         self._added: list[tuple[int, int, Timer]] = []
         self._numbers = count(1)
-        #: Maps each pending timer of the current bucket to its sequence number in `_added`, or to
-        #: 0. None until a timer is added or deleted, which means that all timers in `_near` are
-        #: pending.
+        #: The pending timers of the current time bucket, used to skip deleted and duplicate timers.
+        #: Each timer maps to its sequence number in the heap `_added`, or to 0 if it is in the
+        #: sorted list `_near`. The dict is created on the first add or delete. Until then, it is
+        #: None and all timers in `_near` are pending.
         self._alive: dict[Timer, int] | None = None
 
     def add(self, timestamp_ms: int, key: Any, namespace: Any = None) -> None:
@@ -129,8 +133,9 @@ class TimerQueue:
         return bool(self._near or self._added or self._buckets)
 
     def next_ms(self) -> int | None:
-        """Return a lower bound (often loose) on the next timestamp, or None if there are no
-        timers.
+        """Return a lower bound on the next timer's timestamp, or None if there are no timers.
+
+        The bound is often earlier than the actual timestamp.
         """
         near = [entry[0] for entry in (*self._near[-1:], *self._added[:1])]
         if near:
@@ -184,7 +189,7 @@ class TimerQueue:
         return sorted(key_timers, key=_TIME)
 
     def snapshot(self) -> Iterator[Part]:
-        """Take a snapshot of the timers and return an iterator that serializes it in pieces.
+        """Take a snapshot of the timers and return an iterator that pickles them in batches.
 
         Timers with the same timestamp remain in registration order.
         """
@@ -192,7 +197,11 @@ class TimerQueue:
         return _serialize_buckets([near, *map(list, self._future_buckets.values())])
 
     def take_later(self, left_max: int) -> list[Timer]:
-        """Remove the latest timers so that at most `left_max` remain, and return them in order."""
+        """Remove the timers that fire last, so that at most `left_max` timers remain.
+
+        Returns:
+            The removed timers in timestamp order.
+        """
         near = self._near[::-1] if self._alive is None else self._alive
         timers = sorted(dict.fromkeys(chain(near, *self._future_buckets.values())), key=_TIME)
         if len(timers) <= left_max:

@@ -1,10 +1,12 @@
-"""State time-to-live (TTL), which expires values after their last write or, optionally, read.
+"""State time-to-live (TTL): expiry of values after their last write or, optionally, read.
 
-A table with TTL stores `(value, last access in ms)` pairs: one per entry for single values, one per
-element for lists, and one per value for maps. Expired values are deleted on access and omitted from
-snapshots, except from those that consist of RocksDB files. By default, values that are never
-accessed again are cleaned up incrementally. The rocksdb tables do this whenever they write, and the
-hashmap backend uses `Cleanup`.
+State with TTL is stored as `(value, last access in ms)` pairs. There is one pair per key for
+single-value state, one per element for list state, and one per map entry for map state.
+
+Expired values are deleted on access. They are also omitted from snapshots, unless the snapshot
+consists of RocksDB files. By default, values that are never accessed again are cleaned up
+incrementally. The rocksdb backend does this whenever it writes to RocksDB, and the hashmap backend
+uses `Cleanup`.
 """
 
 from __future__ import annotations
@@ -21,7 +23,8 @@ if TYPE_CHECKING:
 
 Stamped = tuple[Any, int]
 
-#: The number of time spans per TTL period. `Cleanup` tracks the keys written in each span.
+#: `Cleanup` groups keys by the time span in which they were written. Each span lasts the TTL
+#: divided by this number.
 _SPANS: Final = 4
 
 
@@ -67,14 +70,14 @@ class TimeToLive:
         }
 
     def stamped(self, values: dict[Any, Any]) -> dict[Any, Stamped]:
-        """Pair each value with the current time and record the writes for cleanup."""
+        """Pair each value with the current time, and report its key to TTL cleanup as written."""
         now_ms = self.now_ms()
         for key in values:
             self.wrote(key, now_ms)
         return {key: (value, now_ms) for key, value in values.items()}
 
     def unexpired(self, kind: str, entry: Any, now_ms: int) -> Any:
-        """Return the unexpired part of an entry, or None if all of it has expired."""
+        """Return a key's stored state without its expired values, or None if all have expired."""
         if kind == "list":
             return [stamped for stamped in entry if not self.expired(stamped[1], now_ms)] or None
         if kind == "map":
@@ -89,10 +92,11 @@ def _ignore_write(key: Any, now_ms: int) -> None:
 
 
 class Cleanup:
-    """Incremental cleanup of expired entries that are never read, triggered by writes.
+    """Incremental TTL cleanup of expired state that is never read again.
 
-    Keys are grouped by write time into spans that each cover a fraction of the TTL. A span is
-    scanned once every value written in it has either expired or been rewritten.
+    Each write to the state triggers a small amount of cleanup. Keys are grouped by write time into
+    time spans, each a fraction of the TTL long. The keys of a span are checked one TTL after the
+    span ends. By then, every value written in the span has either expired or been rewritten.
     """
 
     def __init__(self, table: MemoryTable, ttl: TimeToLive) -> None:
@@ -101,8 +105,9 @@ class Cleanup:
         self._span_ms = max(1, ttl.ttl_ms // _SPANS)
         #: Pairs of (span end in ms, keys written in the span), oldest first.
         self._spans: deque[tuple[int, set[Any]]] = deque()
-        #: The keys of the newest span, and the time (ms) until which a write only has to add its
-        #: key to them.
+        #: `_written` holds the keys written in the newest time span. `_next_ms` is the time at
+        #: which that span ends or the oldest span expires, whichever is earlier. Until then, a
+        #: write only has to add its key to `_written`.
         self._written: set[Any] = set()
         self._next_ms = 0
         restored = table.keys()
@@ -110,8 +115,11 @@ class Cleanup:
             self._spans.append((ttl.now_ms() + self._span_ms, set(restored)))
 
     def wrote(self, key: Any, now_ms: int) -> None:
-        """Record a write to `key`, and clean up a limited number of keys from an expired span."""
-        # Fast path: no span has expired and the newest span is still open.
+        """Record a write to `key`, and perform incremental TTL cleanup.
+
+        Each call checks a limited number of keys that were written at least one TTL ago.
+        """
+        # Fast path: no keys are due for cleanup, and this write falls into the newest time span.
         if now_ms < self._next_ms:
             self._written.add(key)
             return

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 
 class TtlCell(Cell):
-    """A `Cell` whose values expire."""
+    """Storage for one value per key, where each value expires after the state's TTL."""
 
     def __init__(
         self, table: StateTable, cursor: Cursor | KeyedStateBackend, ttl: TimeToLive
@@ -44,7 +44,11 @@ class TtlCell(Cell):
         self._ttl = ttl
 
     def read(self) -> Any:
-        """Return the value of the current key, or None, and apply the TTL settings."""
+        """Return the value of the current key, or None if there is none.
+
+        An expired value is deleted, and is returned only with `ReturnExpiredIfNotCleanedUp`. With
+        `OnReadAndWrite`, reading an unexpired value restarts its TTL.
+        """
         entry: Stamped | None = self.table.get(self.cursor.key)
         if entry is None:
             return None
@@ -72,7 +76,10 @@ class TtlCell(Cell):
     def merge_namespaces(
         self, key: Any, target: Any, sources: Iterable[Any], merge: Callable[[Any, Any], Any]
     ) -> None:
-        """Merge the unexpired values. Combining two values restarts the TTL."""
+        """Merge a key's unexpired values from the `sources` namespaces into `target`.
+
+        Combining two values restarts the TTL.
+        """
         now_ms = self._ttl.now_ms()
         namespaces = [target, *sources]
         for namespace in namespaces:
@@ -155,7 +162,11 @@ class TtlMapState(MapState[Any, Any]):
         self._ttl = ttl
 
     def _apply_ttl(self, key: Any, entry: Stamped | None) -> Stamped | None:
-        """Delete or refresh an entry that was read, and return it if it is visible."""
+        """Apply the TTL to a map entry that was just read, and return the entry or None.
+
+        An expired entry is deleted, and is returned only with `ReturnExpiredIfNotCleanedUp`. With
+        `OnReadAndWrite`, the TTL of an unexpired entry is restarted.
+        """
         if entry is None:
             return None
         ttl = self._ttl

@@ -1,8 +1,8 @@
 """Encoding of declared state types in snapshots, and compatibility checks on restore.
 
-Values are stored as plain Python objects, so a type only describes the values that a function will
-read. Snapshots store a type as JSON: either the type name, or a list of the name and the component
-types.
+State values are stored as plain Python objects, so the declared type does not affect serialization.
+It only describes the values that a function expects to read. Snapshots store a type as JSON: either
+the type name, or a list of the name and the component types.
 """
 
 from __future__ import annotations
@@ -23,14 +23,18 @@ Tree = Any
 def resolve_state_type(
     description: str, saved: str, declared: TypeInformation, *more: str, hint: str = ""
 ) -> str:
-    """Check a state's declared type against its saved type and return the new type as JSON.
+    """Check that a state's declared type is compatible with its type in the snapshot.
 
     Args:
         description: A description of the state for error messages.
         saved: The type in the snapshot, or "" if unknown.
         declared: The value type that the program declares.
-        more: Descriptions of additional properties that must also match.
+        more: Strings that describe other properties of the state. They are saved with the type and
+            must also match on restore.
         hint: The hint for the error. A generic hint is used by default.
+
+    Returns:
+        The declared type as JSON, to be stored in future snapshots.
 
     Raises:
         StateError: If the types are incompatible.

@@ -13,16 +13,18 @@ from typing import Any
 from flowyarn.errors import StateError
 from flowyarn.records.values import no_copy
 
-#: Prepares a value for storage: `defensive_copy`, or `no_copy` if object reuse is enabled or no
-#: user code can mutate the value.
+#: A function that is applied to a value before it is stored in state. It is normally
+#: `defensive_copy`. It is `no_copy` if object reuse is enabled or no user code can mutate the
+#: value.
 Keep = Callable[[Any], Any]
 
 
 def combining(function: Callable[[Any, Any], Any], keep: Keep) -> Callable[[Any, Any], Any]:
-    """Wrap a function that combines a state's old value with another value.
+    """Wrap a reduce or merge function so that its result is safe to store in state.
 
-    The function may mutate and return the old value. Any other result is copied with `keep`,
-    because the function may reuse that object.
+    `function` receives the stored value and the value to combine with it. It may mutate and return
+    the stored value, which is then not copied. Any other result is copied with `keep`, because
+    `function` may reuse that object.
     """
     if keep is no_copy:
         return function

@@ -26,7 +26,7 @@ class CdcSourceBuilder(ABC):
         self._schemas: tuple[str, ...] = ()
         self._tables: tuple[str, ...] = ()
         self._startup = StartupOptions.initial()
-        #: Keyword arguments for the `Database`.
+        #: Snapshot settings (`chunk_rows`, `fetch_rows`), passed to the `Database` constructor.
         self._reading: dict[str, Any] = {}
         self._called: set[str] = set()
 
@@ -98,7 +98,9 @@ class CdcSourceBuilder(ABC):
         return self
 
     def split_size(self, split_size: int) -> Self:
-        """Set the size of the snapshot chunks. Each chunk is read by one subtask.
+        """Set the size of the chunks (key ranges) that the table snapshot is split into.
+
+        Each chunk is read by one subtask.
 
         Args:
             split_size: The number of rows per chunk. The default is 8096, or more if a table would

@@ -106,14 +106,16 @@ class Change(NamedTuple):
 
 @dataclass(frozen=True)
 class SnapshotMarker:
-    """A record of the transactions that were visible to the snapshot of a chunk.
+    """A record of the transactions that were visible when a chunk (key range) was read.
+
+    The log reader uses it to skip changes that the chunk's rows already include.
 
     Attributes:
         seen: Database-specific visibility information. See `Database.has_seen`.
-        corrections: Changes that `has_seen` reports as visible but that the snapshot missed. Each
-            is a pair of the row in the snapshot and the row after the transactions. They are
-            emitted before the log is read. Only databases that cannot determine a snapshot's
-            visibility exactly use corrections.
+        corrections: Changes that the chunk's snapshot missed, although `has_seen` reports them as
+            visible. Each is a pair of the row in the snapshot and the row after the missed changes.
+            They are emitted before the log is read. Only databases that cannot determine a
+            snapshot's visibility exactly use corrections.
     """
 
     seen: Any
@@ -121,12 +123,12 @@ class SnapshotMarker:
 
 
 class CopiedRows(NamedTuple):
-    """A batch of rows from a chunk.
+    """A batch of rows read from one chunk (key range) of a table snapshot.
 
     Attributes:
         rows: At most `fetch_rows` rows, ordered by key. Empty only if the chunk is empty.
-        snapshot_marker: The snapshot marker, which is the same for all batches of one `read_chunk`
-            call.
+        snapshot_marker: Identifies the transactions that were visible to the snapshot. It is the
+            same for all batches of one `read_chunk` call.
     """
 
     rows: Sequence[Values]
@@ -185,13 +187,14 @@ class Startup:
 
 
 class Start(NamedTuple):
-    """The result of `Database.prepare`.
+    """The tables and the initial log position, as returned by `Database.prepare`.
 
     Attributes:
         tables: The tables to read, sorted by qualified name.
         position: The log position to start from. Every earlier transaction is visible to all
             snapshots taken from now on.
-        owner: The proof of ownership that `Database.release` needs, including in a restored job.
+        owner: An ID that proves that this job owns its resources on the server, such as a
+            replication slot. `Database.release` needs it to remove them, even in a restored job.
     """
 
     tables: tuple[Table, ...]
@@ -208,20 +211,24 @@ class Log(ABC):
 
     @abstractmethod
     def fetch(self) -> LogBlock | None:
-        """Return the next block, or None if nothing arrives within about 100 ms.
+        """Return the next batch of changes, or None if nothing arrives within about 100 ms.
 
-        For throughput, small transactions that are already available are combined into one block.
-        If only other tables are being changed, an empty block periodically reports the new
-        position. Otherwise the server would have to retain that part of the log.
+        For throughput, small transactions that are already available are combined into one
+        `LogBlock`. If only tables that are not captured are being changed, an empty `LogBlock`
+        periodically reports the new position. Otherwise the server would have to retain that part
+        of the log.
         """
 
     @abstractmethod
     def ranks(self, table: Table, bounds: Sequence[Key], keys: Sequence[Key]) -> list[int]:
-        """Return, for each key, the number of bounds that are less than the key.
+        """Return, for each key, the index of the key range that contains it.
 
-        The bounds are strictly ascending. Keys are compared in the same order as in `read_chunk`.
-        For strings, this is the column's collation, which only the server can evaluate. For numbers
-        and times, `local_ranks` is sufficient.
+        `bounds` are the inclusive upper bounds of the ranges, in strictly ascending order. The
+        index is therefore the number of bounds that are less than the key.
+
+        Keys are compared in the same order as in `read_chunk`. For strings, this is the column's
+        collation, which only the server can evaluate. For numbers and times, `local_ranks` is
+        sufficient.
         """
 
     def keep_alive(self, confirmed: Any) -> None:  # noqa: B027
@@ -244,8 +251,9 @@ class Database(ABC):
 
     Attributes:
         startup_modes: The supported startup modes. The first is the default.
-        ends_with_job: Whether `release` is also called when a job that has completed a checkpoint
-            is canceled or fails. It is not called if the checkpoint is retained.
+        ends_with_job: Whether `release` removes the job's resources on the server after a
+            cancellation or failure, even if the job has completed a checkpoint. If that checkpoint
+            is retained, `release` is not called.
     """
 
     startup_modes: ClassVar[Collection[StartupMode]] = tuple(StartupMode)
@@ -265,10 +273,11 @@ class Database(ABC):
 
     @abstractmethod
     def split_into_chunks(self, table: Table, low: Key | None) -> tuple[Sequence[Key], bool]:
-        """Compute the chunk boundaries of a table after `low`, or from the start if `low` is None.
+        """Compute the next key boundaries that split a table into chunks (key ranges).
 
-        A call takes at most about a second. To get more boundaries, the caller passes the last
-        boundary as `low`.
+        The search starts after the key `low`, or at the start of the table if `low` is None. A call
+        takes at most about a second. To get more boundaries, the caller passes the last boundary as
+        `low`.
 
         Returns:
             The next boundaries, ascending and greater than `low`, and whether they are the last.
@@ -280,9 +289,9 @@ class Database(ABC):
     ) -> Generator[CopiedRows, None, None]:
         """Yield the rows with low < key <= high from a single snapshot, ordered by key.
 
-        A bound of None means unbounded. At least one `CopiedRows` is yielded, so that the caller
-        receives the marker. The caller may close the generator early and request the rest of the
-        chunk later, starting after the last key that it received.
+        A bound of None means unbounded. Even an empty range yields one `CopiedRows`, so that the
+        caller always receives the `SnapshotMarker`. The caller may close the generator early and
+        request the rest of the range later, starting after the last key that it received.
         """
 
     @abstractmethod
@@ -300,7 +309,9 @@ class Database(ABC):
         return self
 
     def release(self, start: Start | None) -> None:  # noqa: B027
-        """Remove what the job has created on the server. May take several seconds.
+        """Remove the job's resources on the server, such as a replication slot.
+
+        The call may take several seconds.
 
         Args:
             start: The result of `prepare`, or None if the caller does not have it.
@@ -308,19 +319,24 @@ class Database(ABC):
 
     @abstractmethod
     def has_seen(self, snapshot_marker: SnapshotMarker, commit: Commit) -> bool:
-        """Return whether a transaction was visible to the snapshot that a chunk was read from.
+        """Return whether the transaction `commit` was visible to a database snapshot.
 
-        Called for each change until the log has caught up with the snapshots of all chunks.
+        The log reader uses this to skip changes that the snapshot's rows already include. It calls
+        this method for each change until it has caught up with all snapshots.
         """
 
     @abstractmethod
     def is_behind(self, snapshot_marker: SnapshotMarker, position: Any) -> bool:
-        """Return whether no transaction at or after `position` was visible to the snapshot."""
+        """Return whether the log at `position` has caught up with a database snapshot.
+
+        This is the case if every transaction that was visible to the snapshot precedes `position`.
+        """
 
 
 def local_ranks(bounds: Sequence[Key], keys: Sequence[Key]) -> list[int]:
-    """Implement `Log.ranks` locally for keys that consist of numbers, dates and times.
+    """Return, for each key, the number of bounds less than it, without querying the server.
 
-    Python orders these types in the same way as every database.
+    This implements `Log.ranks` for keys that consist of numbers, dates and times. Python orders
+    these types in the same way as every database.
     """
     return [bisect_left(bounds, key) for key in keys]

@@ -43,7 +43,7 @@ from flowyarn.io.source_reader import (
     SplitReader,
 )
 
-#: The split ID under which the watermarks of all snapshot rows are tracked.
+#: The pseudo split ID shared by all snapshot rows, so that their watermark is tracked as one split.
 _COPY: Final = "copy"
 
 
@@ -65,17 +65,18 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
         self._database = database
         self._records = records
         self._pieces: dict[tuple[str, Key | None], FinishedSnapshotSplitInfo] = {}
-        #: The IDs of the snapshot splits. They count as unfinished until this reader reads the log,
-        #: which holds back the watermark. Snapshot rows are ordered by key, not by time.
+        #: The IDs of the snapshot splits. They are reported as finished only when this reader
+        #: starts reading the log. This holds back the watermark, which is necessary because
+        #: snapshot rows are ordered by key, not by time.
         self._unfinished: list[str] = []
         self._reads_log = False
         self._started = False
         interval = Configuration(context.configuration).get(CHECKPOINT_INTERVAL)
         self._interval_ms = math.inf if interval is None else interval.to_millis()
         self._confirming = ConfirmedPosition(confirmation_delay)
-        #: Whether closing this reader releases the job's resources on the server. Without
-        #: checkpointing, subtask 0 does all the work and a restart begins from scratch, so the
-        #: resources are not needed again. Taking or restoring a savepoint resets this flag.
+        #: Whether `close` removes the job's resources on the server, such as a replication slot.
+        #: That is safe without checkpointing, because subtask 0 does all the work and a restart
+        #: begins from scratch. Taking or restoring a savepoint clears this flag.
         self._releases = (
             self._interval_ms == math.inf
             and context.subtask_index == 0
@@ -101,7 +102,11 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
         self.context.send_event(Report(self._interval_ms, pieces, is_through))
 
     def add_splits(self, splits: Sequence[Any]) -> None:
-        """Add chunk or log splits. Restored finished snapshot splits are stored but not read."""
+        """Add splits to read, either snapshot chunks (key ranges) or the log.
+
+        A restored split that was already read completely (`PieceSplit`) is only stored, so that it
+        can be reported to the enumerator.
+        """
         self._releases = self._releases and self._started
         for split in splits:
             if isinstance(split, LogSplit):
@@ -112,7 +117,8 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
                 self._pieces[split.piece.place] = split.piece
                 continue
             if isinstance(split, ChunkSplit) and not self._started:
-                # The failed attempt may have emitted rows of the chunk since the checkpoint.
+                # This split was restored after a failure. Flag its key range as replayed, because
+                # some of its rows may have been emitted between the checkpoint and the failure.
                 replayed = split.replayed or ReplayedRange(None)
                 split = chunk(split.table, split.low, split.high, replayed)
             super().add_splits([split])
@@ -120,8 +126,9 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
     def poll_next(self, max_rows: int) -> SplitBatch | InputStatus:
         """Return the next records.
 
-        Snapshot rows are emitted under a shared split ID, so that no chunk is reported as finished
-        before the log is read.
+        All snapshot rows are emitted under one shared split ID. Individual snapshot splits are
+        reported as finished only when log reading starts, which holds back the watermark until
+        then.
         """
         if self._reads_log and self._unfinished:
             return SplitBatch(self._unfinished.pop(), None, finished=True)
@@ -169,7 +176,10 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
         return splits + [PieceSplit(f"{piece.table.path}>={piece.low}", piece) for piece in pieces]
 
     def notify_checkpoint_complete(self, checkpoint_id: int) -> None:
-        """Advance the confirmed position, so that the server can discard older log entries."""
+        """Advance the earliest log position needed for a restore.
+
+        The database server may discard the log before that position.
+        """
         self._confirming.completed(checkpoint_id)
 
     def close(self) -> None:
@@ -190,7 +200,8 @@ class ConfirmedPosition:
         self._delay = delay
         self._noted: dict[int, Any] = {}
         self._complete: deque[Any] = deque()
-        #: The confirmed log position. Read by the thread that fetches the log.
+        #: The earliest log position that a restore may need. Read by the thread that fetches the
+        #: log.
         self.position: Any = None
 
     def record_checkpoint(self, checkpoint_id: int, position: Any) -> None:
@@ -198,8 +209,9 @@ class ConfirmedPosition:
         self._noted[checkpoint_id] = position
 
     def completed(self, checkpoint_id: int) -> None:
-        """Handle a completed checkpoint, and drop earlier checkpoints, which will never
-        complete.
+        """Advance `position` after a checkpoint has completed.
+
+        Earlier pending checkpoints are dropped, because they will never complete.
         """
         position = self._noted.get(checkpoint_id)
         self._noted = {
@@ -214,10 +226,10 @@ class ConfirmedPosition:
 
 
 class ChunkReader(SplitReader[PositionedSplit]):
-    """A split reader for one snapshot chunk.
+    """A split reader for one chunk (key range) of a table snapshot.
 
-    Each block is emitted as a single batch, so that no checkpoint falls inside it. Reading the
-    block again could return different rows.
+    The rows of each `fetch` are emitted as a single batch, so that no checkpoint falls between
+    them. A restore would otherwise have to repeat the fetch, which could return different rows.
     """
 
     blocking = True
@@ -268,7 +280,7 @@ class LogReader(SplitReader[PositionedSplit]):
         self._confirming = confirming
         position: LogPosition = split.position
         self._catching = position.catching
-        #: Snapshot markers that the log position has not passed yet.
+        #: The markers of the table snapshots that log reading has not caught up with yet.
         self._snapshot_markers = [] if self._catching is None else self._catching.snapshot_markers()
         self._position = position.position
         self._log: Log | None = None
@@ -293,10 +305,11 @@ class LogReader(SplitReader[PositionedSplit]):
         return self._block(changes)
 
     def _before_log(self, log: Log, catching: BackfillState) -> Block | None:
-        """Return the changes that reconcile the snapshot with the log, or None if none are due.
+        """Return extra changes that reconcile the snapshot with the log, or None if none are due.
 
-        The markers' corrections are due before the first fetch. The changes that remove a failed
-        attempt's rows are due once the log has caught up with the snapshot.
+        Before the first fetch, these are the changes that the snapshot missed
+        (`SnapshotMarker.corrections`). Once the log has caught up with the snapshot, they are the
+        changes that retract stale rows emitted before a job failure.
         """
         if not catching.corrected:
             changes, self._catching = catching.corrections(log.ranks)

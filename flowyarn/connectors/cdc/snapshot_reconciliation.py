@@ -1,19 +1,20 @@
 """Reconciliation of a table snapshot with the database log into a single changelog.
 
 The snapshot phase produces finished snapshot splits, called *pieces* in the code. Each is a key
-range with the marker of the snapshot that its rows were read from. The log starts before the first
-snapshot, so any part of a change that a split already contains must be skipped. The old and the new
-row are checked separately, because a key update can move a row from one split to another.
+range with a *marker*, which identifies the transactions that were visible when the range was read.
+Log reading starts before the first snapshot, so any part of a change that a split already contains
+must be skipped. The old and the new row are checked separately, because a key update can move a row
+from one split to another.
 
-This module also compensates for failures during the snapshot phase. Rows that were emitted after
-the last checkpoint are read again from a later snapshot. Rows deleted in the meantime are missing
-from that snapshot, so an at-least-once sink would retain them indefinitely. The log still contains
-those rows. In key ranges that a failed attempt may have emitted, the old rows from the log are
-therefore emitted and then retracted (`PossiblyEmitted.changes`). This leaves aggregates unchanged
-and removes the stale rows from such sinks.
+This module also compensates for job failures during the snapshot phase. Rows that were emitted
+after the last checkpoint are read again from a later snapshot. Rows deleted in the meantime are
+missing from that snapshot, so an at-least-once sink would retain them indefinitely. The log still
+contains those rows. In key ranges that may have been emitted before the failure, the old rows from
+the log are therefore emitted and then retracted (`PossiblyEmitted.changes`). This leaves aggregates
+unchanged and removes the stale rows from such sinks.
 
-The code is pure and uses no connection or clock. Its state is discarded once the log has passed
-every marker.
+The code is pure and uses no connection or clock. Its state is discarded once log reading has caught
+up with every snapshot.
 """
 
 from __future__ import annotations
@@ -24,7 +25,8 @@ from typing import Any, Final
 
 from flowyarn.connectors.cdc.database import Change, Commit, Key, SnapshotMarker, Table, Values
 
-#: Returns the number of bounds that are less than each key of a table. See `Log.ranks`.
+#: A function that returns, for each key, the index of the key range that contains it. Its arguments
+#: are the table, the upper bounds of the ranges and the keys. See `Log.ranks`.
 Ranks = Callable[[Table, Sequence[Key], Sequence[Key]], list[int]]
 #: Returns whether a transaction was visible to a snapshot. See `Database.has_seen`.
 HasSeen = Callable[[SnapshotMarker, Commit], bool]
@@ -36,11 +38,11 @@ COPIED: Final = Commit(None, 0)
 
 @dataclass(frozen=True)
 class ReplayedRange:
-    """A flag indicating that a failed attempt may have emitted rows of a key range.
+    """A flag on a key range whose rows may already have been emitted before a job failure.
 
     Attributes:
-        since: A marker no newer than the earliest snapshot that those rows may have been read from.
-            None means any snapshot since the initial log position.
+        since: A lower bound for the database snapshots that those rows may have been read from.
+            None means that any snapshot since the initial log position is possible.
     """
 
     since: SnapshotMarker | None
@@ -69,10 +71,12 @@ class FinishedSnapshotSplitInfo:
 
 @dataclass(frozen=True)
 class PossiblyEmitted:
-    """The versions of a row that a failed attempt may have emitted.
+    """The versions of a row that may have reached sinks before a job failure.
+
+    They are collected from the log, so that stale versions can be retracted.
 
     Attributes:
-        olds: The earlier versions of the row since that attempt.
+        olds: The superseded versions of the row since the failed job attempt.
         now: The version in the finished snapshot split, or None if the split has no such row.
     """
 
@@ -97,14 +101,16 @@ class PossiblyEmitted:
 class BackfillState:
     """The state for skipping log changes that the table snapshot already contains.
 
-    It is needed until the log has passed every snapshot marker, which identifies the transactions
-    that were visible when a chunk was read.
+    Each snapshot split is read at a different time. This state is needed until log reading has
+    caught up with all of them.
 
     Attributes:
         pieces: The finished snapshot splits by `Table.path`. They are ordered by key and cover the
             table without gaps.
-        possibly_emitted: The rows that a failed attempt may have emitted, by table and key.
-        corrected: Whether the corrections of the markers have been emitted.
+        possibly_emitted: The rows that may have been emitted before a job failure, by table and
+            key.
+        corrected: Whether the changes that the snapshot missed (`SnapshotMarker.corrections`) have
+            been emitted.
     """
 
     pieces: Mapping[str, tuple[FinishedSnapshotSplitInfo, ...]]
@@ -113,7 +119,10 @@ class BackfillState:
 
     @classmethod
     def from_finished_splits(cls, pieces: Iterable[FinishedSnapshotSplitInfo]) -> BackfillState:
-        """Create the initial state from splits that cover their tables, in any order."""
+        """Create the initial state from finished snapshot splits, given in any order.
+
+        Together, the splits of a table must cover its entire key range.
+        """
         pieces_by_table: dict[str, dict[Key | None, FinishedSnapshotSplitInfo]] = {}
         for piece in pieces:
             pieces_by_table.setdefault(piece.table.path, {})[piece.low] = piece
@@ -123,13 +132,16 @@ class BackfillState:
         )
 
     def snapshot_markers(self) -> list[SnapshotMarker]:
-        """Return the markers of all finished snapshot splits."""
+        """Return the `SnapshotMarker` (the visible transactions) of each finished snapshot
+        split.
+        """
         return [piece.snapshot_marker for pieces in self.pieces.values() for piece in pieces]
 
     def corrections(self, ranks: Ranks) -> tuple[list[Change], BackfillState]:
-        """Return the snapshot corrections to emit before the log is read, and the new state.
+        """Return the changes that the table snapshot missed, and the new state.
 
-        Only databases with inexact snapshot markers have corrections.
+        These changes are emitted before the log is read. They occur only with databases that cannot
+        determine exactly which transactions a snapshot includes.
         """
         changes = []
         for pieces in self.pieces.values():
@@ -139,7 +151,8 @@ class BackfillState:
             ]
             keys = [table.key_of(before or after or ()) for _, (before, after) in owners]
             places = ranks(table, _bounds(pieces), keys) if keys else []
-            # If a chunk was read as two splits, both have the same corrections.
+            # Two splits of the same chunk carry the same list of missed changes. To avoid
+            # duplicates, emit each change only for the split that contains its key.
             changes += [
                 Change(table, *correction, COPIED)
                 for (piece, correction), place in zip(owners, places, strict=True)
@@ -148,7 +161,10 @@ class BackfillState:
         return changes, replace(self, corrected=True)
 
     def caught_up(self) -> list[Change]:
-        """Return the remaining changes to emit once the log has passed every marker."""
+        """Return the remaining changes that retract stale rows emitted before a job failure.
+
+        Called once log reading has caught up with the table snapshot.
+        """
         return [change for before in self.possibly_emitted.values() for change in before.changes()]
 
     def join(
@@ -201,7 +217,7 @@ class BackfillState:
     ) -> Callable[[str, Key], FinishedSnapshotSplitInfo | None]:
         """Return a function that maps a key in `changes` to its finished snapshot split.
 
-        The database is queried at most once per table.
+        `ranks`, which may query the database, is called at most once per table.
         """
         keys: dict[str, dict[Key, int]] = {}
         tables: dict[str, Table] = {}
@@ -249,8 +265,9 @@ def _bounds(pieces: Sequence[FinishedSnapshotSplitInfo]) -> list[Any]:
 
 
 def _is_older(commit: Commit, replayed: ReplayedRange, has_seen: HasSeen) -> bool:
-    """Return whether a transaction predates every snapshot that a failed attempt read.
+    """Return whether a transaction predates all snapshots read before a job failure.
 
-    In that case, the row that the transaction replaced cannot have been emitted.
+    In that case, the row version that the transaction replaced was never emitted and needs no
+    retraction.
     """
     return replayed.since is not None and has_seen(replayed.since, commit)

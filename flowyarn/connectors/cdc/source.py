@@ -1,16 +1,16 @@
 """The CDC source, which snapshots tables in parallel and then reads the log with one reader.
 
-The enumerator assigns the splits and decides when log reading may start. It waits for two
-conditions, so that the result does not depend on the speed of the subtasks or the timing of
-failures:
+The enumerator splits the tables into chunks (key ranges), assigns them and decides when log reading
+may start. It follows two rules, so that the result does not depend on the speed of the subtasks or
+the timing of failures:
 
-* A chunk is assigned only after a completed checkpoint allows it (`_State.allowed`). After a
-  failure, the checkpoint therefore identifies the chunks that the failed attempt may have read, and
-  the log position that precedes them. This condition is skipped if the checkpoint interval exceeds
+* Each checkpoint records how many chunks may be assigned once it has completed (`_State.allowed`).
+  After a failure, the checkpoint therefore identifies the chunks that may already have been read,
+  and the log position that precedes them. This rule is skipped if the checkpoint interval exceeds
   `WAIT_MAX_MS`.
 * The log split is assigned only after the snapshot is complete. With several readers, a checkpoint
-  that started later must also have completed. By then all snapshot rows have passed every exchange,
-  so changes cannot overtake them.
+  that started after the snapshot must also have completed. By then all snapshot rows have passed
+  every data exchange, so changes cannot overtake them.
 
 Without checkpointing, a single reader reads all splits in sequence.
 """
@@ -56,20 +56,23 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: The longest checkpoint interval at which the assignment of chunks waits for checkpoints. With
-#: longer intervals, a restore assumes that the failed attempt read all chunks, and chunks read
-#: before the first checkpoint are not tracked.
+#: The longest checkpoint interval at which the enumerator waits for a checkpoint before it assigns
+#: snapshot chunks (key ranges). Waiting lets a restore determine which chunks may have been read
+#: before the failure. With longer intervals, a restore assumes that all chunks were read, and
+#: chunks read before the first checkpoint are not tracked.
 WAIT_MAX_MS: Final = 60_000
-#: The initial and minimum number of chunks that a checkpoint allows to be read. The limit grows to
-#: a multiple of the chunks assigned between the last two checkpoints, so that it does not throttle
-#: reading.
+#: Each completed checkpoint lets the enumerator assign a limited number of further snapshot chunks
+#: (key ranges). `CHUNKS_FIRST` is the initial and minimum limit. To avoid throttling reads, the
+#: limit grows to `CHUNKS_FACTOR` times the number of chunks assigned between the last two
+#: checkpoints.
 CHUNKS_FIRST: Final = 64
 CHUNKS_FACTOR: Final = 4
-#: The delay in milliseconds before a warning that the database is still being prepared.
+#: The time in milliseconds after which a warning is logged if `Database.prepare` has not returned.
 SLOW_START_MS: Final = 10_000
 
 
-#: The default of `scan.lsn-commit.checkpoints-num-delay`, as in Flink CDC.
+#: The default number of checkpoints before the latest for which the server must retain its log.
+#: This is Flink CDC's default for `scan.lsn-commit.checkpoints-num-delay`.
 CONFIRMATION_DELAY: Final = 3
 
 
@@ -118,7 +121,7 @@ class CdcSource(Source):
         return CdcReader(context, database, self.startup, self.records, self.confirmation_delay)
 
     def bounded_replay(self, ends: dict[str, Any]) -> Source:
-        """Reject read-only trial runs (`flow rehearse`).
+        """Raise `ReadOnlyError`, because CDC does not support read-only dry runs (`flow rehearse`).
 
         Even a snapshot needs a replication slot or a replica connection.
         """
@@ -138,14 +141,15 @@ class _State:
 
     Attributes:
         start: The tables and the initial log position, or None if they are not known yet.
-        uncut: The tables that are not fully split into chunks yet, each with its last boundary.
+        uncut: The tables that are not fully split into chunks (key ranges) yet, each with its last
+            chunk boundary.
         todo: The unassigned chunks, in assignment order.
         assigned_count: The number of chunks assigned so far.
         allowed: The limit on `assigned_count` until the next checkpoint completes, or None for no
             limit.
-        pieces: The finished snapshot splits, by `FinishedSnapshotSplitInfo.place`.
-        replayed: Set if a failed attempt may have emitted rows of the chunks that have not been
-            created yet.
+        pieces: The finished snapshot splits, by table name and lower key bound.
+        replayed: The flag to put on chunks that are created from now on. Set if their rows may have
+            been emitted before a job failure.
         log_assigned: Whether the log split has been assigned, which is the last assignment.
     """
 
@@ -159,8 +163,10 @@ class _State:
     log_assigned: bool = False
 
     def after_failure(self) -> _State:
-        """Return the state for the next attempt, flagging chunks that may already have been
-        read.
+        """Return the state to resume from after a failure.
+
+        Snapshot splits that may have been read between the checkpoint and the failure are flagged
+        as replayed.
         """
         since = next(reversed(self.pieces.values())).snapshot_marker if self.pieces else None
         replayed = ReplayedRange(since)
@@ -174,7 +180,10 @@ class _State:
 
 
 class CdcEnumerator(SplitEnumerator[Any]):
-    """An enumerator that splits tables into chunks, tracks finished chunks and assigns the log."""
+    """The CDC split enumerator, which assigns the snapshot splits and then the log split.
+
+    It splits the tables into chunks (key ranges) and tracks which chunks have been read.
+    """
 
     def __init__(
         self,
@@ -192,12 +201,12 @@ class CdcEnumerator(SplitEnumerator[Any]):
         #: The checkpoint interval in milliseconds, or infinity if checkpointing is disabled.
         #: Readers report it before they request splits.
         self._interval_ms: float = 0
-        #: Checkpoint ID -> value of `_State.allowed` that takes effect when the checkpoint
-        #: completes.
+        #: Maps each pending checkpoint ID to the limit on assigned snapshot splits
+        #: (`_State.allowed`) that takes effect when the checkpoint completes.
         self._allowances: dict[int, int | None] = {}
         self._assigned_at_last_checkpoint = self._state.assigned_count
-        #: The first checkpoint that started after the snapshot phase finished, or after a finished
-        #: snapshot phase was restored.
+        #: The ID of the first checkpoint that started after the table snapshot was complete. After
+        #: a restore, only new checkpoints count.
         self._post_snapshot_checkpoint_id: int | None = None
         #: Whether a checkpoint exists from which the job could be restored.
         self._has_checkpoint = restored is not None
@@ -362,7 +371,10 @@ class CdcEnumerator(SplitEnumerator[Any]):
     # ----------------------------------------------------------------------------- checkpoints
 
     def snapshot_state(self, checkpoint_id: int) -> _State:
-        """Return the enumerator state, with the chunk limit that this checkpoint allows."""
+        """Return the enumerator state to store in a checkpoint.
+
+        The state includes how many snapshot splits may be assigned once this checkpoint completes.
+        """
         state = self._state
         allowed = None
         if self._waits_for_checkpoints:
@@ -395,7 +407,8 @@ class CdcEnumerator(SplitEnumerator[Any]):
         """Release the job's resources on the server, unless a later job may need them."""
         mode = self._startup.mode
         if finished:
-            # A job that finishes before its source has ended was stopped with a savepoint.
+            # Release the resources only if the log split has ended. Otherwise, the job was stopped
+            # with a savepoint and may be resumed.
             is_over = self._log_finished
         elif self._has_checkpoint:
             ends = mode is StartupMode.SNAPSHOT or self._database.ends_with_job

@@ -16,7 +16,7 @@ from flowyarn.io.source_reader import PositionedSplit
 
 
 class ChunkProgress(NamedTuple):
-    """The position of a `ChunkSplit`: the last key copied and the snapshot marker."""
+    """The read progress of a `ChunkSplit`: the last key read and the snapshot it was read from."""
 
     last: Key | None
     snapshot_marker: SnapshotMarker
@@ -32,9 +32,10 @@ class ChunkSplit(PositionedSplit):
     replayed: ReplayedRange | None = None
 
     def parts(self) -> tuple[FinishedSnapshotSplitInfo | None, ChunkSplit | None]:
-        """Return the copied part of this chunk and the remaining part.
+        """Divide this split's key range into the part already read and the remaining part.
 
-        The remaining part is a separate chunk because it will be read from another snapshot.
+        The remaining part becomes a separate split because it will be read from another database
+        snapshot.
         """
         if self.position is None:
             return None, self
@@ -45,9 +46,10 @@ class ChunkSplit(PositionedSplit):
         piece = FinishedSnapshotSplitInfo(
             self.table, self.low, last, snapshot_marker, self.replayed
         )
-        if last == self.high:  # an empty remainder would hide the next chunk
+        if last == self.high:  # an empty rest would shadow the next split's start key
             return piece, None
-        # Rows of the chunk may have been emitted from this snapshot.
+        # Flag the remaining range as replayed. Before a failure, the reader may have continued past
+        # `last` and emitted more rows from this snapshot.
         replayed = self.replayed or ReplayedRange(snapshot_marker)
         rest = chunk(self.table, last, self.high, replayed)
         return piece, rest
@@ -56,14 +58,14 @@ class ChunkSplit(PositionedSplit):
 def chunk(
     table: Table, low: Key | None, high: Key | None, replayed: ReplayedRange | None
 ) -> ChunkSplit:
-    """Create an unread chunk split."""
+    """Create a split for the unread key range (low < key <= high) of a table."""
     name = f"{table.path}>{'' if low is None else low}"
     return ChunkSplit(name, table=table, low=low, high=high, replayed=replayed)
 
 
 @dataclass(frozen=True)
 class PieceSplit:
-    """A split that holds a finished chunk until the enumerator acknowledges it."""
+    """A fully read snapshot split, kept in reader state until the enumerator acknowledges it."""
 
     split_id: str
     piece: FinishedSnapshotSplitInfo
@@ -110,9 +112,10 @@ class Report(NamedTuple):
 
 
 class Acknowledged(NamedTuple):
-    """The enumerator's acknowledgment of finished chunks, which the reader can now discard.
+    """The enumerator's acknowledgment of finished snapshot splits that a reader reported.
 
-    Each chunk is identified by its `FinishedSnapshotSplitInfo.place`.
+    The reader can then remove them from its state. Each split is identified by its table name and
+    lower key bound (`FinishedSnapshotSplitInfo.place`).
     """
 
     places: tuple[tuple[str, Key | None], ...]

@@ -23,13 +23,13 @@ STARTUP_MODE: Final = "scan.startup.mode"
 CONNECT_TIMEOUT: Final = "connect.timeout"
 CONNECT_RETRIES: Final = "connect.max-retries"
 
-#: Options that have no effect, each mapped to its accepted values. These values describe what the
-#: connector does anyway. An empty collection accepts any value.
+#: Flink CDC options that are accepted but have no effect. Maps each option to its accepted values,
+#: which match the connector's fixed behavior. An empty collection accepts any value.
 FULFILLED: Final[Mapping[str, Collection[str]]] = {
     "scan.incremental.snapshot.enabled": ("true",),
     "scan.incremental.close-idle-reader.enabled": ("true",),
     "scan.incremental.snapshot.backfill.skip": ("false",),
-    "heartbeat.interval": (),  # positions are confirmed even while a table is idle
+    "heartbeat.interval": (),  # not needed: the log position advances even for idle tables
     "heartbeat.interval.ms": (),
 }
 

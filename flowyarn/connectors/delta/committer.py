@@ -26,21 +26,27 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: The table property that expires transaction IDs, which record the committed checkpoints.
+#: The Delta table property that sets how long transaction IDs are retained. The sink uses these IDs
+#: to record which checkpoints it has committed.
 RETENTION: Final = "delta.setTransactionRetentionDuration"
 
 
 class DeltaCommitter(Committer):
-    """Committer that adds data files to a table's log, or merges change files into the table."""
+    """Committer that adds written files to a Delta table.
+
+    Files with appended rows are added to the transaction log. Files with upserts and deletes are
+    applied with MERGE.
+    """
 
     def __init__(self, path: str, table: DeltaTable) -> None:
         self._path = path
         self._table = table
 
     def commit(self, committables: Sequence[DataFile]) -> Sequence[DataFile]:
-        """Commit the files, and return those to retry after a conflict.
+        """Commit the files, and return the files to retry after a conflict with another writer.
 
-        Appended rows are committed in one version, and upserts in one version per checkpoint.
+        Appended rows are committed as one Delta table version. Upserts are committed as one version
+        per checkpoint.
         """
         uncommitted: list[DataFile] = []
         for sink_id in dict.fromkeys([file.sink_id for file in committables]):
@@ -65,8 +71,9 @@ class DeltaCommitter(Committer):
                 elif files:
                     self._add(files, _commit_properties(sink_id, files))
         except InputError:
-            # After a leader change, two JobManagers may commit the same checkpoint. The first one
-            # to succeed deletes the change files that the other one is about to read.
+            # After a leader change, two JobManagers may commit the same checkpoint. The first to
+            # succeed deletes the staged upsert files, so the other fails to read them. Ignore that
+            # error if the checkpoint is now committed.
             if self._last_committed_id(sink_id) < files[-1].checkpoint_id:
                 raise
         except OutputError as error:
@@ -89,7 +96,12 @@ class DeltaCommitter(Committer):
             return self._table.transaction_version(sink_id) or 0
 
     def _uncommitted_files(self, files: Sequence[DataFile]) -> list[DataFile]:
-        """Return the uncommitted files, given that the table's transaction IDs may have expired."""
+        """Return the files that are not committed yet, when the table has no record of the sink.
+
+        The record (a Delta transaction ID) may have expired if the table sets `RETENTION`. In that
+        case, the files are compared with the table's current data files. Otherwise, all files are
+        uncommitted.
+        """
         if RETENTION not in self._table.metadata().configuration:
             return list(files)
         return not_committed(files, set(self._table.file_uris()))

@@ -26,7 +26,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: Placeholder for the table's latest version when the job starts.
+#: The starting version that selects whichever Delta table version is the latest when the job
+#: starts.
 LATEST: Final = "latest"
 #: Maximum time that an exiting process waits for a running table scan, in seconds.
 _EXIT_WAIT_S: Final = 10.0
@@ -34,7 +35,7 @@ _EXIT_WAIT_S: Final = 10.0
 
 @dataclass(frozen=True)
 class ScanOptions:
-    """Options that select the versions of a table to read.
+    """Options that select the versions of a Delta table to read.
 
     Attributes:
         version: A version number or timestamp string. A bounded scan reads the snapshot as of that
@@ -42,10 +43,10 @@ class ScanOptions:
             accepts `LATEST`. None starts with the current snapshot.
         interval_ms: The interval between checks for new versions, or None for a bounded scan.
         ignores_deletes: Whether to skip versions that only delete rows.
-        ignores_changes: Whether to continue after updates. Rewritten rows are emitted again, and no
-            rows are retracted.
-        time_column: The column whose minimum values determine the order of the files. If None,
-            files are read in the order in which they were written.
+        ignores_changes: Whether to continue instead of failing when a version updates rows.
+            Rewritten rows are emitted again, and no rows are retracted.
+        time_column: A time column that orders the files: each file is ranked by its earliest value
+            in this column. If None, files are read in the order in which they were written.
     """
 
     version: int | str | None = None
@@ -70,7 +71,10 @@ def check_columns(names: Sequence[str], available: Sequence[str], path: str) -> 
 
 
 class Versions(TableHistory):
-    """The history of a Delta table. The scan position is the last version number seen."""
+    """The version history of a Delta table, which the source scans for files to read.
+
+    The position from which a scan resumes is the number of the last version already scanned.
+    """
 
     def __init__(
         self, path: str, names: Sequence[str], reading: ScanOptions, row_filter: str | None
@@ -80,9 +84,9 @@ class Versions(TableHistory):
         self._reading = reading
         self._filter = row_filter
         self._table: DeltaTable | None = None
-        # Python before 3.14 crashes if it exits while a daemon thread is inside `deltalake`. At
-        # exit, a program with an embedded job therefore waits for a running scan and blocks new
-        # scans.
+        # Python before 3.14 crashes if it exits while a daemon thread is inside `deltalake`. This
+        # can happen when a job runs inside the user's process. Each table scan therefore holds this
+        # lock, and an exit handler acquires it to wait for the running scan and block new scans.
         self._scan_lock = threading.Lock()
         weakref.finalize(self, self._scan_lock.acquire, timeout=_EXIT_WAIT_S)
 
@@ -148,7 +152,8 @@ class Versions(TableHistory):
             self._split(
                 entry["path"],
                 entry["size_bytes"],
-                # Unlike the log, `deltalake` keys partition values by logical column name.
+                # `deltalake` keys partition values by logical column name. Convert the keys to the
+                # physical names that the transaction log uses.
                 {names[key]: value for key, value in (entry.get("partition") or {}).items()},
                 entry.get("min") or {},
                 names,
@@ -160,10 +165,10 @@ class Versions(TableHistory):
         ]
 
     def _pruned_paths(self, table: DeltaTable) -> set[str]:
-        """Return the paths of the files that the filter prunes, normalized with `_plain`.
+        """Return the paths of the data files to skip because no row can match the row filter.
 
-        A file is still read if a compaction has since replaced it, or if `deltalake` spells its
-        path differently.
+        The paths are normalized with `_plain`. Pruning is best-effort: a file is still read if a
+        compaction has since replaced it, or if `deltalake` spells its path differently.
         """
         from deltalake.exceptions import DeltaError
 
@@ -171,7 +176,7 @@ class Versions(TableHistory):
             return set()
         try:
             uris = table.file_uris(file_pruning_predicate=self._filter)
-        except (DeltaError, ValueError) as error:  # rows are filtered afterwards anyway
+        except (DeltaError, ValueError) as error:  # pruning is only an optimization
             logger.info(
                 "Cannot prune files; reading all files table=%s filter=%s %s",
                 self._path,
@@ -216,7 +221,11 @@ class Versions(TableHistory):
         return files
 
     def _check_ignored(self, version: int, is_change: bool) -> None:
-        """Raise `InputError` unless the options allow ignoring this update or delete."""
+        """Raise `InputError` for a version that updates or deletes rows, unless it is ignored.
+
+        `is_change` is true for an update and false for a delete. The option `ignores_changes`
+        ignores both, and `ignores_deletes` ignores only deletes.
+        """
         reading = self._reading
         if reading.ignores_changes or (reading.ignores_deletes and not is_change):
             return
@@ -254,7 +263,15 @@ class Versions(TableHistory):
         )
 
     def _earliest_ms(self, lowest: Mapping[str, Any], names: Mapping[str, str]) -> int:
-        """Return a file's earliest timestamp, given minimum values from the log or `deltalake`."""
+        """Return a data file's earliest value in the time column, in epoch milliseconds.
+
+        Return `NO_TIMESTAMP` if no time column is configured or its minimum is unknown.
+
+        Args:
+            lowest: The file's minimum value per column, from the transaction log or from
+                `deltalake`.
+            names: Maps logical column names to physical names.
+        """
         time = self._reading.time_column
         value = None if time is None else lowest.get(names.get(time.name, ""))
         if isinstance(value, str):

@@ -25,8 +25,9 @@ CHECKPOINT_INTERVAL: Final = "delta.checkpointInterval"
 #: The default of `delta.checkpointInterval` in `deltalake`.
 _DEFAULT_INTERVAL: Final = 100
 _CLEAN_UP: Final = "delta.enableExpiredLogCleanup"
-#: Default properties of a new table. A commit reads all versions since the last log checkpoint.
-#: Spark writes a log checkpoint every 10 versions, but `deltalake` only every 100.
+#: Default properties of a new Delta table. Frequent Delta log checkpoints keep commits fast,
+#: because a commit reads all versions since the last log checkpoint. The interval of 10 versions
+#: matches Spark, whereas `deltalake` defaults to 100.
 _NEW: Final = {CHECKPOINT_INTERVAL: "10", _CLEAN_UP: "true"}
 
 
@@ -144,11 +145,11 @@ def open_or_create(
 
 
 def commit_hooks(table: DeltaTable) -> PostCommitHookProperties:
-    """Return the post-commit hook properties for the next commit.
+    """Return the settings for the log maintenance that follows the next commit.
 
-    Expired versions are removed only if the table properties enable it, as in the tables that
-    flowyarn creates. The removal lists the whole log, so it runs only with a log checkpoint, as in
-    Spark.
+    Expired versions are removed from the Delta log only if the table properties enable the cleanup.
+    Tables that flowyarn creates enable it. The cleanup has to list the whole log, so, as in Spark,
+    it runs only after commits that also write a log checkpoint.
     """
     from deltalake import PostCommitHookProperties
 
@@ -156,7 +157,8 @@ def commit_hooks(table: DeltaTable) -> PostCommitHookProperties:
     has_policy = _CLEAN_UP in properties or "delta.logRetentionDuration" in properties
     text = properties.get(CHECKPOINT_INTERVAL, "")
     interval = max(int(text), 1) if text.isdecimal() else _DEFAULT_INTERVAL
-    # `deltalake` writes a checkpoint after the last version of an interval, and counts from 0.
+    # `deltalake` writes a log checkpoint after version v if v + 1 is a multiple of the interval.
+    # The next commit creates the current version + 1, hence the + 2.
     is_due = (table.version() + 2) % interval == 0
     return PostCommitHookProperties(True, None if has_policy and is_due else False)
 

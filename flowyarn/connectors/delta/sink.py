@@ -1,8 +1,8 @@
 """An exactly-once sink for Delta tables that commits one table version per checkpoint.
 
 Each version records the sink ID and checkpoint ID as a Delta *application transaction*. The
-committer uses this record to skip repeated commits, which occur after a failure or from a
-JobManager that has lost its job.
+committer uses this record to make commits idempotent. A commit can be repeated after a failure, or
+by a JobManager that is no longer the job's leader.
 """
 
 from __future__ import annotations
@@ -31,9 +31,10 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: Column metadata keys of the writer features that this sink does not support.
+#: Column metadata keys that mark generated columns, invariants and identity columns. This sink
+#: cannot write to Delta tables that use these features.
 _COMPUTED: Final = ("delta.generationExpression", "delta.invariants", "delta.identity.start")
-#: Types that this sink does not support for partition columns, whose values the Delta log stores as
+#: SQL types that this sink rejects for partition columns. The Delta log stores partition values as
 #: strings.
 _UNSUPPORTED_PARTITION_TYPES: Final = (
     "ARRAY",
@@ -44,7 +45,8 @@ _UNSUPPORTED_PARTITION_TYPES: Final = (
     "TIME",
     "VARBINARY",
 )
-#: Longer strings get no min/max statistics in the log, since queries rarely compare them.
+#: The maximum length of a string in a file's min/max statistics in the Delta log. A column whose
+#: minimum or maximum is longer gets no such statistics, since queries rarely compare long strings.
 _BOUND_LENGTH_MAX: Final = 64
 
 
@@ -62,9 +64,10 @@ class DeltaSink(Sink):
         keys: The key columns for upserts. A row replaces the existing row with the same key, and a
             retraction (see `RowKind`) deletes that row. The stream must be keyed by these columns.
         merges_schema: Whether to add missing columns to the table when the job starts.
-        overwrites: If not None, the rows overwrite the partitions that they belong to, which
-            requires batch mode. The mapping is either empty or contains the values of a partition
-            that is overwritten even if it receives no rows. If None, rows are appended.
+        overwrites: None to append rows, or a mapping to overwrite every partition that receives
+            rows. Overwriting requires batch mode. The mapping may be empty. A non-empty mapping
+            contains the column values of one partition, which is overwritten even if it receives no
+            rows.
     """
 
     two_phase = True
@@ -224,17 +227,18 @@ class DeltaSink(Sink):
         table = self.table()
         committed_id = table.transaction_version(sink_id)
         if committed_id is None and RETENTION in table.metadata().configuration:
-            return  # the transaction ID may have expired, so any file could be a committed one
+            return  # the record of the sink's commits may have expired, so keep all files
         paths = {file.path for file in checkpointed}
         count = remove_abandoned(self.path, sink_id, committed_id or 0, paths, is_later)
         logger.info("Removed abandoned files count=%d table=%s", count, self.path)
 
 
 class _DeltaLayout(Layout):
-    """The file layout of a Delta table.
+    """The layout of the files that the sink writes for a Delta table.
 
-    Data files omit the partition columns, whose values are stored in the log as strings. Change
-    files, which only the committer reads, contain all columns and are not partitioned.
+    Data files omit the partition columns, whose values are stored in the Delta log as strings.
+    Upserts are instead staged in temporary files that only the committer reads. Those files contain
+    all columns and are not partitioned.
     """
 
     adds_columns = "'mergeSchema' = 'true', or with_merge_schema(True) of the sink's builder,"
@@ -247,7 +251,8 @@ class _DeltaLayout(Layout):
         _check_writable(table, sink.path)
         self.name = f"the Delta table {sink.path}"
         self.directory = sink.path
-        # MERGE never matches a NULL key, so it would insert a new row each time.
+        # Make the key columns non-nullable. MERGE never matches a NULL key, so each upsert with
+        # such a key would insert a new row.
         self.schema = pa.schema(
             [
                 field.with_nullable(field.nullable and field.name not in sink.keys)
@@ -294,10 +299,11 @@ def _check_writable(table: DeltaTable, path: str) -> None:
 
 
 def file_statistics(metadata: Any, schema: pa.Schema) -> dict[str, Any]:
-    """Return a file's statistics for data skipping: row count, null counts and column bounds.
+    """Return a file's statistics for data skipping: row count, null counts and min/max.
 
-    Only integer, date, timestamp and short string columns have bounds. Floating-point columns have
-    none because Delta treats NaN as the greatest value, while Parquet's bounds exclude it.
+    Only integer, date, timestamp and short string columns get min/max values. Floating-point
+    columns get none because Delta treats NaN as the greatest value, while Parquet's statistics
+    exclude NaN.
     """
     import pyarrow as pa
 
@@ -341,7 +347,10 @@ def _has_usable_bounds(statistics: Any) -> bool:
 
 
 def _bound(value: Any, is_upper: bool = False) -> Any:
-    """Convert a bound to JSON. Timestamps have millisecond precision; upper bounds round up."""
+    """Convert a column's minimum or maximum to a JSON value for the Delta log.
+
+    Timestamps have millisecond precision. A maximum timestamp (`is_upper`) is rounded up.
+    """
     if not isinstance(value, datetime):
         return value.isoformat() if isinstance(value, date) else value
     if is_upper:

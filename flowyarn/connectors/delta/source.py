@@ -106,7 +106,9 @@ class _Builder:
         return self
 
     def watermark_column(self, column_name: str, time_unit: str = DEFAULT_UNIT) -> Self:
-        """Read files in the order of their earliest timestamp in a column, like `IcebergSource`.
+        """Read the data files in event-time order, like `IcebergSource`.
+
+        Each file is ranked by its earliest timestamp in the given column.
 
         Args:
             column_name: The name of a TIMESTAMP, TIMESTAMP_LTZ or BIGINT column.
@@ -169,7 +171,10 @@ class _ContinuousBuilder(_Builder):
         return self._set(ignores_deletes=ignore_deletes)
 
     def ignore_changes(self, ignore_changes: bool) -> Self:
-        """Set whether to continue after updates. All rows in rewritten files are emitted again."""
+        """Set whether to continue instead of failing when a table version updates rows.
+
+        An update rewrites data files, and all rows in the rewritten files are emitted again.
+        """
         return self._set(ignores_changes=ignore_changes)
 
 

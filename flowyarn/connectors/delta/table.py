@@ -1,4 +1,7 @@
-"""The `delta` table connector, for tables shared by path with Spark, Trino and Databricks."""
+"""The `delta` table connector, which accesses Delta tables by path.
+
+The tables can be shared with Spark, Trino and Databricks.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from flowyarn.table.sql.nodes import Column
 from flowyarn.table.table_descriptor import TableDescriptor
 
 _MERGE, _UPSERT = "mergeSchema", "upsert-enabled"
-#: Options for batch reads and for streaming reads, respectively.
+#: `_BATCH_OPTIONS` apply only to batch reads, and `_STREAMING_OPTIONS` only to streaming reads.
 _BATCH_OPTIONS: Final = ("versionAsOf", "timestampAsOf")
 _STREAMING_OPTIONS: Final = (
     *("startingVersion", "startingTimestamp"),
@@ -31,7 +34,10 @@ _STREAMING_OPTIONS: Final = (
 
 
 class DeltaTable(LakeTable):
-    """Table connector that commits one version per checkpoint and accepts Delta's Flink options."""
+    """Table connector for Delta Lake that accepts the options of Delta's Flink connector.
+
+    The sink commits one table version per checkpoint.
+    """
 
     name = "delta"
     side_effect_free = True

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     import pyarrow as pa
     from deltalake import CommitProperties, DeltaTable
 
-#: The marker column that is true if a change deletes its key.
+#: The name of a helper column in the MERGE input. The column is true if the row with that key must
+#: be deleted.
 _DELETED_COLUMN: Final = "__flowyarn_gone"
 
 
@@ -59,8 +60,8 @@ def merge(table: DeltaTable, files: Sequence[DataFile], commit: CommitProperties
     merger.when_matched_delete(f"new.{_DELETED_COLUMN}").when_matched_update(values)
     merger.when_not_matched_insert(values, f"NOT new.{_DELETED_COLUMN}").execute()
     if (table.transaction_version(files[0].sink_id) or 0) < files[0].checkpoint_id:
-        # No row changed, so MERGE created no version. The checkpoint must still be recorded,
-        # because its files are removed next.
+        # No row changed, so MERGE created no table version. Commit an empty version to record the
+        # checkpoint ID, because the staged files are deleted next and the merge cannot be repeated.
         parts = table.metadata().partition_columns
         table.create_write_transaction(
             [],

@@ -25,11 +25,13 @@ from flowyarn.io.retry import (
 )
 from flowyarn.system.http import HttpClient
 
-#: The response is filtered to each document's status and error, which suffice to identify failures.
+#: The path of the bulk API. `filter_path` reduces the response to each document's status and error,
+#: which suffice to identify failures.
 _BULK: Final = "/_bulk?filter_path=errors,items.*.status,items.*.error"
 
-#: Retryable statuses of a response or a single document. 429 means too many requests, and 503 means
-#: that a shard or node is unavailable. Proxies return 502 and 504.
+#: HTTP statuses that are retried, whether they apply to a whole bulk request or to a single
+#: document. 429 means too many requests, and 503 means that a shard or node is unavailable. Proxies
+#: return 502 and 504.
 _RETRYABLE_STATUSES: Final = frozenset({429, 502, 503, 504})
 _FULL: Final = "is temporarily rejecting documents"
 
@@ -117,7 +119,8 @@ class BulkClient:
         Raises:
             OutputError: If no server is reachable or authentication fails.
         """
-        # A user with only write permission gets an error status here, but has still authenticated.
+        # Ignore a "forbidden" response to GET /. A user with only write permission receives it,
+        # although the credentials were accepted.
         self._retry(lambda: self._request("GET", "/"), START_RETRY_TIMEOUT_S)
 
     def bulk(self, operations: Sequence[bytes]) -> list[PermanentFailure]:
@@ -149,7 +152,11 @@ class BulkClient:
     def _classify_results(
         self, operations: Sequence[bytes], response: Any, rejected: list[PermanentFailure]
     ) -> tuple[list[bytes], str]:
-        """Return the operations to retry and the reason. Add permanent failures to `rejected`."""
+        """Sort the failures in a bulk response into retryable and permanent ones.
+
+        Return the operations to retry, and the error text of the last of them. Append the permanent
+        failures to `rejected`.
+        """
         retryable: list[bytes] = []
         cause = ""
         if not response["errors"]:
@@ -170,7 +177,11 @@ class BulkClient:
     def _retry(
         self, action: Callable[[], object], timeout_s: float, backlog: Callable[[], str] = str
     ) -> None:
-        """Call `action` until it succeeds. `backlog` describes the pending work for the log."""
+        """Call `action`, retrying transient failures until the backoff is exhausted.
+
+        `backlog` returns a description of the pending documents, which is included in retry
+        warnings.
+        """
         try:
             retry(
                 action,

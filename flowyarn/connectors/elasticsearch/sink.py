@@ -27,7 +27,8 @@ from flowyarn.io.base import (
 )
 from flowyarn.io.retry import Backoff
 
-#: Flink's defaults, which are those of Elasticsearch's own bulk processor.
+#: Default limits of a bulk request: `ACTIONS_MAX` actions and `SIZE_MB_MAX` MiB. Flink and
+#: Elasticsearch's own bulk processor use the same defaults.
 ACTIONS_MAX: Final = 1_000
 SIZE_MB_MAX: Final = 5
 #: Default flush interval in milliseconds. Flink has no default interval, so it buffers documents
@@ -81,7 +82,8 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
     """Base class for `ElasticsearchSink` builders. The hosts and an emitter are required."""
 
     _product: ClassVar[str] = "Elasticsearch"
-    #: Default action parameters for all requests.
+    #: Default bulk API parameters, such as `_type`, that are added to every index, update and
+    #: delete request.
     _defaults: ClassVar[Mapping[str, Any]] = {}
 
     def __init__(self) -> None:
@@ -257,7 +259,9 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
         return self
 
     def set_connection_request_timeout(self, timeout: int) -> Self:
-        """Accept Flink's timeout for obtaining a pooled connection, which has no effect.
+        """Do nothing. This method exists for compatibility with Flink.
+
+        In Flink, it sets the timeout for obtaining a connection from the pool.
 
         Args:
             timeout: Ignored, because each writer has its own connection.

@@ -101,8 +101,8 @@ class ElasticsearchTable(Connector):
 
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
         """Accept upserts if the table has a primary key and its index does not use `now()`."""
-        # If the index name contains the current time, later changes to a row would be sent to a
-        # different index.
+        # An index name with `now()` rules out upserts, because later changes to a row would be sent
+        # to a different index.
         by_clock = any(name.lower() in _NOW for name, _ in _PART.findall(table.options["index"]))
         return (
             SinkChangelogMode.UPSERTS

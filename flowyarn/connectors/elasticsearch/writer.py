@@ -24,9 +24,10 @@ from flowyarn.system.pause_detector import before_writing
 
 logger = logging.getLogger(__name__)
 
-#: Interval between error checks if no flush interval is set, in milliseconds.
+#: Interval in milliseconds at which the writer checks whether its in-flight bulk request has
+#: failed. Used only if no flush interval is set.
 ERROR_CHECK_INTERVAL_MS: Final = 1_000
-#: Minimum timer delay in milliseconds.
+#: Minimum delay of the flush timer, in milliseconds. Shorter flush intervals are raised to it.
 INTERVAL_MS_MIN: Final = 10
 #: Timeout in seconds for the final flush when a job without checkpointing is canceled or fails.
 LAST_FLUSH_S: Final = 2.0
@@ -53,8 +54,8 @@ class FailedRequest:
     reason: str
 
 
-#: Called with a rejected request. Raises to fail the job, returns the requests to send instead, or
-#: returns None to drop the request.
+#: A callback that is called with each request that the server rejected. It can raise an exception
+#: to fail the job, return requests to send instead, or return None to drop the request.
 FailureHandler = Callable[[FailedRequest], Iterable[Request] | None]
 
 
@@ -99,7 +100,8 @@ class ElasticsearchWriter(SinkWriter):
         self._size = 0
         self._timer_set = False
         writing.emitter.open()
-        #: The in-flight request. The first request only connects.
+        #: The future of the in-flight request, or None. The first future only connects to the
+        #: server and sends no documents.
         self._sent: Future[list[PermanentFailure] | None] | None = _in_background(client.connect)
         self._set_timer()
 
@@ -166,7 +168,10 @@ class ElasticsearchWriter(SinkWriter):
         self._context.call_later(delay_ms, self._on_timer)
 
     def _on_timer(self) -> None:
-        """Check for errors and send operations that are due, without waiting for the server."""
+        """Handle a completed bulk request and flush the buffer, without blocking.
+
+        The buffer is sent only if a flush interval is set and no request is in flight.
+        """
         self._timer_set = False
         if self._sent is None or self._sent.done():
             self._await_response()
@@ -175,7 +180,10 @@ class ElasticsearchWriter(SinkWriter):
         self._set_timer()
 
     def flush(self, end_of_input: bool) -> None:
-        """Wait until all documents are written, if `flushes` is set or the input has ended."""
+        """Wait until all documents are written, if the sink flushes on checkpoints.
+
+        At the end of the input, this method always waits.
+        """
         if self._writing.flushes or end_of_input:
             self._flush()
 

@@ -21,10 +21,10 @@ from flowyarn.table.sql.nodes import Column
 from flowyarn.table.table_descriptor import TableDescriptor
 
 _DEFAULT: Final = "default-database"
-#: Flink's property for the directory of a new database.
+#: Flink's database property that specifies the directory of a newly created database.
 _LOCATION: Final = "hive.database.location-uri"
-#: Options of Flink's Hive catalog. `hive-version` is ignored because the same calls work for Hive
-#: 2.3 to 4.0.
+#: The supported options of Flink's Hive catalog. `hive-version` is ignored, because the same
+#: Metastore calls work for Hive 2.3 to 4.0.
 _OPTIONS: Final = (
     *("type", _DEFAULT, "hive-conf-dir", "uri"),
     *(HADOOP_DIRECTORY, "hive-version"),
@@ -133,7 +133,8 @@ class HiveCatalogBackend(WritableCatalogBackend):
         self.metastore.alter_table(database, name, hive_table)
 
     def drop(self, database: str, name: str) -> None:
-        # The Metastore treats a Flink table as managed, but the table does not own its directory.
+        # Do not delete files when dropping a Flink table (a definition such as a Kafka or JDBC
+        # table). The Metastore treats it as a managed table, but it does not own its directory.
         table = self.metastore.table(database, name)
         has_files = table is not None and not flink_tables.is_flink_table(table.parameters or {})
         self.metastore.drop_table(database, name, with_files=has_files)
@@ -157,13 +158,16 @@ class HiveCatalogBackend(WritableCatalogBackend):
     # ----------------------------------------------------------------------------------- details
 
     def _check_directory_is_free(self, database: str, name: str) -> None:
-        """Reject a managed table that would adopt existing files, which DROP TABLE would delete."""
+        """Reject a new managed table if its directory already contains files.
+
+        The table would adopt those files, and a later DROP TABLE would delete them.
+        """
         directory = fs.join(self.metastore.database(database).location or "", name.lower())
         try:
             has_files = fs.exists(directory) and bool(fs.list_files(directory))
         except FlowyarnError:
-            # The check is optional, because the client may have no access to the warehouse
-            # directory.
+            # Skip the check for existing files if the directory cannot be listed. The client may
+            # have no access to the warehouse directory.
             return
         if has_files and self.metastore.table(database, name) is None:
             raise SqlError(

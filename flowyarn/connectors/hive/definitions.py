@@ -22,7 +22,10 @@ _FORMAT, _PATH = "format", "path"
 def new_table(
     database: str, name: str, table: TableDescriptor, settings: MetastoreSettings
 ) -> Table:
-    """Build a Metastore table: a Hive table for the `hive` connector, otherwise a Flink table.
+    """Build the Metastore table for a CREATE TABLE statement.
+
+    The `hive` connector produces a regular Hive table. For any other connector, the definition is
+    stored in the table parameters, in Flink's format.
 
     Raises:
         SqlError: If Hive does not support the table definition.

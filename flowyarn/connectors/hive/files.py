@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 _BATCH_ROWS: Final = 2048
-#: The column name prefix in ORC files from Hive before 2.0, which lack the real names.
+#: The prefix of placeholder column names (`_col0`, `_col1`, ...). Hive before 2.0 wrote these to
+#: ORC files instead of the real names.
 _UNNAMED: Final = "_col"
 
 

@@ -16,19 +16,21 @@ from flowyarn.table.plan.expressions import Apply, Constant, Expression, Referen
 
 _MIRRORED: Final = {"=": "=", "<>": "<>", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 _INTEGER_TYPES: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
-#: Matches strings that can be quoted in a Metastore filter.
+#: Matches strings without quotes, backslashes or newlines. Only such strings can be used as
+#: literals in a Metastore partition filter.
 _QUOTABLE: Final = re.compile(r"[^'\"\\\n]*")
 
 
 def partition_filter(
     conditions: Iterable[Expression], fields: Sequence[RowField], keys: Sequence[str]
 ) -> str:
-    """Return a filter that matches every partition that may contain matching rows.
+    """Translate query predicates to a Metastore partition filter.
 
-    An empty string matches all partitions.
+    The filter selects at least every partition that may contain matching rows. An empty string
+    selects all partitions.
 
     Args:
-        conditions: The predicates that a row must all satisfy.
+        conditions: The query's predicates, which are combined with AND.
         fields: The columns that the predicates refer to.
         keys: The names of the partition columns.
     """
@@ -70,7 +72,10 @@ def _comparison(
 
 
 def _literal(constant: Constant, field: RowField) -> str | None:
-    """Format a constant as a filter literal, or return None if unsupported for the column."""
+    """Format a constant as a literal for a Metastore partition filter.
+
+    Returns None if the filter cannot compare the column `field` with this constant.
+    """
     value, column_type = constant.value, field.data_type
     if column_type.name in _INTEGER_TYPES and type(value) is int:
         return str(value)

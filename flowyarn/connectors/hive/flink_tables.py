@@ -19,12 +19,14 @@ from flowyarn.table.sql.statements import parse_expression, parse_type
 from flowyarn.table.table_descriptor import TableDescriptor
 
 PREFIX: Final = "flink."
-#: The options with which librdkafka runs a command or loads a library.
+#: Matches the Kafka options that make librdkafka run a command or load a library. Tables from the
+#: Metastore are rejected if they set such an option.
 _CODE_OPTION: Final = re.compile(
     r"properties\.(.*\.)?(kinit\.cmd|plugin\.library\.paths|ssl\.engine\.location|ssl\.providers)"
 )
 
-#: The schema key prefix and the flag that marks a Flink table, as written by older Flink versions.
+#: Parameter names that older Flink versions wrote. `_OLD_SCHEMA` is the prefix of the schema keys.
+#: `_OLD_MARK` is the flag that marks a table as a Flink table.
 _OLD_SCHEMA, _OLD_MARK = "generic.table.schema", "is_generic"
 
 _WATERMARK: Final = "watermark.0"
@@ -78,8 +80,8 @@ def read(name: str, parameters: Mapping[str, str]) -> TableDescriptor:
         if not key.startswith((f"{schema_prefix}.", f"{_KEYS}.")) and key != "comment"
     }
     for key, value in options.items():
-        # A `jdbc:` URL supports a fixed set of parameters. Other database URLs can name drivers and
-        # plug-ins, which would run code.
+        # Reject options that could run code. A `jdbc:` URL is safe, because it supports only a
+        # fixed set of parameters. Other database URLs can name drivers and plug-ins to load.
         is_driver_url = connector == "jdbc" and key == "url" and not value.startswith("jdbc:")
         if is_driver_url or _CODE_OPTION.fullmatch(key):
             raise SqlError(

@@ -15,12 +15,14 @@ _HIVE_DIRECTORY: Final = "hive-conf-dir"
 
 
 def without_hadoop_directory(options: Mapping[str, str]) -> dict[str, str]:
-    """Return a copy of the options without `hadoop-conf-dir`.
+    """Validate the `hadoop-conf-dir` option and return a copy of the options without it.
 
-    If the directory contains `hive-site.xml`, it becomes the default for `hive-conf-dir`.
+    If that directory contains `hive-site.xml`, the directory becomes the default for
+    `hive-conf-dir`.
 
-    A process accesses HDFS with a single configuration, from HADOOP_CONF_DIR. In YARN containers,
-    that is the cluster's configuration. The option must therefore refer to the same HDFS.
+    A process has only one HDFS configuration, which it reads from HADOOP_CONF_DIR. In YARN
+    containers, that is the cluster's configuration. `hadoop-conf-dir` must therefore refer to the
+    same HDFS as HADOOP_CONF_DIR.
 
     Raises:
         ConfigurationError: If the directory does not exist or configures a different HDFS.

@@ -1,8 +1,8 @@
 """The Hive table sink: writes files with the `filesystem` connector and adds partitions.
 
-The rows of a partition are invisible until it is registered in the Metastore. The
-`sink.partition-commit.*` options determine whether that happens after its first files are committed
-or when it is complete.
+The rows of a partition are invisible until the partition is registered in the Metastore. The sink
+registers a partition either after its first files are committed or when the partition is complete.
+The `sink.partition-commit.*` options choose between the two.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from flowyarn.system.clock import SystemClock
 from flowyarn.table.connectors.base import SINK_PARALLELISM
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: The partition name for a NULL value.
+#: The value that Hive uses in a partition's name if the partition column is NULL.
 DEFAULT_PARTITION: Final = "__HIVE_DEFAULT_PARTITION__"
 
 _METASTORE: Final = "metastore"

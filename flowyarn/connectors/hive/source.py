@@ -41,7 +41,10 @@ class HiveTablePartition:
 
 
 class Parts(ABC):
-    """Lists the partitions of a table. Instances are shipped with the job."""
+    """A provider of the partitions that a Hive source reads.
+
+    Instances are shipped to the cluster with the job.
+    """
 
     @abstractmethod
     def now(self) -> Sequence[HiveTablePartition]:
@@ -60,7 +63,10 @@ class FixedParts(Parts):
 
 @dataclass(frozen=True)
 class HiveSplit(FileSplit):
-    """A file split with its partition, which cannot be derived from the path."""
+    """A file split that also records the Hive partition that the file belongs to.
+
+    The partition cannot be derived from the file's path.
+    """
 
     part: HiveTablePartition | None = None
 
@@ -107,7 +113,8 @@ class _Finder(FileFinder):
         """Return the non-empty files of all partitions."""
         found_files = []
         for part in self._parts.now():
-            # A partition remains in the Metastore if its directory is deleted manually.
+            # The directory may be missing: the Metastore still lists a partition after its
+            # directory has been deleted manually.
             files = fs.list_files(part.location) if fs.exists(part.location) else []
             for info in files:
                 if info.size:

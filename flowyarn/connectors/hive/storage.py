@@ -32,7 +32,8 @@ CLASSES: Final = {
 }
 _BY_SERDE: Final = {serde: name for name, (_, _, serde) in CLASSES.items()}
 
-#: The property of transactional tables, which cannot be read as files.
+#: The table property that marks a transactional (ACID) Hive table. Such tables cannot be read
+#: directly from their files.
 _TRANSACTIONAL: Final = "transactional"
 #: Unsupported text table properties that change how lines are parsed.
 _UNKNOWN_TEXT: Final = ("skip.footer.line.count", "textinputformat.record.delimiter")
@@ -42,10 +43,12 @@ _CHARSET: Final = "serialization.encoding"
 
 @dataclass(frozen=True)
 class StorageFormat:
-    """The storage format of a table or partition. Plain data that is shipped with splits.
+    """The file format of a Hive table or partition.
+
+    Instances contain only plain data, because they are shipped to the readers with each split.
 
     Attributes:
-        name: A key of `CLASSES`.
+        name: "parquet", "orc" or "text" (a key of `CLASSES`).
         text: The line layout, used only for text files.
     """
 
@@ -119,7 +122,7 @@ def storage_format_of(name: str, storage: Storage, parameters: Mapping[str, str]
 
 def _text_layout(serde: Mapping[str, str], parameters: Mapping[str, str]) -> TextLayout:
     separators = list(SEPARATORS)
-    # Hive 2 misspells one of the properties.
+    # `colelction.delim` is intentional: Hive 2 misspells `collection.delim` that way.
     keys = (("field.delim", "serialization.format"), ("collection.delim", "colelction.delim"))
     for level, names in enumerate((*keys, ("mapkey.delim",))):
         text = next((serde[name] for name in names if serde.get(name)), None)

@@ -1,6 +1,6 @@
 """The `hive` table connector for Metastore tables that are stored as plain files.
 
-A `hive` catalog creates these tables (see `catalog`).
+Tables with this connector are created by a `hive` catalog (see the `catalog` module).
 """
 
 from __future__ import annotations
@@ -175,7 +175,8 @@ class _Partitions(Parts):
         try:
             return metastore.partitions(self.database, self.table, self.condition)
         except MetastoreError:
-            # A Metastore may be configured to filter only on string columns.
+            # Fall back to fetching all partitions if the Metastore rejects the filter. A Metastore
+            # may be configured to filter only on string columns.
             if not self.condition:
                 raise
             return metastore.partitions(self.database, self.table)

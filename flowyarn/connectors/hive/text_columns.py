@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 #: Separators for fields, collection elements, map keys and values, and deeper nesting levels.
 SEPARATORS: Final = ("\x01", "\x02", "\x03", "\x04", "\x05", "\x06", "\x07", "\x08")
 
-#: The first of the private-use code points that replace escaped characters while a line is split.
+#: The start of Unicode's private use area. Escaped separators and escape characters are temporarily
+#: replaced with code points from this area, so that lines are not split at them.
 _PRIVATE: Final = 0xE000
 
 _INTEGER_PATTERN: Final = r"^[+-]?\d{1,38}$"
@@ -91,9 +92,9 @@ class TextColumns:
         }
 
     def _split(self, texts: pa.Array, level: int, indices: Sequence[int]) -> list[pa.Array]:
-        """Split strings at the separator of `level`, and return the fields at `indices`.
+        """Split strings at the separator of nesting level `level`, and select fields.
 
-        The result has one array per index. Missing fields are NULL.
+        The result has one array for each field position in `indices`. Missing fields are NULL.
         """
         import numpy as np
         import pyarrow as pa
@@ -107,7 +108,11 @@ class TextColumns:
         ]
 
     def _value(self, texts: pa.Array, data_type: DataType, level: int) -> pa.Array:
-        """Parse strings as `data_type`. Nested values use the separators starting at `level`."""
+        """Parse strings as values of `data_type`.
+
+        If the type is a ROW, ARRAY or MAP, its items are split at the separator of nesting level
+        `level`. Items that are nested more deeply use the subsequent separators.
+        """
         import pyarrow.compute as pc
 
         texts = pc.if_else(pc.equal(texts, self._layout.null), None, texts)
@@ -186,7 +191,10 @@ def _null_unless_matching(texts: pa.Array, pattern: str) -> pa.Array:
 
 
 def _cast(texts: pa.Array, target_type: pa.DataType, pattern: str = "") -> pa.Array:
-    """Cast strings to a type. Invalid values take a slower path and become NULL."""
+    """Cast strings to `target_type`, converting invalid values to NULL.
+
+    Tries a plain Arrow cast first, and takes a slower path only if a value is invalid.
+    """
     import pyarrow as pa
     import pyarrow.compute as pc
 

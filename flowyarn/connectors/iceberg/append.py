@@ -1,7 +1,8 @@
 """Iceberg commits: extends pyiceberg's append to track which sink committed which checkpoint.
 
 Each sink's last committed checkpoint ID is stored in a table property, which is set atomically with
-the new snapshot. As in Flink, snapshots also record this ID, but they expire.
+the new snapshot. As in Flink, each snapshot also records this ID. The snapshots alone are not
+sufficient, because they expire.
 
 This module requires pyiceberg, so it is imported lazily.
 """
@@ -45,12 +46,13 @@ from flowyarn.connectors.lake.files import DataFile, Replacement
 from flowyarn.errors import OutputTargetError
 from flowyarn.system.clock import SystemClock
 
-#: The prefix, followed by a sink ID, of the property that stores the sink's last checkpoint ID and
-#: commit time.
+#: The prefix of the table properties that track commits. The property `<prefix><sink ID>` stores
+#: that sink's last committed checkpoint ID and the time of the commit.
 PROGRESS: Final = "flowyarn.committed."
 #: Flink's snapshot summary key for the sink ID.
 SINK_ID: Final = "flink.operator-id"
-#: The maximum number of sinks that a table tracks. The longest idle sinks are evicted first.
+#: The maximum number of sinks whose last committed checkpoint is stored in a table's properties.
+#: Beyond this limit, the properties of the sinks that have been idle longest are removed.
 SINKS_MAX: Final = 100
 _LIMITS: Final = ("min_snapshots_to_keep", "max_snapshot_age_ms", "max_ref_age_ms")
 
@@ -61,28 +63,40 @@ def committed_id(metadata: TableMetadata, sink_id: str) -> int:
 
 
 def may_have_evicted_sinks(metadata: TableMetadata) -> bool:
-    """Return whether the table tracks `SINKS_MAX` sinks, so that others may have been evicted."""
+    """Return whether a sink's last committed checkpoint ID may have been evicted.
+
+    The table properties store this ID for at most `SINKS_MAX` sinks. Eviction is possible once that
+    limit is reached.
+    """
     return sum([key.startswith(PROGRESS) for key in metadata.properties]) >= SINKS_MAX
 
 
 class CommittedElsewhereError(ValidationException):
-    """Another committer has already committed the same files."""
+    """Raised if a commit retry finds that another committer has already committed the files."""
 
 
 class _Transaction(Transaction):
-    """A transaction whose changes are independent of each other."""
+    """A pyiceberg transaction that avoids copying the table metadata.
+
+    Its pending changes are not visible in `table_metadata`, so they must be independent of each
+    other.
+    """
 
     @property
     def table_metadata(self) -> TableMetadata:
-        """The table metadata without the pending changes.
+        """The table metadata without this transaction's pending changes.
 
-        pyiceberg would copy the full metadata, including every snapshot, about 20 times per commit.
+        To apply those changes, pyiceberg would copy the full metadata, including every snapshot,
+        about 20 times per commit.
         """
         return self._table.metadata
 
 
 class _Append(_FastAppendFiles):
-    """Appends one sink's files up to a checkpoint, optionally replacing existing files."""
+    """A snapshot producer that commits the files that one sink wrote up to a checkpoint.
+
+    It can also replace existing data files in the same snapshot.
+    """
 
     sink_id: str
     checkpoint_id: int
@@ -96,8 +110,10 @@ class _Append(_FastAppendFiles):
             raise CommittedElsewhereError(f"checkpoint {self.checkpoint_id} is already committed")
 
     def _current_branch_head_id(self) -> int | None:
-        """Start a new branch from `main`, as Iceberg's Java library does. pyiceberg starts it
-        empty.
+        """Return the ID of the branch's latest snapshot, or of `main`'s for a new branch.
+
+        A new branch therefore starts from `main`, as in Iceberg's Java library. pyiceberg would
+        start it empty.
         """
         main_id = self._transaction.table_metadata.current_snapshot_id
         return super()._current_branch_head_id() or main_id
@@ -110,10 +126,11 @@ class _Append(_FastAppendFiles):
         return (add_snapshot, set_ref.model_copy(update=limits)), requirements
 
     def _manifests(self) -> list[ManifestFile]:
-        """Return the snapshot's manifests, with a new one per partition spec and content type.
+        """Return the Iceberg manifests of the new snapshot.
 
-        The partition spec may have changed since the files were opened. Delete files need separate
-        manifests.
+        The added files get one new manifest per combination of partition spec and content type
+        (data or deletes). Their specs can differ, because the table's spec may have changed since
+        the files were opened. Delete files cannot share a manifest with data files.
         """
         files, self._added_data_files = self._added_data_files, []
         try:
@@ -134,10 +151,10 @@ class _Append(_FastAppendFiles):
         return manifests
 
     def _replaced(self, manifests: list[ManifestFile]) -> list[ManifestFile]:
-        """Rewrite the manifests to mark the replaced data files as deleted.
+        """Rewrite Iceberg manifests to mark the data files of overwritten partitions as deleted.
 
-        A retried commit also finds files that were added concurrently. Delete files are retained
-        because they apply only to older rows.
+        If the commit is retried, this includes files that were added concurrently. Delete files are
+        retained, because they apply only to older rows and do not affect the new data.
 
         Raises:
             OutputTargetError: If a file may contain rows of both replaced and other partitions.
@@ -170,9 +187,10 @@ class _Append(_FastAppendFiles):
         return rewritten
 
     def _merged(self, manifests: list[ManifestFile]) -> list[ManifestFile]:
-        """Merge manifests as Iceberg's Java writers do, because readers must open each manifest.
+        """Merge small Iceberg manifests, as Iceberg's Java writers do.
 
-        Delete manifests and manifests of older partition specs are not merged.
+        Readers must open every manifest, so fewer manifests make reads faster. Delete manifests and
+        manifests of older partition specs are not merged.
         """
         metadata, names = self._transaction.table_metadata, TableProperties
         properties = metadata.properties
@@ -241,7 +259,10 @@ class _ManifestOfDeletes(ManifestWriterV2):
         return {**super()._meta, "content": "deletes"}
 
     def _with_partition(self, format_version: TableVersion) -> Schema:
-        """Write column IDs as ints. pyiceberg would write longs, which Java readers reject."""
+        """Return the manifest entry schema, with the column IDs in `equality_ids` as ints.
+
+        pyiceberg would write them as longs, which Java readers reject.
+        """
         schema = super()._with_partition(format_version)
         return Schema(*[_with_ints(field) for field in schema.fields])
 
@@ -296,7 +317,12 @@ def append(
 
 
 def _longest_idle(metadata: TableMetadata, new_key: str) -> list[str]:
-    """Return the `PROGRESS` properties of the longest idle sinks, to make room for `new_key`."""
+    """Return the names of the table properties to remove before `new_key` is added.
+
+    Each sink has one `PROGRESS` property with its last committed checkpoint, and a table stores at
+    most `SINKS_MAX` of them. The properties of the sinks that have been idle longest are removed
+    first.
+    """
     sinks = {
         key: progress for key, progress in metadata.properties.items() if key.startswith(PROGRESS)
     }
@@ -307,7 +333,7 @@ def _longest_idle(metadata: TableMetadata, new_key: str) -> list[str]:
 
 
 def _to_iceberg_file(file: DataFile) -> IcebergFile:
-    """Convert a data file to its representation in a manifest."""
+    """Convert a file written by the sink to the pyiceberg object that manifests store."""
     iceberg_file = IcebergFile.from_args(
         content=DataFileContent.EQUALITY_DELETES if file.keys else DataFileContent.DATA,
         file_path=file.path,
@@ -319,7 +345,7 @@ def _to_iceberg_file(file: DataFile) -> IcebergFile:
         key_metadata=None,
         **file.statistics,
     )
-    iceberg_file.spec_id = file.layout_id  # `from_args` would drop it
+    iceberg_file.spec_id = file.layout_id  # set separately, because `from_args` ignores `spec_id`
     return iceberg_file
 
 

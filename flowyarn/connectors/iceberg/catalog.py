@@ -32,10 +32,12 @@ _CLASSES: Final = {
     "org.apache.iceberg.jdbc.JdbcCatalog": "jdbc",
     "org.apache.iceberg.rest.RESTCatalog": "rest",
 }
-#: Options of Flink's connector that are accepted but have no effect. `property-version` must be 1.
+#: Options of Flink's connector that are accepted for compatibility but have no effect. For
+#: `property-version`, only the value 1 is accepted.
 _LIMITS: Final = ("cache-enabled", "cache.expiration-interval-ms", "clients", "property-version")
-#: The known catalog options. An entry that ends with a dot is a prefix. `CatalogLoader.check`
-#: rejects `s3.` options with a hint.
+#: The known catalog option names. A name that ends with a dot is a prefix that covers all options
+#: starting with it. `s3.` options are not supported. They are listed so that `CatalogLoader.check`
+#: can reject them with a helpful hint.
 OPTIONS: Final = (
     *(
         "catalog-type",
@@ -51,7 +53,8 @@ OPTIONS: Final = (
 )
 #: The table property that turns flowyarn's snapshot expiry on or off. Other engines ignore it.
 EXPIRE_SNAPSHOTS: Final = "flowyarn.expire-snapshots"
-#: pyiceberg has circular imports, which fail if two threads start importing at the same time.
+#: A lock that serializes imports of pyiceberg. Its circular imports fail if two threads start
+#: importing it at the same time.
 _IMPORTS: Final = threading.Lock()
 
 
@@ -209,7 +212,10 @@ class CatalogLoader:
 
     @property
     def is_directory(self) -> bool:
-        """Whether this is a Hadoop catalog, where no service tracks the current table version."""
+        """Whether this is a Hadoop catalog, which is only a directory tree.
+
+        Such a catalog has no service that tracks the current version of a table.
+        """
         return self._type == "hadoop"
 
     def resolved(self) -> CatalogLoader:
@@ -311,8 +317,8 @@ class CatalogLoader:
 
         directory = fs.join(fs.absolute(self.options["warehouse"]), database, name)
         with translate_errors(f"opening the Iceberg table at {directory}", InputError):
-            # Avoid `StaticTable.from_metadata`, which imports any `FileIO` class that the table's
-            # properties name.
+            # Do not use `StaticTable.from_metadata` here. It imports any `FileIO` class named in
+            # the table's properties, which would let the table's writers run code in this process.
             location = StaticTable._metadata_location_from_version_hint(
                 directory, self._properties()
             )

@@ -14,8 +14,9 @@ from flowyarn.system.clock import SystemClock
 
 logger = logging.getLogger(__name__)
 
-#: Snapshot expiry runs after a committer's first commit and then once per this many commits. Expiry
-#: needs a separate commit and reads manifests.
+#: The number of commits between two runs of snapshot expiry. The first run follows a committer's
+#: first commit. Expiry does not run after every commit, because it needs a commit of its own and
+#: reads Iceberg manifest files.
 COMMITS_PER_EXPIRY: Final = 20
 #: The default branch.
 MAIN: Final = "main"
@@ -34,7 +35,7 @@ class IcebergCommitter(Committer):
         """Commit the pending files together, and return any that must be retried later."""
         try:
             remaining = self._commit(committables)
-        except ClusterUnreachableError as error:  # the retry detects files that were committed
+        except ClusterUnreachableError as error:  # retrying is safe: it skips committed files
             logger.warning(
                 "Iceberg catalog is unavailable; retrying the commit later table=%s %s",
                 self._loader,
@@ -47,7 +48,10 @@ class IcebergCommitter(Committer):
         return remaining
 
     def _expire(self) -> bool:
-        """Expire old snapshots, and return False if expiry should run again at the next commit.
+        """Expire old snapshots, and return whether the next run can wait the usual interval.
+
+        False means that expiry should run again at the next commit, because it conflicted with
+        another writer or more snapshots may be left to expire.
 
         Failures are only logged, because the rows are already committed and the job can continue.
         """
@@ -87,7 +91,11 @@ class IcebergCommitter(Committer):
         return remaining
 
     def _append(self, sink_id: str, files: Sequence[DataFile]) -> bool:
-        """Commit the files. Return False to retry after a conflict or an unknown outcome."""
+        """Commit one sink's files as a snapshot, and return whether they are now committed.
+
+        False means that the commit conflicted with another writer or that its outcome is unknown.
+        The caller must then retry later.
+        """
         from pyiceberg.exceptions import CommitFailedException, CommitStateUnknownException
 
         from flowyarn.connectors.iceberg import append
@@ -99,8 +107,9 @@ class IcebergCommitter(Committer):
             cause = error.__cause__
             if isinstance(cause, append.CommittedElsewhereError):
                 return True
-            # A concurrent commit to another branch violates no requirement, but uses up the next
-            # sequence number.
+            # Treat an outdated sequence number as a conflict, too. A concurrent commit to another
+            # branch can take the table's next sequence number. That violates none of Iceberg's
+            # commit requirements, so it is not reported as a regular conflict.
             is_overtaken = "older than last sequence number" in str(cause)
             is_conflict = isinstance(cause, CommitFailedException | CommitStateUnknownException)
             if not (is_overtaken or is_conflict):

@@ -16,11 +16,12 @@ from flowyarn.system.read_only import is_read_only
 
 
 class DatabaseTables(MetadataFiles, SqlCatalog):
-    """pyiceberg's SQL catalog, with the metadata handling of `MetadataFiles`."""
+    """pyiceberg's SQL catalog, extended to cache table metadata (see `MetadataFiles`)."""
 
     def __init__(self, name: str, **properties: str) -> None:
-        # Opening a new catalog would create its database file and its tables. In read-only mode,
-        # use an empty in-memory database instead.
+        # Opening an uninitialized catalog would create its database file and its tables. In
+        # read-only mode (during EXPLAIN, for example), external systems must not change, so open an
+        # empty in-memory database instead.
         if is_read_only() and not _is_initialized(properties["uri"]):
             properties["uri"] = "sqlite://"
         super().__init__(name, **properties)

@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from pyiceberg.catalog import Catalog
     from pyiceberg.table import Table
 
-#: Default properties of new tables, which enable cleanup. Each commit writes a metadata file that
-#: lists all snapshots, which adds up to gigabytes per day. By default, pyiceberg retains the last
-#: 100 files.
+#: Default properties of new tables, which enable the deletion of old metadata files and snapshots.
+#: Each commit writes a metadata file that lists all snapshots. Without cleanup, these files add up
+#: to gigabytes per day. With cleanup, pyiceberg retains the last 100 metadata files by default.
 _NEW: Final = {"write.metadata.delete-after-commit.enabled": "true", EXPIRE_SNAPSHOTS: "true"}
 
 
@@ -33,7 +33,9 @@ def is_missing(loader: TableLoader) -> bool:
 
 
 def create_missing(loader: TableLoader, table: TableDescriptor) -> None:
-    """Create a table and its database at the first use, as Flink does.
+    """Create an Iceberg table and its database if they do not exist.
+
+    As in Flink, this happens when the table is first used.
 
     Raises:
         SqlError: If the table cannot be created.
@@ -135,7 +137,8 @@ def describe_table(table: Table, location_options: Mapping[str, str]) -> TableDe
         for field in table.spec().fields
         if isinstance(field.transform, IdentityTransform)
     ]
-    # A property such as `oauth2-server-uri` or `overwrite-enabled` must not act as an option.
+    # Drop Iceberg table properties that have the name of a connector option, such as
+    # `oauth2-server-uri` or `overwrite-enabled`. They would otherwise configure the connector.
     properties = _without_connector_options(table.properties)
     comment = properties.pop("comment", None)
     table_options = {

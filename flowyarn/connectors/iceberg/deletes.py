@@ -1,7 +1,8 @@
-"""Application of Iceberg delete files to data files.
+"""Filtering of the rows that Iceberg delete files remove from data files.
 
 Position deletes identify a row by file and position. Equality deletes identify a row by column
-values, because a changelog stream does not know where the previous row for a key is stored.
+values. Writers of changelog streams use equality deletes, because they do not know where the
+previous row for a key is stored.
 """
 
 from __future__ import annotations
@@ -61,7 +62,8 @@ class DeletedRows(Deletions):
             if delete_file.keys:
                 by_keys.setdefault(delete_file.keys, []).append(_keys(delete_file))
         names = _names(schema)
-        #: Pairs of equality column names in the data file and the deleted key values.
+        #: The equality deletes, as one (column names, deleted keys) pair per set of equality
+        #: columns. A name is None if the data file does not have that column.
         self._keys = [
             ([names.get(key) for key in keys], _distinct_keys(tables))
             for keys, tables in by_keys.items()
@@ -114,7 +116,7 @@ def _keys(file: DeleteFile) -> pa.Table:
 
 
 def _distinct_keys(tables: Iterable[pa.Table]) -> pa.RecordBatch:
-    """Concatenate the key tables and remove duplicates."""
+    """Merge the keys read from equality delete files into one batch without duplicates."""
     import pyarrow as pa
 
     key_tables = list(tables)

@@ -3,8 +3,10 @@
 Expiry runs only for tables that enable it. See `Retention.of`.
 
 Table properties control retention, as for Spark's `expire_snapshots`. A branch or tag can override
-the limits. A sink's progress is stored in a table property (see `append.py`), so no snapshot has to
-be retained for it.
+the table's retention limits.
+
+No snapshot has to be retained for a sink's recovery, because each sink's last committed checkpoint
+ID is stored in a table property (see `append.py`).
 
 This module requires pyiceberg, so it is imported lazily.
 """
@@ -37,7 +39,8 @@ from flowyarn.connectors.iceberg.catalog import EXPIRE_SNAPSHOTS
 from flowyarn.connectors.iceberg.scan import ancestors
 from flowyarn.errors import ConfigurationError
 
-#: The maximum number of snapshots to expire at once. Expiry delays the next checkpoint's commit.
+#: The maximum number of snapshots to expire in one run. The limit keeps runs short, because the
+#: next checkpoint's commit has to wait for them.
 EXPIRED_MAX: Final = 500
 _DAY_MS: Final = 24 * 60 * 60 * 1000
 
@@ -148,9 +151,10 @@ def _retained_ids(
 ) -> set[int]:
     """Return the IDs of the snapshots to retain.
 
-    The age of a snapshot in a branch is measured from its successor, because it was the branch's
-    current state until then. A reader of an idle table therefore does not lose its position when
-    new rows arrive.
+    The age of a snapshot in a branch is counted from the creation of the next snapshot, because it
+    was the branch's current state until then. The last snapshot of a long-idle table therefore does
+    not expire as soon as new rows arrive. A streaming source that has read up to that snapshot can
+    continue from it.
     """
     retained_ids: set[int] = set()
     branch_snapshot_ids: set[int] = set()
@@ -167,7 +171,8 @@ def _retained_ids(
         )
         count = max(last_recent + 2, ref.min_snapshots_to_keep or retention.min_snapshots)
         retained_ids.update([snapshot.snapshot_id for snapshot in lineage[:count]])
-    # Snapshots outside any branch were rolled back, or are staged and may still be published.
+    # Also retain recent snapshots that belong to no branch. Such a snapshot was either rolled back,
+    # or is staged and may still be published.
     limit_ms = now_ms - retention.max_snapshot_age_ms
     recent_ids = {
         snapshot.snapshot_id for snapshot in metadata.snapshots if snapshot.timestamp_ms > limit_ms
@@ -178,7 +183,8 @@ def _retained_ids(
 class _NoOtherRefs(ValidatableTableRequirement):
     """A commit requirement that no branch or tag was created concurrently.
 
-    A new reference would be dropped together with its expired snapshot.
+    Snapshot expiry needs this check. A new branch or tag could point to a snapshot that is being
+    expired, and would be dropped together with that snapshot.
     """
 
     type: Literal["assert-no-other-refs"] = "assert-no-other-refs"
@@ -196,20 +202,25 @@ def _unchanged(table: Table) -> tuple[Any, ...]:
         AssertRefSnapshotId.model_validate({"ref": name, "snapshot-id": ref.snapshot_id})
         for name, ref in refs.items()
     ]
-    # The REST catalog protocol cannot assert that no other references exist.
+    # Check for newly created branches and tags only in Hive and JDBC catalogs, whose commit
+    # requirements are validated in this process. The REST catalog protocol has no such requirement.
     is_checked_here = isinstance(table.catalog, MetastoreCatalog)
     no_others = [_NoOtherRefs(names=frozenset(refs))] if is_checked_here else []
     return AssertTableUUID(uuid=table.metadata.table_uuid), *ref_requirements, *no_others
 
 
 def _unused_files(table: Table, expired: Sequence[Snapshot]) -> list[str]:
-    """Return the data files, manifests and manifest lists that only expired snapshots reference.
+    """Return the paths of the files that only expired snapshots reference.
 
-    Reading all remaining snapshots would take minutes. A snapshot either added a file or inherited
-    it from its parent. It is therefore enough to check which snapshot added each file, and to read
-    the snapshots that have no retained parent and the heads of branches and tags. Other engines can
-    add an earlier file again, for example in a cherry-pick, so their snapshots are also read before
-    a data file is deleted.
+    These are data files, Iceberg manifests and manifest lists.
+
+    Reading all retained snapshots to find the files in use would take minutes. Instead, this
+    function relies on the fact that a snapshot either added a file or inherited it from its parent.
+    It keeps every file that a retained snapshot added. It also keeps the files of retained
+    snapshots that have no retained parent, and of the snapshots that branches and tags point to.
+
+    Other engines can add an old file again, for example in a cherry-pick. Their retained snapshots
+    are therefore also read before a data file is considered unused.
     """
     retained = {item.snapshot_id: item for item in table.metadata.snapshots}
     oldest = [item for item in retained.values() if item.parent_snapshot_id not in retained]

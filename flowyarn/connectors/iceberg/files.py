@@ -1,6 +1,6 @@
 """A pyiceberg `FileIO` backed by flowyarn's `filesystems` layer.
 
-HDFS therefore needs no JVM, and fsspec file systems are supported.
+Through that layer, pyiceberg can access HDFS without a JVM, as well as fsspec file systems.
 """
 
 from __future__ import annotations
@@ -52,7 +52,9 @@ class FileSystems(FileIO):
         return _File(location)
 
     def delete(self, location: str | InputFile | OutputFile) -> None:
-        """Do nothing, because the path may come from untrusted table metadata.
+        """Ignore the request to delete a file, because its path may be untrusted.
 
-        A subclass in `untrusted_metadata.py` deletes files that belong to the table.
+        The path may come from table metadata, which every writer of the table can change. A
+        subclass in `untrusted_metadata.py` does delete files, but only those that belong to the
+        table.
         """

@@ -27,7 +27,8 @@ if TYPE_CHECKING:
     from pyiceberg.table.snapshots import Snapshot
 
 _KEEP_LONGER: Final = "and increase history.expire.max-snapshot-age-ms to retain snapshots longer"
-#: Maps Iceberg timestamp types to the unit of their column bounds.
+#: Maps each Iceberg timestamp type to the time unit of the minimum and maximum values that Iceberg
+#: records per data file for such a column.
 _TIME_UNITS: Final = {
     "timestamp": "MICROSECONDS",
     "timestamptz": "MICROSECONDS",
@@ -68,8 +69,8 @@ class ScanOptions:
             changes after this snapshot.
         start_ms: The time for the starting strategy, in epoch milliseconds.
         end_id: The last snapshot of a bounded read that starts from `start_id`.
-        time_column: The column whose minimum values determine the order in which files are read, or
-            `None` for commit order.
+        time_column: The column that determines the order in which files are read. Files are ordered
+            by their smallest value in this column. `None` reads them in commit order.
         split_bytes: The approximate split size in bytes. See `part_bytes` of `LakeSource`.
     """
 
@@ -100,9 +101,10 @@ def check_columns(names: Sequence[str], available: Sequence[str], loader: TableL
 
 
 class Snapshots(TableHistory):
-    """The snapshot history of a table.
+    """Discovers the files to read in an Iceberg table's snapshot history.
 
-    The scan position is the ID of the last scanned snapshot, or 0 if the table had none.
+    Each scan continues from the position that the previous scan returned. The position is the ID of
+    the last scanned snapshot, or 0 if the table had no snapshots.
     """
 
     def __init__(
@@ -126,7 +128,7 @@ class Snapshots(TableHistory):
                 check_columns(self._names, column_names, self._loader)
             elif not self._loader.catalog.is_directory:
                 self._table.refresh()
-            else:  # each version has a different metadata file name
+            else:  # Hadoop catalog: reload the table to find its newest metadata file
                 self._table = self._loader.load()
             return self._scan_increment(self._table, seen)
 
@@ -217,7 +219,10 @@ class Snapshots(TableHistory):
         )
 
     def _first(self, table: Table, ids: list[int], line: list[Snapshot]) -> int:
-        """Return the number of most recent snapshots that the first scan reads."""
+        """Return how many snapshots the source's first scan reads, counting from the newest.
+
+        The number depends on the configured start snapshot or starting strategy.
+        """
         reading, strategy = self._reading, self._reading.strategy
         if reading.interval_ms is None or (
             strategy is StreamingStartingStrategy.INCREMENTAL_FROM_SNAPSHOT_ID

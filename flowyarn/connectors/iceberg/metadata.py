@@ -33,9 +33,10 @@ from flowyarn.system.clock import SystemClock
 
 
 class MetadataFiles(GuardedCatalog, MetastoreCatalog):
-    """A catalog that caches the metadata file that it most recently read or wrote.
+    """A catalog that caches the table metadata file that it most recently read or wrote.
 
-    Metadata files are immutable, and each load still asks the catalog for the table's current file.
+    The cache cannot return stale data. Metadata files are immutable, and each load still looks up
+    the location of the table's current metadata file.
     """
 
     _last: tuple[str, TableMetadata] | None = None
@@ -87,8 +88,9 @@ def _updated(table: Table, updates: Sequence[TableUpdate]) -> TableMetadata:
         for snapshot_id in update.snapshot_ids
     }
     if removed_ids:
-        # The Iceberg specification forbids gaps in the snapshot log. A time travel query into a gap
-        # would read an older snapshot that a tag has retained.
+        # Drop the snapshot log up to the last removed snapshot, because the Iceberg specification
+        # forbids gaps in the log. Otherwise, a time travel query for a time in a gap would wrongly
+        # read an older snapshot that a tag has retained.
         gaps = [
             index
             for index, entry in enumerate(base.snapshot_log)

@@ -47,14 +47,15 @@ from flowyarn.hadoop.metastore.types import Table as HiveTable
 from flowyarn.system.clock import SystemClock
 
 _COMMENT: Final = "comment"
-#: Hive table parameters that mark an Iceberg table and locate its metadata.
+#: Names of Hive table parameters. `_TYPE` marks a table as an Iceberg table. `_METADATA` stores the
+#: location of its current metadata file, and `_FORMER` the location of the previous file.
 _TYPE, _METADATA, _FORMER = "table_type", "metadata_location", "previous_metadata_location"
 _HANDLER: Final = "storage_handler"
-#: A Hive filter expression. It uses LIKE because `=` fails on databases that store parameters as
-#: CLOBs.
+#: A Metastore filter that selects only Iceberg tables. It uses LIKE because `=` fails if the
+#: Metastore's database stores table parameters as CLOBs.
 _ICEBERG_ONLY: Final = f'hive_filter_field_params__{_TYPE} LIKE "ICEBERG"'
-#: Part of the Metastore's error for column types that are incompatible with the existing columns at
-#: the same positions.
+#: A substring of the error message with which the Metastore rejects a schema change. The error
+#: occurs if a new column's type is incompatible with the old column at the same position.
 _OTHER_TYPES: Final = "types incompatible with the existing columns"
 #: The common prefix of Iceberg's Hive integration classes.
 _CLASSES: Final = "org.apache.iceberg.mr.hive.HiveIceberg"
@@ -158,9 +159,11 @@ class _MetastoreTables(MetadataFiles):
             raise CommitFailedException(str(error)) from error
 
     def _replace(self, table: HiveTable, former: str) -> None:
-        """Update a table if its metadata location is still `former`.
+        """Update a table in the Metastore with a compare-and-swap on its metadata location.
 
-        Hive 4 checks the location itself. Older versions rely on the table lock alone.
+        The update must succeed only if the stored location is still `former`. Hive 4 checks this
+        itself. With older versions, only the table lock that the caller holds prevents concurrent
+        updates.
         """
         expected = {"expected_parameter_key": _METADATA, "expected_parameter_value": former}
         if not self._can_compare:
@@ -173,9 +176,10 @@ class _MetastoreTables(MetadataFiles):
                 raise CommitFailedException(str(error)) from error
             if "CLOB" not in str(error) or not self._can_compare:
                 raise
-            # The Metastore's database (Derby, for example) cannot compare parameters. Every writer
-            # must then take the lock, so the lock is sufficient. Skip the comparison from now on,
-            # because it takes 20 s to fail by default.
+            # The Metastore's database (Derby, for example) cannot perform the compare-and-swap on
+            # the metadata location. With such a database, every writer must take the table lock, so
+            # the lock alone is sufficient. Skip the comparison from now on, because it takes 20 s
+            # to fail by default.
             self._can_compare = False
             self._replace(table, former)
 
@@ -183,8 +187,8 @@ class _MetastoreTables(MetadataFiles):
         """Clear a table's columns in the Metastore so that it accepts any new schema.
 
         The Metastore compares old and new column types by position, so it rejects dropping a column
-        in the middle. Readers use the schema in the Iceberg metadata, and the next commit restores
-        the columns.
+        in the middle. Clearing the columns is safe, because readers use the schema in the Iceberg
+        metadata. The next commit writes the columns to the Metastore again.
         """
         hive_table = self._metastore.table(database, name)
         if hive_table is not None and hive_table.storage is not None:

@@ -11,13 +11,17 @@ from flowyarn.connectors.iceberg.untrusted_metadata import GuardedCatalog, Guard
 
 
 class RestTables(GuardedCatalog, RestCatalog):
-    """pyiceberg's REST client, without the settings that let a server or table load code."""
+    """pyiceberg's REST catalog client, hardened against remote code execution.
+
+    It ignores settings from the server or from table properties that would make pyiceberg import a
+    class.
+    """
 
     def _fetch_config(self) -> None:
         configured = dict(self.properties)
         super()._fetch_config()
-        # Drop the `auth` and `py-*` settings that the server sent, because they name classes to
-        # import.
+        # Drop the `auth` and `py-*` settings that the REST server sent. They name Python classes
+        # that pyiceberg would import, which would let the server run code in this process.
         self.properties = {
             key: value
             for key, value in self.properties.items()

@@ -37,7 +37,8 @@ class IcebergSplit(LakeSplit):
         return DeletedRows(self, schema) if self.deletes else None
 
 
-#: Returns the earliest timestamp in a file, in milliseconds, or NO_TIMESTAMP if it is unknown.
+#: A function that returns the earliest timestamp in a data file, in milliseconds, or NO_TIMESTAMP
+#: if it is unknown.
 Earliest = Callable[["DataFile"], int]
 
 
@@ -58,7 +59,9 @@ def ancestors(metadata: TableMetadata, snapshot_id: int) -> list[Snapshot]:
 def is_first(table: Table, snapshot: Snapshot) -> bool:
     """Return whether the table was empty before the snapshot.
 
-    The manifests must be checked, because pyiceberg clears the parent ID when the parent expires.
+    A missing parent ID does not prove this, because pyiceberg clears the ID when the parent
+    snapshot expires. The snapshot's Iceberg manifests are therefore also checked for files from
+    earlier snapshots.
     """
     return snapshot.parent_snapshot_id is None and all(
         manifest.added_snapshot_id == snapshot.snapshot_id
@@ -92,7 +95,10 @@ def files_of(
 def added_files(
     table: Table, snapshot: Snapshot, row_filter: Any, earliest: Earliest
 ) -> list[IcebergSplit]:
-    """Return splits for the files added by an append snapshot that may match the filter."""
+    """Return splits for the data files that an append snapshot added.
+
+    Files in which no row can match `row_filter` are skipped.
+    """
     from pyiceberg.manifest import ManifestEntryStatus
 
     manifests = [
@@ -150,7 +156,8 @@ def _applicable_deletes(
 ) -> tuple[DeleteFile, ...]:
     """Return the delete files that apply to a data file.
 
-    These are all later delete files, plus position deletes with the same sequence number.
+    A delete file applies if its Iceberg sequence number is higher than the data file's. A position
+    delete file also applies if the two sequence numbers are equal.
     """
     from pyiceberg.manifest import DataFileContent
 

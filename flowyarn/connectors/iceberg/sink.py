@@ -33,7 +33,8 @@ logger = logging.getLogger(__name__)
 
 #: The latest Iceberg format version that pyiceberg can write.
 _FORMAT_MAX: Final = 2
-#: Table properties that the writers honor.
+#: Table properties that the sink's writers honor. `_FILE_BYTES` sets the target size of data files,
+#: and `_CODEC` sets their Parquet compression codec.
 _FILE_BYTES: Final = "write.target-file-size-bytes"
 _CODEC: Final = "write.parquet.compression-codec"
 _CODECS: Final = ("zstd", "snappy", "gzip", "lz4", "brotli", "uncompressed")
@@ -51,11 +52,12 @@ class IcebergSink(Sink):
         keys: The upsert key columns, or empty to append. A row replaces the previous row with the
             same key, and a retraction (see `RowKind`) deletes it. The stream must be keyed by these
             columns.
-        merged_type: A row type whose columns are added to the table at job start if they are
-            missing.
-        overwrites: `None` to append rows. A mapping overwrites the partitions that receive rows, in
-            batch mode. If not empty, it contains the values of a partition that is overwritten even
-            if it receives no rows.
+        merged_type: A row type for schema evolution. At job start, any of its columns that the
+            table lacks are added to the table.
+        overwrites: `None` to append rows. Pass a mapping, which may be empty, to overwrite every
+            partition that receives rows. This requires batch mode. The mapping can specify a static
+            partition, as values by column name. A fully specified partition is overwritten even if
+            it receives no rows.
         branch: The branch to write to. A new branch starts from the current state of `main`.
     """
 
@@ -121,7 +123,8 @@ class IcebergSink(Sink):
         last_id = committed_id(table.metadata, sink_id)
         if not last_id and may_have_evicted_sinks(table.metadata):
             # The sink's last committed checkpoint ID may have been evicted from the table's
-            # properties. Any file might then be committed, so delete nothing.
+            # properties. Without that ID, committed files cannot be distinguished from abandoned
+            # files, so delete nothing.
             return
         paths = {file.path for file in checkpointed}
         count = remove_abandoned(data_directory(table), sink_id, last_id, paths, is_later)
@@ -157,7 +160,11 @@ def data_directory(table: Table) -> str:
 
 
 class IcebergLayout(Layout):
-    """The file layout of an Iceberg table. Files store all columns with their field IDs."""
+    """Describes how the sink writes the data files of an Iceberg table.
+
+    This covers their directory, schema, partitioning and compression. Each file stores all columns,
+    with their Iceberg field IDs.
+    """
 
     adds_columns = "'merge-schema' = 'true', or merge_schema(...) on the sink builder,"
 
@@ -256,7 +263,8 @@ def _check_writable(table: Table, loader: TableLoader, properties: Mapping[str, 
         reason = f"requires the unsupported compression codec {properties[_CODEC]!r}"
         hint = f"supported codecs: {', '.join(_CODECS)}"
     elif any(map(_is_floating, table.spec().partition_type(table.schema()).fields)):
-        # pyiceberg reads 0.1 as 0.10000000149 from manifests, and would write that back.
+        # pyiceberg would corrupt floating-point partition values. For example, it reads 0.1 from an
+        # Iceberg manifest as 0.10000000149 and would write that value back.
         reason = (
             "is partitioned by a floating-point column, whose values pyiceberg does not "
             "preserve exactly"

@@ -113,7 +113,7 @@ class SinkBuilder:
         return self.set(_BRANCH, branch)
 
     def merge_schema(self, row_type: RowType) -> Self:
-        """Add any missing columns of `row_type` to the table when the job starts."""
+        """Add the columns of `row_type` that the table lacks to the table when the job starts."""
         self._merged_type = row_type
         return self
 
@@ -134,7 +134,8 @@ class SinkBuilder:
         branch = options.get(_BRANCH, MAIN)
         if branch in table.refs() and table.refs()[branch].snapshot_ref_type != "branch":
             raise ConfigurationError(f"{branch!r} of {self._loader} is a tag, not a branch")
-        if branch != MAIN and not table.snapshots():  # pyiceberg would reject every commit
+        # pyiceberg rejects commits to a branch of an empty table
+        if branch != MAIN and not table.snapshots():
             raise ConfigurationError(
                 f"{self._loader} has no snapshot to create the branch {branch!r} from",
                 hint=f"write to {MAIN} first",
@@ -166,10 +167,10 @@ class SinkBuilder:
         return tuple(map(str, keys))
 
     def _hash_columns(self, table: Table) -> list[str]:
-        """Return the columns by which rows are hash-partitioned among the writers.
+        """Return the columns by which rows are hash-partitioned among the writer subtasks.
 
-        The distribution affects only the number of files. An unsupported mode in the table's own
-        properties is ignored, as Flink does with `range`.
+        The distribution mode affects only the number of files written. An unsupported mode in the
+        table's own properties is therefore ignored, as Flink ignores the mode `range`.
         """
         from pyiceberg.transforms import IdentityTransform
 

@@ -91,9 +91,10 @@ class IcebergSource(LakeSource):
             return self
 
         def filters(self, row_filter: str) -> Self:
-            """Skip files that have no rows matching an expression.
+            """Set a filter expression, which is used to skip files that have no matching rows.
 
-            For example, `day > '2026-12-24' AND id < 5`. All other files are read in full.
+            An example is `day > '2026-12-24' AND id < 5`. Files that are not skipped are read in
+            full, including the rows that do not match.
             """
             self._row_filter = row_filter
             return self
@@ -139,8 +140,8 @@ class IcebergSource(LakeSource):
         def start_snapshot_id(self, new_start_snapshot_id: int) -> Self:
             """Set the snapshot from which an incremental read starts.
 
-            A batch read excludes this snapshot. A streaming read includes it, and uses it only with
-            the strategy `INCREMENTAL_FROM_SNAPSHOT_ID`.
+            A batch read starts after this snapshot. A streaming read includes this snapshot, but
+            uses the setting only with the starting strategy `INCREMENTAL_FROM_SNAPSHOT_ID`.
             """
             return self._set(start_id=new_start_snapshot_id)
 
@@ -168,11 +169,12 @@ class IcebergSource(LakeSource):
             return self._set(split_bytes=new_split_size)
 
         def watermark_column(self, column_name: str) -> Self:
-            """Read files in the order of their minimum timestamps in a column.
+            """Set the event time column whose per-file minimum determines the order of reading.
 
-            The watermark does not advance past the minimum timestamp of a file that is waiting to
-            be read. With `no_watermarks()`, the source derives watermarks from these timestamps
-            alone.
+            Files are read in ascending order of their minimum timestamp in this column. The
+            watermark does not advance past the minimum timestamp of a file that is waiting to be
+            read. With `WatermarkStrategy.no_watermarks()`, the source derives watermarks from these
+            minimum timestamps alone.
             """
             self._time_column = column_name
             return self

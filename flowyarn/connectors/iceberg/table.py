@@ -43,9 +43,10 @@ _READING: Final = (
     FILTER,
 )
 _MERGE: Final = "merge-schema"
-#: Prefixes of additional options that are stored as table properties.
+#: Prefixes of SQL options that are also accepted, and are stored as properties of the Iceberg
+#: table.
 _PROPERTIES: Final = ("format-version", "write.", "read.", "commit.", "history.", "gc.", "engine.")
-#: Options that are not stored as table properties.
+#: SQL options that configure the connector, and are not stored as properties of the Iceberg table.
 NO_PROPERTIES: Final = (*PLACE, *OPTIONS, *_READING, *sink_builder.OPTIONS, _MERGE)
 
 
@@ -69,10 +70,10 @@ class IcebergTable(LakeTable):
             )
 
     def check_keys(self, table: TableDescriptor, keys: Collection[str]) -> None:
-        """Reject unknown options, but accept the existing properties of the Iceberg table.
+        """Reject unknown option keys, unless they are properties of the existing Iceberg table.
 
-        Other engines may have set such properties, and CREATE TABLE ... LIKE copies them as
-        options.
+        Other engines may have set table properties that this connector does not know. CREATE TABLE
+        ... LIKE copies those properties as options, so they must be accepted.
         """
         try:
             super().check_keys(table, keys)
@@ -115,8 +116,8 @@ class IcebergTable(LakeTable):
         sink.set_all(
             {key: value for key, value in table.options.items() if key in sink_builder.OPTIONS}
         )
-        # Set the upsert mode from the SQL options, which the planner used to choose the changelog
-        # mode. The Iceberg table's own properties may differ.
+        # The planner chose the changelog mode from the SQL options. Take the upsert mode from the
+        # same options, because the Iceberg table's own properties may differ.
         sink.upsert(_upserts(table))
         if _upserts(table):
             sink.equality_field_columns(table.schema.primary_key)
@@ -142,7 +143,7 @@ def _catalog(options: Mapping[str, str]) -> CatalogLoader:
 
 
 def _loader(table: TableDescriptor, name: str) -> TableLoader:
-    """Return the table's loader. Its name in the catalog defaults to `name`."""
+    """Return a loader for the Iceberg table named by `catalog-table`, or else by `name`."""
     database = table.options.get("catalog-database", "default")
     return TableLoader(_catalog(table.options), database, table.options.get("catalog-table", name))
 

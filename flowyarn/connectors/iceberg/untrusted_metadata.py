@@ -1,7 +1,8 @@
-"""Protection against Iceberg metadata, which every writer of a table can change.
+"""Protection against malicious Iceberg metadata.
 
-pyiceberg imports the classes that table properties name, and deletes the files that metadata lists.
-The classes here prevent these imports and delete only the table's own files. Requires pyiceberg.
+Every writer of a table can change its metadata, so the metadata is untrusted. pyiceberg imports any
+class that a table property names, and deletes any file that the metadata lists. The classes in this
+module prevent these imports and delete only the table's own files. Requires pyiceberg.
 """
 
 from __future__ import annotations
@@ -24,12 +25,13 @@ from flowyarn.io import filesystems as fs
 logger = logging.getLogger(__name__)
 
 _TABLE_FILE: Final = re.compile(r".*\.(parquet|orc|avro|puffin|metadata\.json(\.gz)?)")
-#: The end of the path of a data file that a flowyarn sink has written; see `lake/files.py`.
+#: Matches the path of a data file written by a flowyarn sink. See `lake/files.py` for the naming
+#: scheme.
 _SINK_FILE: Final = re.compile(r".*/\d+-[0-9a-f]{16}/\d+-\d+\.parquet")
 
 
 def check_writable(properties: Mapping[str, str]) -> None:
-    """Reject table properties that make a writer import a class.
+    """Reject `write.py-*` table properties, which make pyiceberg import a Python class.
 
     Raises:
         OutputTargetError: If the table has such a property.
@@ -54,14 +56,20 @@ def location_provider(metadata: TableMetadata) -> LocationProvider:
 
 
 class GuardedCatalog(Catalog):
-    """A catalog that ignores `py-io-impl`, and always uses flowyarn's file systems."""
+    """A catalog that always uses flowyarn's file systems for file access.
+
+    It ignores the `py-io-impl` property, which would make pyiceberg import an arbitrary class.
+    """
 
     def _load_file_io(self, properties: Any = None, location: str | None = None) -> FileIO:
         return FileSystems()
 
 
 class GuardedTable(Table):
-    """A table that runs no code from its properties and deletes only its own files."""
+    """A pyiceberg table that is protected against untrusted metadata.
+
+    It imports no classes named in the table properties, and deletes only the table's own files.
+    """
 
     def __init__(
         self,
@@ -75,15 +83,20 @@ class GuardedTable(Table):
         super().__init__(names, metadata, metadata_location, files, catalog, config or {})
 
     def location_provider(self) -> LocationProvider:
-        """Return the built-in provider, or raise `OutputTargetError` for a custom one."""
+        """Return pyiceberg's built-in provider of paths for new files.
+
+        Raises:
+            OutputTargetError: If a table property names a Python class, such as a custom provider.
+        """
         return location_provider(self.metadata)
 
 
 class _TableFiles(FileSystems):
     """A `FileIO` that deletes only the table's own data and metadata files.
 
-    `write.data.path` and `write.metadata.path` may name shared directories outside the table's
-    location. Only files named like those of flowyarn's sinks are deleted there.
+    The properties `write.data.path` and `write.metadata.path` may name shared directories outside
+    the table's location. In such a directory, a file is deleted only if its path follows the naming
+    scheme of flowyarn's sinks.
     """
 
     def __init__(self, metadata: TableMetadata) -> None:

@@ -30,8 +30,8 @@ _DATABASES: Final = {
     "('information_schema', 'mysql', 'performance_schema', 'sys') ORDER BY schema_name",
 }
 
-#: Data types without parameters, by SQLAlchemy type name. Unsigned integers need wider types; see
-#: `_data_type`.
+#: Maps SQLAlchemy type names to SQL data types, for types without parameters. Unsigned integers
+#: need wider types, which `_data_type` takes from `_UNSIGNED`.
 _TYPES: Final = {
     "BIGINT": DataTypes.BIGINT(),
     "BOOLEAN": DataTypes.BOOLEAN(),
@@ -168,7 +168,10 @@ class JdbcCatalogBackend:
 
 
 def _data_type(kind: Any) -> DataType | None:
-    """Map a SQLAlchemy type as Flink's JDBC catalogs do. Return None if unsupported."""
+    """Return the SQL type for a SQLAlchemy column type, or None if it is unsupported.
+
+    The mapping follows Flink's JDBC catalogs.
+    """
     name = kind.__visit_name__
     if name == "TINYINT" and kind.display_width == 1:
         return DataTypes.BOOLEAN()
@@ -185,7 +188,8 @@ def _data_type(kind: Any) -> DataType | None:
     if name in ("BINARY", "VARBINARY"):
         return DataTypes.BYTES()
     if name in ("DATETIME", "TIME", "TIMESTAMP"):
-        # Without a precision PostgreSQL stores microseconds, MySQL whole seconds.
+        # If a column declares no precision, PostgreSQL stores microseconds and MySQL stores whole
+        # seconds.
         digits = kind.fsp or 0 if hasattr(kind, "fsp") else kind.precision
         digits = 6 if digits is None else digits
         if name == "TIME":

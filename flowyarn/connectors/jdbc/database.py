@@ -52,7 +52,9 @@ _PERMANENT_SQLSTATES: Final = ("0A", "21", "22", "23", "25", "28", "42")
 
 
 class Database:
-    """The configuration and connection factory of a database. It is shipped to tasks.
+    """The connection settings and connection factory of a database.
+
+    Instances are pickled and shipped to the job's tasks.
 
     Args:
         options: The URL, credentials and connection timeout.
@@ -100,7 +102,8 @@ class Database:
         from sqlalchemy.pool import NullPool
 
         try:
-            # SQLAlchemy's pool is off: it could close a connection in the middle of other work.
+            # Disable SQLAlchemy's connection pool, which could close a connection in the middle of
+            # other work.
             return create_engine(self._sqlalchemy_url(), poolclass=NullPool, creator=self.connect)
         except ArgumentError as error:
             raise ConfigurationError(f"invalid database URL: {error}") from error
@@ -173,7 +176,11 @@ class Database:
 
     @property
     def enforces_read_only(self) -> bool:
-        """Whether connections reject writes in read-only mode."""
+        """Whether this kind of database supports sessions that reject writes.
+
+        Connections use such a session when flowyarn is in read-only mode, in which connectors must
+        leave external systems unchanged.
+        """
         return self.kind in _READ_ONLY_SESSION
 
     @property
@@ -202,10 +209,11 @@ def _has_tls_options(keywords: Mapping[str, Any]) -> bool:
 
 
 def _mysql_tls(connection: Any) -> dict[str, Any]:
-    """Return arguments for later connections: unverified TLS if the server supports TLS.
+    """Return the TLS arguments for later connections to the same MySQL server.
 
-    PyMySQL behaves the same way by default, but loads all system certificates for each connection.
-    That takes about 100 times as long as the rest of the connection setup.
+    The arguments enable TLS without certificate verification if the server supports TLS, and
+    disable TLS otherwise. PyMySQL does the same by default, but loads all system certificates for
+    each connection. Loading them takes about 100 times as long as the rest of the connection setup.
     """
     if not connection.server_capabilities & _MYSQL_CLIENT_SSL:
         return {"ssl_disabled": True}
@@ -232,5 +240,6 @@ def close_quietly(connection: Any) -> None:
         try:
             action()
         except Exception as error:
-            # Exception classes differ between drivers, and socket errors can occur as well.
+            # Catch every exception, because each driver has its own exception classes and socket
+            # errors can also occur.
             logger.debug("Failed to close a connection cleanly reason=%s", error)

@@ -227,7 +227,10 @@ class JdbcExactlyOnceOptions:
         return self._max_commit_attempts
 
     def is_recovered_and_rollback(self) -> bool:
-        """Return whether prepared transactions outside any checkpoint are rolled back."""
+        """Return whether orphaned prepared transactions are rolled back after a failure.
+
+        A transaction is orphaned if it belongs to no checkpoint.
+        """
         return self._recovered_and_rollback
 
     @staticmethod
@@ -261,9 +264,10 @@ class JdbcExactlyOnceOptions:
         def with_recovered_and_rollback(
             self, recovered_and_rollback: bool
         ) -> JdbcExactlyOnceOptions.JDBCExactlyOnceOptionsBuilder:
-            """Set whether to roll back a failed job's transactions that are in no checkpoint.
+            """Set whether to roll back orphaned prepared transactions after a failure.
 
-            If false, these transactions hold their locks until they are rolled back manually.
+            A transaction is orphaned if it belongs to no checkpoint. If this option is false,
+            orphaned transactions hold their locks until they are rolled back manually.
             """
             self._rollback = recovered_and_rollback
             return self

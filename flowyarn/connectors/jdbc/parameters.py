@@ -1,4 +1,7 @@
-"""Parameter providers, which divide a query into splits by its placeholder values."""
+"""Parameter providers, which divide a JDBC query into splits.
+
+Each split runs the query with its own values for the `?` placeholders.
+"""
 
 from __future__ import annotations
 

@@ -53,7 +53,10 @@ class Query:
 
 @dataclass(frozen=True)
 class QuerySplit(PositionedSplit):
-    """One set of parameter values for a query. `position` is the number of rows read."""
+    """A split that runs the query with one set of parameter values.
+
+    The inherited `position` is the number of result rows already read.
+    """
 
     parameters: tuple[Any, ...] = ()
 
@@ -74,7 +77,11 @@ class JdbcReader(SourceReaderBase[QuerySplit]):
         return _QuerySplitReader(self._query, split)
 
     def snapshot_state(self, checkpoint_id: int) -> list[QuerySplit]:
-        """Return the splits, with their positions only if the query is ordered."""
+        """Return the splits to checkpoint, with read positions only if the query has ORDER BY.
+
+        Without ORDER BY, the row order is undefined, so a restored split is read from the
+        beginning.
+        """
         splits = super().snapshot_state(checkpoint_id)
         if self._query.ordered:
             return splits

@@ -86,8 +86,9 @@ class JdbcSink(Sink):
         self._database = Database(connection, OutputError)
         self._execution = execution
         self._exactly_once = exactly_once
-        # Values are buffered until their batch is full. Immutable values, such as numbers and
-        # strings, do not need to be copied.
+        # `only_reads` declares that input records need not be copied for this sink. The sink
+        # buffers field values until a batch is full, so that is safe only for immutable values,
+        # such as numbers and strings.
         self.only_reads = not any(
             isinstance(field_type, ListTypeInfo | _ArrayTypeInfo)
             for field_type in type_info.get_field_types()
@@ -204,8 +205,8 @@ class JdbcSink(Sink):
         assert self._exactly_once is not None
         if not self._exactly_once.is_recovered_and_rollback():
             return
-        # Restored transactions contain the previous job's sink name. Use it to find that job's
-        # other transactions.
+        # Restored transactions contain the transaction name prefix of the previous job's sink. Use
+        # that prefix to find the previous job's other transactions.
         sinks = {entry.sink if isinstance(entry, Transaction) else entry for entry in checkpointed}
         sinks.add(sink_part(sink_id))
         transactions = transactions_of(self._database)
@@ -253,7 +254,8 @@ class JdbcCommitter(Committer):
                     self._connection = self._database.connect()
                 self._transactions.end(self._connection.cursor(), transaction, commit=True)
             except TransactionBusyError:
-                # The writer still holds the transaction but is about to release it. Retry later.
+                # The sink writer's connection still holds the transaction, but is about to release
+                # it. Retry later.
                 return committables[index:]
             except LostTransactionError:
                 raise

@@ -30,10 +30,12 @@ _LOCKED: Final = (
     "so that only one subtask writes each row, and make sure that no other client changes it"
 )
 
-#: The interval at which a writer checks whether its last transaction is committed, in ms.
+#: The interval at which an exactly-once writer checks whether its last prepared transaction has
+#: been committed, in ms.
 COMMIT_POLL_INTERVAL_MS: Final = 50
-#: The maximum number of batches that a writer buffers while it waits for that commit. At this limit
-#: it resumes writing, and may block on rows that the last transaction has locked.
+#: The maximum number of batches that an exactly-once writer buffers while it waits for the commit
+#: of its last prepared transaction. At this limit, the writer resumes writing and may block on rows
+#: that the transaction has locked.
 MAX_BUFFERED_BATCHES: Final = 20
 
 
@@ -87,7 +89,10 @@ class BatchWriter(SinkWriter):
             close_quietly(connection)
 
     def _diagnose_error(self, error: Exception, batch: list[Values]) -> FlowyarnError:
-        """Roll back and return a user-facing error, with the offending record if it is found."""
+        """Roll back the failed batch and return a user-facing error for it.
+
+        The error includes the record that caused the failure, if that record can be identified.
+        """
         self._disconnect()
         culprit = None
         if not self._database.is_retryable(error):
@@ -141,15 +146,17 @@ class JdbcWriter(BatchWriter):
         self._send_all()
 
     def close(self) -> None:
-        """Try once to write the buffered records of an unbounded stream without checkpoints.
+        """Close the connection, after a last attempt to write records that would be lost.
 
-        These records would not be replayed. The connection is closed in any case.
+        The attempt is made only for an unbounded stream without checkpointing, whose buffered
+        records would not be replayed. The connection is closed even if the attempt fails.
         """
         if self._context.at_once and self._waiting and self._connection is not None:
             try:
                 self._write(self._waiting)
             except Exception as error:
-                # The job has ended for another reason, so this error is only logged.
+                # The job is already ending for another reason, so log the failed write instead of
+                # raising.
                 count = len(self._waiting)
                 logger.warning(
                     "Failed to flush on close; records are lost count=%d reason=%s",
@@ -160,13 +167,13 @@ class JdbcWriter(BatchWriter):
 
 
 class TransactionWriter(BatchWriter):
-    """A writer that prepares one transaction for all records between two barriers.
+    """An exactly-once writer that prepares one database transaction per checkpoint.
 
-    Rows changed by a prepared transaction stay locked until its checkpoint completes. The
-    checkpoint may need this thread to snapshot other operators, so the thread must not block on
-    these locks. The writer therefore buffers records until the last transaction is committed. The
-    writer stops waiting at the next barrier, or when it has buffered `MAX_BUFFERED_BATCHES`
-    batches.
+    Rows changed by a prepared transaction stay locked until its checkpoint completes. Blocking on
+    these locks could deadlock, because the checkpoint may need the writer's thread to snapshot
+    other operators. The writer therefore buffers new records until its last prepared transaction is
+    committed. The writer stops waiting at the next checkpoint barrier, or when it has buffered
+    `MAX_BUFFERED_BATCHES` batches.
 
     Batches are never retried. After a failure, the job restarts from its last checkpoint.
     """
@@ -181,7 +188,7 @@ class TransactionWriter(BatchWriter):
         super().__init__(statement, context, options)
         self._transactions = transactions
         self._connect()  # detect configuration errors when the job starts
-        self._disconnect()  # the first record may arrive much later
+        self._disconnect()  # reconnect at the first record, which may arrive much later
         self._open: Transaction | None = None
         self._count = 0
         self._records = 0
@@ -250,10 +257,10 @@ class TransactionWriter(BatchWriter):
         self._records = 0
 
     def prepare_commit(self) -> list[Any]:
-        """Send all buffered records and prepare the open transaction.
+        """Send all buffered records and prepare the open transaction for two-phase commit.
 
-        This cannot be done in `flush`, which is also called at the end of the input, when a
-        checkpoint may be in progress.
+        The transaction cannot be prepared in `flush`. That method is also called at the end of the
+        input, when a checkpoint may be in progress.
         """
         self._send_all()
         if self._open is None:
@@ -266,7 +273,11 @@ class TransactionWriter(BatchWriter):
         return [prepared]
 
     def snapshot_state(self, checkpoint_id: int) -> list[Any]:
-        """Return the prefix of the transaction names, for cleanup under a new job ID."""
+        """Return the prefix of this sink's transaction names as the writer state.
+
+        A job restored under a new job ID uses the prefix to find and roll back this job's orphaned
+        transactions.
+        """
         return [sink_part(self._context.sink_id)]
 
     def close(self) -> None:

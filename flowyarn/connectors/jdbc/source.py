@@ -81,10 +81,10 @@ class JdbcSource(Source):
         return FixedSplitEnumerator(context, self._splits, restored)
 
     def bounded_replay(self, ends: dict[str, Any]) -> Source:
-        """Return this source for a rehearsal if the database can enforce read-only access.
+        """Return the source to use in a rehearsal (a dry run of a job without side effects).
 
-        A rehearsal is a trial run of a job without side effects. For other databases, the checks of
-        `Source.bounded_replay` apply.
+        If the database can enforce read-only access, this source is returned unchanged. For other
+        databases, the checks of `Source.bounded_replay` apply.
 
         Args:
             ends: The end positions used by earlier runs of the rehearsal. This source does not use

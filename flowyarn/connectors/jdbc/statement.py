@@ -44,10 +44,12 @@ class Statement:
         self._original_sql = sql
         self.sql = with_placeholders(sql, database.engine.dialect.paramstyle)
         if database.kind == "postgresql":
-            # psycopg logs warnings about consequences of errors that it raises anyway.
+            # Silence psycopg's warnings, which only report the consequences of errors that it also
+            # raises.
             logging.getLogger("psycopg").setLevel(logging.ERROR)
-        # PyMySQL merges INSERTs into a multi-row statement, which loses any placeholders after
-        # `VALUES (...)`.
+        # PyMySQL's `executemany` merges INSERTs into one multi-row statement and loses any
+        # placeholders after `VALUES (...)`. A statement with such placeholders is therefore
+        # executed once per record.
         in_mysql = database.kind in ("mysql", "mariadb")
         self._one_by_one = in_mysql and _LATER_VALUES.search(self.sql) is not None
         self._type_info = type_info
@@ -60,8 +62,9 @@ class Statement:
         ]
 
     def values_of(self, batch: RecordBatch) -> list[Values]:
-        """Return the positional parameters of each record, as sequences that no other code
-        modifies.
+        """Return the statement's positional parameters for each record of a batch.
+
+        No other code modifies the returned sequences, so the caller can buffer them.
 
         Raises:
             TypeMismatchError: If a record does not match the sink's type.
@@ -113,7 +116,10 @@ class Statement:
     def find_failing_record(
         self, connection: Any, batch: Sequence[Values]
     ) -> tuple[Values, Exception] | None:
-        """Return the first record that fails individually, and its error. Does not commit."""
+        """Execute the records one at a time, and return the first that fails and its error.
+
+        Returns None if no record fails. Nothing is committed.
+        """
         cursor = connection.cursor()
         for values in batch:
             try:

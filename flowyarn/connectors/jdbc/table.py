@@ -63,7 +63,8 @@ class JdbcTable(Connector):
         "scan.partition.lower-bound",
         "scan.partition.upper-bound",
         "scan.fetch-size",
-        # Only the Java driver needs this option, to avoid fetching all rows at once.
+        # Accepted but ignored. Only the Java driver needs this option, to avoid fetching all rows
+        # at once.
         "scan.auto-commit",
         "lookup.cache",
         "lookup.max-retries",
@@ -103,7 +104,11 @@ class JdbcTable(Connector):
         return builder.build()
 
     def _cache(self, table: TableDescriptor) -> LookupCache:
-        """Build the lookup cache settings. The legacy options imply a `PARTIAL` cache."""
+        """Build the lookup cache settings from the table options.
+
+        Setting a legacy option such as `lookup.cache.max-rows` implies `'lookup.cache' =
+        'PARTIAL'`.
+        """
         options = dict(table.options)
         for old, new in _OLD_CACHE_OPTIONS.items():
             if old in options:

@@ -33,9 +33,9 @@ class Transaction:
     """A prepared transaction, as stored in checkpoints.
 
     Attributes:
-        sink: The first part of the transaction name.
-        branch: The second part of the transaction name.
-        number: The database's own transaction ID, if it has a durable one.
+        sink: The first part of the transaction name, `flowyarn-<sink id>`.
+        branch: The second part of the transaction name, `<attempt>-<subtask>-<number>`.
+        number: The database's own transaction ID, or None if the database has no durable ID.
         records: The number of records in the transaction, for use in messages.
     """
 
@@ -86,7 +86,7 @@ class PreparedTransactions(Protocol):
 
 
 def sink_part(sink_id: str) -> str:
-    """Return the first part of a sink's transaction names."""
+    """Return the prefix that the names of all transactions of a sink share."""
     return f"flowyarn-{sink_id}"
 
 
@@ -110,7 +110,10 @@ class PostgresTransactions:
     """Two-phase commit with PostgreSQL's PREPARE TRANSACTION."""
 
     def open(self, cursor: Any) -> None:
-        """Check `max_prepared_transactions`, which is 0 by default, and set the lock timeout."""
+        """Check that the server allows prepared transactions, and set the lock timeout.
+
+        PostgreSQL disables prepared transactions by default (`max_prepared_transactions` is 0).
+        """
         cursor.execute("SHOW max_prepared_transactions")
         if cursor.fetchone()[0] == "0":
             raise ConfigurationError(
@@ -138,7 +141,8 @@ class PostgresTransactions:
         try:
             cursor.execute(f"{'COMMIT' if commit else 'ROLLBACK'} PREPARED '{transaction}'")
         except Exception as error:
-            # The driver's exception classes are not known here, but they all have a SQLSTATE.
+            # Catch `Exception`, because the driver's exception classes are not known here. Identify
+            # the error by its SQLSTATE, which every driver error has.
             state = getattr(error, "sqlstate", None)
             if state == "55006":  # object_in_use: still in use by the writer's connection
                 raise TransactionBusyError from error
@@ -165,13 +169,18 @@ class XaTransactions:
     Another connection can commit a transaction only after the original connection has closed.
     """
 
-    #: XAER_NOTA: there is no such transaction, or its connection is still open.
+    #: The MySQL error code XAER_NOTA. Either the transaction does not exist, or the connection that
+    #: prepared it is still open.
     _UNKNOWN: Final = 1397
     #: Error codes for a rolled-back transaction: XA_RBROLLBACK, XA_RBTIMEOUT, XA_RBDEADLOCK.
     _ROLLED_BACK: Final = (1402, 1613, 1614)
 
     def open(self, cursor: Any) -> None:
-        """Set the lock timeout. XA needs no check because all servers support it."""
+        """Set the lock timeout for the connection.
+
+        There is no need to check that prepared transactions are enabled, because all servers
+        support XA.
+        """
         cursor.execute(f"SET SESSION innodb_lock_wait_timeout = {LOCK_TIMEOUT_S}")
 
     def begin(self, cursor: Any, transaction: Transaction) -> None:
@@ -190,7 +199,8 @@ class XaTransactions:
         try:
             cursor.execute(f"XA {'COMMIT' if commit else 'ROLLBACK'} {self._name(transaction)}")
         except Exception as error:
-            # The driver's exception classes are not known here, but they all have an error number.
+            # Catch `Exception`, because the driver's exception classes are not known here. Identify
+            # the error by its MySQL error number, which every driver error has.
             number = error.args[0] if error.args else None
             if number in self._ROLLED_BACK and commit:
                 raise _lost(transaction) from error

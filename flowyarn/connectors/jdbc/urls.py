@@ -32,12 +32,15 @@ class DatabaseUrl(NamedTuple):
     arguments: dict[str, Any]
 
 
-#: Converts the value of a Java driver property to arguments for the Python driver.
+#: A function that converts the value of a Java driver property to arguments for the Python driver.
 Translation = Callable[[str], dict[str, Any]]
 
 
 def _ignore_property(value: str) -> dict[str, Any]:
-    """Ignore a property that is specific to the Java driver or already in effect."""
+    """Return no driver arguments, for a JDBC URL property that needs no translation.
+
+    Such a property applies only to the Java driver, or requests behavior that is already in effect.
+    """
     return {}
 
 
@@ -67,8 +70,9 @@ def _utf8(value: str) -> dict[str, Any]:
     return {}
 
 
-#: Properties of the Java drivers for MySQL and MariaDB. The time zone properties have no effect,
-#: because times are written without conversion.
+#: Maps the URL properties of the Java drivers for MySQL and MariaDB to functions that translate
+#: them for the Python driver. The time zone properties have no effect, because times are written
+#: without conversion.
 _MYSQL: Final[dict[str, Translation]] = {
     "user": _named("user"),
     "password": _named("password"),
@@ -103,7 +107,8 @@ _MYSQL: Final[dict[str, Translation]] = {
     ),
 }
 
-#: Properties of the Java driver for PostgreSQL.
+#: Maps the URL properties of PostgreSQL's Java driver to functions that translate them for the
+#: Python driver.
 _POSTGRESQL: Final[dict[str, Translation]] = {
     "user": _named("user"),
     "password": _named("password"),

@@ -1,13 +1,14 @@
-"""Metadata, naming and orphan cleanup for the data files of lake tables.
+"""Metadata, naming and orphan cleanup for the data files of Delta and Iceberg tables.
 
 Each sink writes to its own directory under the table. A file's path identifies its writer and the
 preceding checkpoint:
 
     <table>/<sink id>/<subtask>-<attempt>/<previous checkpoint>-<number>.parquet
 
-Delta and Iceberg list their files in table metadata, so neither restricts file names. This naming
-scheme lets the sink find the orphan files of a failed attempt without reading those lists. Such
-files were started at or after the last checkpoint committed to the table.
+Delta and Iceberg list their files in table metadata, so neither restricts file names. A failed
+attempt leaves orphan files, which are never committed. They were started at or after the last
+checkpoint committed to the table. The sink can therefore find them by their paths, without reading
+the table's file lists.
 """
 
 from __future__ import annotations
@@ -53,13 +54,17 @@ class DataFile:
 
 @dataclass(frozen=True)
 class Replacement(DataFile):
-    """A marker, committed with data files, that removes the existing data of `partition`."""
+    """A marker that makes a commit remove the existing data of `partition`.
+
+    The marker is committed together with the new data files, to overwrite the partition.
+    """
 
 
 def commits_of(files: Sequence[DataFile]) -> list[Sequence[DataFile]]:
-    """Group files into commits: a single commit, or one per checkpoint if there are deletes.
+    """Group pending files into table commits.
 
-    Equality deletes apply only to rows of older snapshots.
+    Without equality delete files, all files form a single commit. Otherwise, each checkpoint's
+    files form their own commit, because equality deletes apply only to rows of older snapshots.
     """
     if not any([file.keys for file in files]):
         return [files] if files else []
@@ -70,9 +75,10 @@ def commits_of(files: Sequence[DataFile]) -> list[Sequence[DataFile]]:
 
 
 def not_committed(files: Sequence[DataFile], table_paths: Collection[str]) -> list[DataFile]:
-    """Return the files that still need a commit, based on their paths.
+    """Return the pending files that are not yet committed, judging by their paths.
 
-    Used when the table's record of the sink's last committed checkpoint may have expired.
+    The table normally records the sink's last committed checkpoint. This function is the fallback
+    for when that record may have expired.
 
     Args:
         files: The sink's pending files.
@@ -85,7 +91,7 @@ def not_committed(files: Sequence[DataFile], table_paths: Collection[str]) -> li
             continue
         if fs.exists(file.path):
             uncommitted.append(file)
-        else:  # presumably committed, then compacted and deleted
+        else:  # the file was presumably committed, and later compacted and deleted
             logger.warning("File no longer exists; treating it as committed path=%s", file.path)
     if written and not uncommitted:
         return []

@@ -15,7 +15,7 @@ from flowyarn.records.data_types import RowField
 from flowyarn.table.plan.expressions import Apply, Constant, Expression, Reference
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: The table option that contains the predicate string.
+#: The table option that contains the predicate string used to skip data files.
 FILTER: Final = "row-filter"
 _MIRRORED: Final = {"=": "=", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 _INTEGER_TYPES: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
@@ -23,7 +23,11 @@ _STRING_TYPES: Final = ("CHAR", "VARCHAR")
 
 
 def narrowed(table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
-    """Return the table with the conditions added to its `FILTER` option."""
+    """Return a copy of the table descriptor with `conditions` pushed down for file pruning.
+
+    The supported conditions are added to the predicate in the `row-filter` option. If no condition
+    is supported, the descriptor is returned unchanged.
+    """
     text, before = predicate(conditions, table.schema.read_fields), table.options.get(FILTER)
     if not text:
         return table
@@ -32,7 +36,10 @@ def narrowed(table: TableDescriptor, conditions: Sequence[Expression]) -> TableD
 
 
 def predicate(conditions: Iterable[Expression], fields: Sequence[RowField]) -> str:
-    """Return a predicate string implied by the conditions, or "" if none can be derived.
+    """Convert query conditions to a predicate string for file pruning.
+
+    Unsupported conditions are omitted, so the predicate may match more rows than the conditions do.
+    The result is "" if no predicate can be derived.
 
     Args:
         conditions: The conditions that a row must all satisfy.

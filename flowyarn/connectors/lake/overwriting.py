@@ -35,7 +35,7 @@ def check_overwriting(table: str, keys: Sequence[str], configuration: Mapping[st
 
 
 class OverwritingWriter(LakeWriter):
-    """Writer that also reports which partitions its files replace.
+    """Writer for INSERT OVERWRITE that reports the partitions whose old data must be removed.
 
     An unpartitioned table is treated as a single partition.
 

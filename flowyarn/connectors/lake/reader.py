@@ -64,11 +64,14 @@ class Deletions(ABC):
 
     @abstractmethod
     def keep_mask(self, batch: pa.RecordBatch, first: int) -> np.ndarray:
-        """Return a mask of the rows not deleted. `first` is the batch's row offset in the file."""
+        """Return a boolean mask that is true for the rows of `batch` that are not deleted.
+
+        `first` is the position of the batch's first row in the file.
+        """
 
 
 def packed(live_mask: np.ndarray) -> bytes:
-    """Encode a boolean mask with one entry per row as a compressed bitmap for a split."""
+    """Compress a mask of a file's non-deleted rows into a bitmap for `LakeSplit.live_bitmap`."""
     import numpy as np
 
     return zlib.compress(np.packbits(live_mask).tobytes(), 1)

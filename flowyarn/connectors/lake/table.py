@@ -17,9 +17,9 @@ from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.sql.nodes import Call, Literal, Name
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: The table options that specify the `TimeColumn` and its time unit.
+#: The table options that specify a lake table's event time column and its time unit.
 TIME_OPTIONS: Final = ("watermark-column", "watermark-column-time-unit")
-#: TO_TIMESTAMP_LTZ precision -> the time unit of its numeric argument.
+#: Maps the precision argument of TO_TIMESTAMP_LTZ to the time unit of its numeric argument.
 _PRECISIONS: Final = {0: "SECONDS", 3: "MILLISECONDS"}
 
 
@@ -38,10 +38,10 @@ class LakeTable(Connector, ABC):
         name: str,
         overwrites: Mapping[str, Any] | None,
     ) -> DataStreamSink:
-        """Write rows to the table.
+        """Add a sink that writes `rows` to the table.
 
-        `overwrites` is None to append. Otherwise, partitions are overwritten and the mapping
-        contains the static partition values, if any.
+        If `overwrites` is None, the sink appends. Otherwise, the sink overwrites partitions, and
+        `overwrites` contains the static partition values by column name, if there are any.
         """
 
     def has_watermarks(self, table: TableDescriptor) -> bool:
@@ -60,8 +60,8 @@ class LakeTable(Connector, ABC):
         name: str,
         watermarks: WatermarkStrategy | None,
     ) -> DataStream:
-        # Without a strategy, readers would not emit the watermarks derived from the files' time
-        # bounds.
+        # Always pass a watermark strategy. Without one, readers would not emit the watermarks that
+        # are derived from the files' minimum timestamps.
         strategy = watermarks or WatermarkStrategy.no_watermarks()
         return env.from_source(self.source(table, name), strategy, name)
 
@@ -80,7 +80,9 @@ class LakeTable(Connector, ABC):
 
 
 def time_column(table: TableDescriptor) -> TimeColumn | None:
-    """Return the stored event time column, based on the table's WATERMARK clause or options.
+    """Return the physical column that contains the table's event time, or None.
+
+    The column is determined from the WATERMARK clause or the `watermark-column` option.
 
     Raises:
         ConfigurationError: If the options are invalid or conflict with the WATERMARK clause.
@@ -99,8 +101,9 @@ def time_column(table: TableDescriptor) -> TimeColumn | None:
         and (unit is None or watermark_column == option_column)
     ):
         return watermark_column
-    # An event time computed in another way, such as with a time zone, may be hours before the
-    # files' bounds.
+    # The WATERMARK clause computes the event time differently from the `watermark-column` option,
+    # for example with a time zone. That time may be hours before the files' minimum timestamps, so
+    # rows would be late.
     raise ConfigurationError(
         f"event time column {watermark.column!r} does not match {TIME_OPTIONS[0]} {name!r}"
         + (f" in {option_column.unit}" if unit else ""),
@@ -110,7 +113,11 @@ def time_column(table: TableDescriptor) -> TimeColumn | None:
 
 
 def _stored_time(table: TableDescriptor, name: str) -> TimeColumn | None:
-    """Return the stored column that represents the same time as column `name`, if any."""
+    """Return the physical column that stores the same time as column `name`, or None.
+
+    Column `name` can be a physical timestamp column itself or an alias of one. It can also be
+    computed from a BIGINT column with TO_TIMESTAMP_LTZ.
+    """
     stored = {field.name: field.data_type.name for field in table.schema.physical_fields}
     expression = {field.name: field.expression for field in table.schema.columns}.get(name)
     match expression or Name((name,)):

@@ -1,4 +1,8 @@
-"""The lake table column whose bounds determine a file's time range without reading the file."""
+"""The event time column of a Delta or Iceberg table.
+
+The table's metadata stores this column's minimum and maximum for each file, so a file's time range
+is known without reading the file.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ from typing import Final
 
 from flowyarn.errors import ConfigurationError, InputError
 
-#: Java's `TimeUnit`s -> nanoseconds.
+#: Maps the names of Java's `TimeUnit` values to their length in nanoseconds.
 _UNITS: Final = {
     "NANOSECONDS": 1,
     "MICROSECONDS": 10**3,

@@ -11,7 +11,7 @@ from flowyarn.records.data_types import DataType, DataTypes, RowField, RowType
 if TYPE_CHECKING:
     import pyarrow as pa
 
-#: SQL types without parameters -> Arrow's types.
+#: Maps SQL type names to Arrow type aliases, for types that take no parameters in Arrow.
 _ATOMIC: Final = {
     "TINYINT": "int8",
     "SMALLINT": "int16",
@@ -26,7 +26,7 @@ _ATOMIC: Final = {
     "BINARY": "binary",
     "VARBINARY": "binary",
 }
-#: Arrow's types -> SQL types, including variants that libraries use.
+#: Maps Arrow type names to SQL types. Includes variants that libraries use, such as `large_string`.
 _FROM_ARROW: Final = {
     **{name: DataType(sql) for sql, name in list(_ATOMIC.items())[:7]},
     "date32[day]": DataTypes.DATE(),
@@ -47,7 +47,10 @@ def arrow_schema(fields: Iterable[RowField]) -> pa.Schema:
 
 
 def missing_columns(row_type: RowType, existing_names: Collection[str]) -> pa.Schema:
-    """Return the columns missing from a table, as nullable because existing rows lack them."""
+    """Return an Arrow schema of the fields of `row_type` that the table does not have yet.
+
+    The fields are nullable, because the table's existing rows have no values for them.
+    """
     import pyarrow as pa
 
     new = arrow_schema([field for field in row_type.fields if field.name not in existing_names])

@@ -22,10 +22,11 @@ _ROWS_MAX: Final = 1 << 16
 
 
 class UpsertWriter(LakeWriter):
-    """Writer of new rows and of equality deletes for the rows that they replace.
+    """Upsert writer that writes new rows, and equality deletes for the rows that they replace.
 
-    A snapshot can delete only rows of older snapshots, so it may contain each key at most once. The
-    writer therefore buffers the latest row of each key in memory until the next checkpoint.
+    An equality delete removes rows by key, but only from older table snapshots. A snapshot must
+    therefore not add two rows with the same key. To ensure this, the writer buffers the latest row
+    of each key in memory until the next checkpoint.
 
     Args:
         layout: The table's file layout.

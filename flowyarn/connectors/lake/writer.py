@@ -1,4 +1,7 @@
-"""Writer of a lake table's Parquet files, which are per partition and closed at checkpoints."""
+"""Writer of the Parquet data files of Delta and Iceberg tables.
+
+Each file contains the rows of one partition. All open files are closed at each checkpoint.
+"""
 
 from __future__ import annotations
 
@@ -20,10 +23,11 @@ if TYPE_CHECKING:
     import numpy as np
     import pyarrow as pa
 
-#: Default size in bytes at which a file is closed. Smaller than Iceberg's default of 512 MiB, which
-#: relies on readers to split files.
+#: The default size in bytes at which a data file is closed. Iceberg's own default is larger (512
+#: MiB), because Iceberg relies on readers to split files.
 TARGET_BYTES: Final = 128 << 20
-#: Maximum number of attempts to add columns to a table. All subtasks try concurrently.
+#: The maximum number of attempts to add columns to a table. Attempts can conflict, because all sink
+#: subtasks try to add the columns concurrently.
 NEW_COLUMNS_TRIES: Final = 10
 
 
@@ -119,7 +123,11 @@ class _OpenFile:
 
 
 class _FileKey(NamedTuple):
-    """The partition and delete key columns shared by a file's rows (see `DataFile`)."""
+    """The key under which a writer tracks an open file: its partition and delete key columns.
+
+    `keys` contains the key column IDs of an equality delete file, and is empty for a file of new
+    rows.
+    """
 
     partition: tuple[Any, ...]
     keys: tuple[int, ...]
@@ -129,8 +137,8 @@ class LakeWriter(SinkWriter):
     """Sink writer that writes one subtask's records to Parquet files.
 
     Raises:
-        ConfigurationError: If the stream is unbounded and checkpointing is disabled, so that
-            nothing would be committed, or if the table's columns do not match the records.
+        ConfigurationError: If the table's columns do not match the records. Also raised for an
+            unbounded stream without checkpointing, whose rows would never be committed.
     """
 
     def __init__(self, layout: Layout, context: SinkWriterContext) -> None:
@@ -243,9 +251,9 @@ class LakeWriter(SinkWriter):
             self._finish(kind)
 
     def _checkpoint_id(self) -> int:
-        """Return the ID of the checkpoint that files finished now belong to."""
-        # Without checkpointing, the context retains the last savepoint's ID, or 0, so derive the
-        # next ID here.
+        """Return the ID of the checkpoint that will commit the files that are being closed now."""
+        # Without checkpointing, `context.checkpoint_id` stays at the last savepoint's ID, or at 0.
+        # Derive the next ID from the previous one in that case.
         return max(self._context.checkpoint_id, self._after + 1)
 
     def prepare_commit(self) -> list[Any]:

@@ -1,1 +1,5 @@
-"""OpenSearch connector. The table connector is in the protocol-compatible Elasticsearch package."""
+"""OpenSearch connector for the DataStream API.
+
+The Table API connector for OpenSearch is in the Elasticsearch package, because both products use
+the same protocol.
+"""

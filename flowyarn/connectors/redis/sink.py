@@ -39,17 +39,21 @@ class RedisCommand(Enum):
     SADD = "SADD"
     #: Sets the string `key` to the value.
     SET = "SET"
-    #: Sets the string `key` to the value, with the additional TTL as its expiry in seconds.
+    #: Sets the string `key` to the value. It expires after the `additional_ttl` of the
+    #: `RedisCommandDescription`, in seconds.
     SETEX = "SETEX"
     #: Adds the value to the HyperLogLog `key`.
     PFADD = "PFADD"
     #: Publishes the value on the channel `key`.
     PUBLISH = "PUBLISH"
-    #: Sets the score of `key` to the value, in the sorted set that the additional key names.
+    #: Adds the member `key` to a sorted set, or updates it, with the value as its score. The set's
+    #: name is the `additional_key` of the `RedisCommandDescription`.
     ZADD = "ZADD"
-    #: Removes `key` from the sorted set that the additional key names.
+    #: Removes the member `key` from a sorted set. The set's name is the `additional_key` of the
+    #: `RedisCommandDescription`.
     ZREM = "ZREM"
-    #: Sets the field `key` to the value, in the hash that the additional key names.
+    #: Sets the field `key` of a hash to the value. The hash's name is the `additional_key` of the
+    #: `RedisCommandDescription`.
     HSET = "HSET"
 
 

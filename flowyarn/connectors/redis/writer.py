@@ -28,7 +28,8 @@ from flowyarn.io.retry import (
 )
 from flowyarn.records.batch import RecordBatch
 
-#: Maximum number of records per pipeline. The server buffers the replies in memory.
+#: Maximum number of records per Redis pipeline (commands sent without waiting for each reply). The
+#: number is limited because the server buffers the replies in memory.
 PIPELINE_COMMANDS_MAX: Final = 1_000
 
 #: A Redis command name followed by its arguments.
@@ -36,7 +37,10 @@ Command = tuple[str | bytes, ...]
 
 
 class RedisWriter(SinkWriter):
-    """Sink writer that pipelines each batch and waits for the replies, without buffering."""
+    """Sink writer that sends each batch in Redis pipelines and waits for the replies.
+
+    No records are buffered between batches.
+    """
 
     def __init__(self, config: FlinkJedisPoolConfig, mapper: RedisMapper) -> None:
         self._address = f"{config.host}:{config.port}"
@@ -108,7 +112,12 @@ class RedisWriter(SinkWriter):
             raise self._to_output_error(error, commands[0]) from error
 
     def _try(self, commands: Sequence[Command]) -> tuple[int, exceptions.RedisError | None]:
-        """Send one pipeline and return the success count before the first error, and that error."""
+        """Send the commands in one Redis pipeline.
+
+        Returns:
+            The number of commands that succeeded before the first error, and that error. The error
+            is None if all commands succeeded.
+        """
         # Typed as Any because the client's methods have no type annotations.
         pipeline: Any = self._client.pipeline(transaction=False)
         for command in commands:
@@ -156,7 +165,8 @@ def _client(config: FlinkJedisPoolConfig) -> Redis:
         password=config.password,
         socket_timeout=timeout_s,
         socket_connect_timeout=timeout_s,
-        # Retry in the writer instead, so that it can be canceled between attempts.
+        # Disable redis-py's retries. `RedisWriter` retries instead, so that the task can be
+        # canceled between attempts.
         retry=Retry(NoBackoff(), 0),
         ssl=config.ssl,
         ssl_ca_data=config.ca_certificates,

@@ -1,8 +1,9 @@
-"""Keyed state in NumPy arrays, indexed by key number, for aggregating columnar batches.
+"""Keyed state in NumPy arrays, for aggregating columnar batches.
 
-Arrays avoid creating a Python object per record. The records of one key must be added in order, but
-different keys are independent (see `run`). The results are bit-identical to those of a row-by-row
-loop, regardless of batch boundaries.
+Each key has a key number, a consecutive integer ID that is its index in the arrays. Arrays avoid
+creating a Python object per record. The records of one key must be added in order, but different
+keys are independent (see `run`). The results are bit-identical to the results of a row-by-row loop,
+regardless of batch boundaries.
 """
 
 from __future__ import annotations
@@ -24,10 +25,13 @@ from flowyarn_engine.state.table import PIECE_ENTRIES, StateTable
 
 Array = npt.NDArray[Any]
 
-#: The minimum capacity of the arrays, in keys. The capacity doubles when they are full.
+#: The minimum capacity of the per-key state arrays, in keys. The capacity doubles when they are
+#: full.
 CAPACITY_MIN: Final = 1024
 
-#: One round of `run` costs as much as this many separate calls for one key each.
+#: The cost of one round of `run` (a vectorized step that processes one record of every key),
+#: measured in single-key NumPy calls. Used to decide when to process the remaining keys one at a
+#: time.
 _CALLS_PER_ROUND: Final = 6
 
 #: The largest signed 64-bit integer.
@@ -38,11 +42,11 @@ LONG_MAX: Final = 2**63 - 1
 
 
 class Groups(NamedTuple):
-    """The records of a batch, stably sorted by key.
+    """The records of a batch, stably sorted by key into one group per key.
 
     Attributes:
         order: The positions of the records in the batch, grouped by key.
-        numbers: The key number of each group.
+        numbers: The integer ID of each group's key.
         starts: The start offset of each group in `order`.
         lengths: The number of records in each group.
     """
@@ -60,7 +64,10 @@ class Groups(NamedTuple):
 
 
 def group(numbers: Array, distinct: int) -> Groups:
-    """Group records by their key numbers, which must be less than `distinct`."""
+    """Group records by key.
+
+    `numbers` contains the integer ID of each record's key. All IDs must be less than `distinct`.
+    """
     order = stable_order(numbers, distinct)
     grouped = numbers.take(order)
     first = np.empty(len(grouped), bool)
@@ -125,7 +132,9 @@ def run(
 
 
 class KeyArrays(ABC):
-    """A set of arrays that are indexed by key number and grow together.
+    """Per-key state in NumPy arrays that grow together.
+
+    Each array is indexed by key number, a consecutive integer ID of the key.
 
     Args:
         fills: The value of each array for a key without records. Each is a NumPy scalar, which also
@@ -160,7 +169,12 @@ class KeyArrays(ABC):
         return clone
 
     def put(self, numbers: Array, values: Sequence[Sequence[Any]], counts: Any = 1) -> bool:
-        """Set the values of the keys in `numbers`; return False if they do not fit the dtypes."""
+        """Store state values for the keys whose integer IDs are in `numbers`.
+
+        Returns:
+            False, without storing anything, if a value does not match its array's dtype or
+            overflows it.
+        """
         columns = [
             exact(value, array.dtype) for value, array in zip(values, self.values, strict=True)
         ]
@@ -173,11 +187,22 @@ class KeyArrays(ABC):
 
     @abstractmethod
     def load(self, numbers: Array, states: Sequence[list[Any]]) -> bool:
-        """Load the keys' states, one list per table; return False if they do not fit the arrays."""
+        """Load existing state into the arrays, for the keys whose IDs are in `numbers`.
+
+        `states` contains one list per state table (the per-key storage of one state), with one
+        value per key.
+
+        Returns:
+            False if the values cannot be represented in the arrays' dtypes.
+        """
 
     @abstractmethod
     def states(self, numbers: Array, keys: list[Any]) -> list[list[Any]]:
-        """Return the states of the keys in `numbers`, as one list per state table."""
+        """Return the state of the keys whose IDs are in `numbers`, as Python objects.
+
+        The result contains one list per state table (the per-key storage of one state), with one
+        value per key.
+        """
 
 
 def exact(numbers: Sequence[Any], dtype: Any) -> Array | None:
@@ -192,7 +217,9 @@ def exact(numbers: Sequence[Any], dtype: Any) -> Array | None:
 
 
 class AggregateArrays(KeyArrays):
-    """The state arrays of the built-in aggregates, excluding the records of `min_by` and `max_by`.
+    """The per-key accumulators of the built-in aggregates, stored in NumPy arrays.
+
+    The records that `min_by` and `max_by` select are not stored here.
 
     Args:
         aggregates: The aggregates to compute.
@@ -224,7 +251,11 @@ class AggregateArrays(KeyArrays):
         )
 
     def add(self, numbers: Array, values: Sequence[Array | None]) -> None:
-        """Add records in order; `numbers` contains the key number of each record."""
+        """Add records to the accumulators, in order.
+
+        `numbers` contains the integer ID of each record's key, and `values` contains the input
+        column of each aggregate.
+        """
         for aggregate, accumulators, column in zip(
             self._aggregates, self.values, values, strict=True
         ):
@@ -263,7 +294,7 @@ class AggregateArrays(KeyArrays):
         return results_of_each
 
     def results(self, numbers: Array) -> list[Array]:
-        """Return the current value of each aggregate for the keys in `numbers`."""
+        """Return the current value of each aggregate for the keys whose IDs are in `numbers`."""
         return [
             aggregate.of_arrays(accumulators.take(numbers), lambda: self.counts.take(numbers))
             for aggregate, accumulators in zip(self._aggregates, self.values, strict=True)
@@ -296,9 +327,10 @@ def running(ufunc: np.ufunc, before: Array, groups: Groups, ordered: Array) -> A
     """
     starts = groups.starts
     if ufunc is np.add and ordered.dtype.kind == "i":
-        # One cumulative sum over all records gives the total of each key. A second one gives the
-        # running results: the first record of each key is lowered by the final total of the key
-        # before it.
+        # Compute the running sums of all keys with two cumulative sums. The first yields each key's
+        # total for this batch. Each key's first value is then adjusted: add the key's previous sum
+        # and subtract the final sum of the preceding key. The second cumulative sum thus restarts
+        # at every key.
         ends = np.cumsum(ordered).take(starts + groups.lengths - 1)
         after = before + np.diff(ends, prepend=0)
         before[1:] -= after[:-1]
@@ -373,41 +405,45 @@ A = TypeVar("A", bound=KeyArrays)
 
 
 class Borrowed(Generic[A]):
-    """State table entries that are moved into arrays while nothing else accesses the tables.
+    """Keyed state that is temporarily moved from state tables into NumPy arrays.
 
-    An entry is either in the arrays or in its table. It is removed from the table when its key is
-    first seen.
+    A state table is the per-key storage of one state. Nothing else may access the tables while the
+    arrays are in use. A key's state is removed from the tables when the key is first seen, so it is
+    either in the arrays or in the tables.
 
     Args:
         tables: The tables that map keys to states. A key is in all of them or in none.
-        arrays: The arrays that receive the entries.
+        arrays: The arrays that receive the state.
 
     Attributes:
-        arrays: The arrays that store the entries.
+        arrays: The arrays that store the state.
     """
 
     def __init__(self, tables: Sequence[StateTable], arrays: A) -> None:
         self._tables = tables
         self.arrays = arrays
         self._index = KeyIndex()
-        #: Keys with smaller numbers than this were already looked up in the state tables.
+        #: The number of keys whose existing state was already looked up for loading into the
+        #: arrays. Keys have consecutive integer IDs, so these are the keys with an ID below this
+        #: count.
         self._loaded_count = 0
 
     @property
     def keys(self) -> list[Any]:
-        """The keys, indexed by key number."""
+        """The keys seen so far. A key's position is also its index in the state arrays."""
         return self._index.values
 
     def number(self, columns: Sequence[pa.Array], key_ids: KeyIds | None = None) -> Array | None:
-        """Return the key number of each record, and load the state of new keys into the arrays.
+        """Return the array index of each record's key, and load the state of new keys.
 
         Args:
             columns: The key columns.
-            key_ids: Precomputed key IDs, if any (see `KeyIndex.number`).
+            key_ids: The integer key IDs assigned by an upstream exchange, if any (see
+                `KeyIndex.number`).
 
         Returns:
-            The key numbers, or None if the keys cannot be numbered or their state does not fit the
-            arrays.
+            The indices into the state arrays. None if the key columns cannot be indexed, or if a
+            key's existing state cannot be represented in the arrays' dtypes.
         """
         numbers = self._index.number(columns, key_ids)
         if numbers is None or (len(self.keys) > self._loaded_count and not self._load()):
@@ -430,14 +466,17 @@ class Borrowed(Generic[A]):
         return True
 
     def flush(self) -> None:
-        """Write all entries back to the state tables."""
+        """Move the state of all keys from the NumPy arrays back to the state tables."""
         for index, entries in self.snapshot():
             self._tables[index].put_all(entries)
         self.arrays.counts[:] = 0
         self._loaded_count = 0
 
     def snapshot(self) -> Iterator[tuple[int, dict[Any, Any]]]:
-        """Return a snapshot of the entries, in chunks of `(table index, states by key)`."""
+        """Copy the state in the arrays, and return an iterator over the copy in chunks.
+
+        Each chunk is a pair: the index of a state table, and a dict that maps keys to their state.
+        """
         return self._pieces(self.arrays.frozen())
 
     def _pieces(self, arrays: A) -> Iterator[tuple[int, dict[Any, Any]]]:

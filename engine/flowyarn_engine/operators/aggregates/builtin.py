@@ -1,9 +1,11 @@
-"""The built-in aggregates. Each class defines its per-key state and the result of that state.
+"""The built-in aggregates. Each class defines its per-key state and computes a result from it.
 
-The state is the aggregated value itself, except for an average, which stores `(sum, count)`, and
-for `min_by` and `max_by`, which store `(value, record)`. States are stored in a dict that `add`
-updates in a single loop, or in arrays while the input is columnar (see `arrays`). For arrays, each
-aggregate specifies the NumPy function that adds values and the conversion to and from states.
+For most aggregates, the state is the aggregated value itself. An average stores `(sum, count)`, and
+`min_by` and `max_by` store `(value, record)`.
+
+For row input, the states are stored in a dict by key, which `add` updates in a single loop. For
+columnar input, they are stored in NumPy arrays (see the `arrays` module). Each aggregate specifies
+the NumPy function that updates these arrays, and how to convert between array elements and states.
 """
 
 from __future__ import annotations
@@ -104,7 +106,8 @@ class Aggregate(ABC):
         """Return the error to raise for values that cannot be added or compared."""
         kinds = list(map(type, values))
         usual = max(set(kinds), key=kinds.count)
-        # The record to blame is most likely the one whose type differs from the majority.
+        # Pick a sample record for the error message. A record whose value has a different type than
+        # most others is the likely cause.
         odd = next(
             (row for row, value_class in zip(rows, kinds, strict=True) if value_class is not usual),
             rows[0],
@@ -168,7 +171,11 @@ class _Count(Aggregate):
 
 
 class _Average(Aggregate):
-    """An average that divides the exact integer total and rounds once, as Python's `/` does."""
+    """The `avg` aggregate, which stores `(sum, count)` for each key.
+
+    For integers, the exact sum is divided by the count and the result is rounded only once, as with
+    Python's `/`.
+    """
 
     ufunc = "add"
 

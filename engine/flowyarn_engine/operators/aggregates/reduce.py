@@ -37,9 +37,9 @@ STATE_NAME: Final = "_reduce"
 class ReduceOperator(FunctionOperator[ReduceSpec]):
     """Emits the key's reduced value for every record, or only the final values in batch mode.
 
-    The function may mutate and return its first argument, which is the value in state. Emitted
-    records must not be affected by such mutations, or by changes to other objects that the function
-    retains.
+    The user's reduce function may mutate and return its first argument, which is the value stored
+    in state. It may also retain other objects and mutate them later. The operator must protect
+    records that it has already emitted from both kinds of mutation.
     """
 
     handles_watermarks = True
@@ -53,12 +53,14 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
         assert reader is not None, "reduce requires a key"
         self._keys = reader
         self._keys_are_plain = False
-        # A function with an `open` method may have asked for keyed state, which needs the current
-        # key.
+        # A function with an `open` method may have requested keyed state there. The backend's
+        # current key must then be set before each call.
         self._needs_key = may_use_state(self.spec.function)
-        #: The vectorized reduce. Only created if the function was parsed as an expression.
+        #: The vectorized implementation of the reduce. It is created only if the user function
+        #: could be parsed into an expression tree.
         self._column_reduce: ColumnReduce | None = None
-        # Computing each key within the loop is cheaper than making a list of keys first.
+        # Computes the key of one record inside the reduce loop, which is cheaper than building a
+        # list of the batch's keys first.
         self._key_function = None if self._needs_key else inline_key(context.blob.keys[0])
 
     def sees_order(self) -> bool:
@@ -76,7 +78,7 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
         self._enable_vectorization()
 
     def _enable_vectorization(self) -> None:
-        """Enable vectorized processing if the function is a supported expression."""
+        """Enable vectorization if the reduce function can be evaluated on whole columns."""
         if not (self._needs_key or self.context.batch or not self.keyed_backend().in_memory):
             self._reduced_fields = reduced_fields(self.context.blob, self.spec.function)
             self.tries_columns = self._reduced_fields is not None
@@ -98,7 +100,7 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
         return reduced is not None
 
     def state_pieces(self) -> Iterator[Piece]:
-        """Snapshot the state, including the entries that are stored in arrays."""
+        """Snapshot the state, including reduced values that are currently in NumPy arrays."""
         backend = self.keyed_backend()
         entries = () if self._column_reduce is None else self._column_reduce.snapshot()
         return chain(
@@ -142,8 +144,9 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
             return
         keys = self._keys(batch)
         _running(reduce, table.writable(keys), keys, rows, out)
-        # List keys must be made hashable first, and the keys of Row records are read as fields in
-        # bulk.
+        # Decide whether later batches can compute their keys inside the reduce loop. Tuple keys
+        # rule this out, because they may originate from lists, which must be made hashable first.
+        # So do Row records, whose key fields are read in bulk.
         self._keys_are_plain = (
             self._key_function is not None
             and type(keys[0]) is not tuple
@@ -153,7 +156,11 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
     def _running_isolated(
         self, values: dict[Any, Any], keys: list[Any], rows: list[Any], out: list[Any]
     ) -> None:
-        """Reduce like `_running`, for functions that may need the key or mutate their results."""
+        """Reduce each record into `values` and append a defensive copy of the result to `out`.
+
+        This variant of `_running` also sets the current key before each call. It is used for
+        functions that may access keyed state or mutate their results.
+        """
         backend, reduce, isolate = self.keyed_backend(), self._reduce, self.copy_value
         get, append = values.get, out.append
         for key, row in zip(keys, rows, strict=True):
@@ -181,10 +188,12 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
 
 
 def reduced_fields(blob: OperatorBlob, function: Any) -> tuple[int, Sequence[Node]] | None:
-    """Return the position of the key field and the function's expression for each field.
+    """Analyze a reduce function for vectorization.
 
-    Return None if the function cannot be vectorized. The key must be a field that the function
-    passes through unchanged.
+    Returns:
+        The position of the key field, and the expression that computes each field of the function's
+        result. None if the function cannot be vectorized. Vectorization requires the key to be a
+        field that the function passes through unchanged.
     """
     expression, key = blob.facts.expression, key_field(blob.keys[0])
     if expression is None or expression.parameters != 2 or type(function) is not FunctionType:
@@ -224,7 +233,11 @@ def _running_by(
     rows: list[Any],
     out: list[Any],
 ) -> None:
-    """Reduce like `_running`, but compute the keys in the loop and validate only new keys."""
+    """Reduce each record into `values` and append its key's new value to `out`.
+
+    Unlike `_running`, this function computes each key inside the loop with `key_of`. It validates
+    only keys that are not in `values` yet.
+    """
     get, append = values.get, out.append
     for row in rows:
         key = key_of(row)

@@ -1,9 +1,12 @@
-"""A vectorized rolling reduce by key, for functions that are expressions.
+"""A vectorized rolling reduce by key, for functions that can be parsed as expressions.
 
-The records of each key are reduced in order, vectorized across keys (see `arrays.run`). Results,
-including floating-point sums, are therefore bit-identical to those of a plain loop. When too few
-keys remain, the function itself is called with their records. Integer sums do not depend on order
-and use the implementation of the built-in aggregates.
+The reduce runs in rounds (see `arrays.run`). Each round processes the next record of many keys at
+once. The records of one key are thus reduced in order, and results are bit-identical to a plain
+loop, even for floating-point sums. When too few keys have records left, the Python function is
+called for the remaining records.
+
+Integer sums do not depend on order, so they use the implementation of the built-in aggregates
+instead.
 """
 
 from __future__ import annotations
@@ -61,15 +64,16 @@ class ColumnReduce:
     """The vectorized implementation of a rolling reduce.
 
     Args:
-        function: The user function, which must be an expression.
-        key: The position of the key field.
-        results: The function's expression for each field. The key is passed through unchanged.
-        table: Maps each key to its reduced record. No other code may access it between `reduced`
-            and `flush`.
+        function: The user's reduce function, which must have been parsed into an expression tree.
+        key: The position of the key field, which the function passes through unchanged.
+        results: The expression that computes each field of the function's result.
+        table: The state table that maps each key to its reduced record. `reduced` moves records
+            from this table into NumPy arrays, so no other code may access the table until `flush`
+            writes them back.
 
     Attributes:
         fits: Whether vectorization is still worth trying. Becomes False after an unsupported batch
-            or too many consecutive fallbacks.
+            or too many consecutive fallbacks to row processing.
     """
 
     def __init__(
@@ -107,7 +111,10 @@ class ColumnReduce:
             self._borrowed = None
 
     def snapshot(self) -> Iterator[tuple[int, dict[Any, Any]]]:
-        """Snapshot the entries that are not in the state table (see `Borrowed.snapshot`)."""
+        """Snapshot the reduced records that are held in NumPy arrays instead of the state table.
+
+        See `Borrowed.snapshot` for the format.
+        """
         return iter(()) if self._borrowed is None else self._borrowed.snapshot()
 
     def _reduced(self, batch: RecordBatch) -> RecordBatch:
@@ -149,12 +156,13 @@ class ColumnReduce:
     def _reduce_in_place(
         self, state_arrays: _Records, groups: arrays.Groups, records: list[Array], keys: list[Any]
     ) -> None:
-        """Overwrite `records` with the results of applying the function to them in order."""
+        """Replace each record in `records` with its key's reduced value after that record."""
         if len(keys) < _KEYS_MIN:
             raise RowFallbackRequired("too few keys")
         order, key_numbers, starts, _ = groups
         existing = np.flatnonzero(state_arrays.counts.take(key_numbers))
-        if len(existing):  # new keys keep their first record unchanged; only known ones are reduced
+        # keys that already have state; a new key's first record is its initial value
+        if len(existing):
             first = starts[existing]
             before = [value.take(key_numbers[existing]) for value in state_arrays.values]
             results = self._applied(before, [array.take(first) for array in records])
@@ -165,7 +173,10 @@ class ColumnReduce:
             self._call(keys[number_of[start]], records, start, end)
 
     def _applied(self, before: list[Array], new: list[Array]) -> list[Array]:
-        """Evaluate the expression for one previous value and one new record per key."""
+        """Evaluate the reduce function for many keys at once.
+
+        For each key, `before` holds the previous reduced value and `new` holds the next record.
+        """
         count = len(new[0])
         arguments = [self._record(before), self._record(new)]
         evaluation = Evaluation(arguments, count, outer_names(self._function))
@@ -181,7 +192,10 @@ class ColumnReduce:
         return applied
 
     def _record(self, values: list[Array]) -> Any:
-        """Wrap columns as a function argument. The key is None, because it is never read."""
+        """Wrap the non-key columns as a record argument for the reduce expression.
+
+        The key field is set to None, because the evaluation never reads it.
+        """
         fields: list[Any] = [
             Integers(value, int(value.min()), int(value.max()))
             if value.dtype.kind == "i"
@@ -192,7 +206,7 @@ class ColumnReduce:
         return Record(fields, None, [index != self._key for index in range(len(fields))])
 
     def _call(self, key: Any, records: list[Array], start: int, end: int) -> None:
-        """Call the function row by row on the remaining records of one key."""
+        """Reduce one key's records from `start` to `end` by calling the Python function on each."""
         position, function = self._key, self._function
         fields: list[Any] = [array[start - 1 : end].tolist() for array in records]
         fields.insert(position, [key] * (end - start + 1))
@@ -202,8 +216,9 @@ class ColumnReduce:
             for row in rows:
                 value = function(value, row)
                 values.append(value)
-        # The user's function may raise anything. The error is dropped here: the reduce runs again
-        # record by record, and raises it there with the record's context.
+        # The user's function may raise any exception, which is dropped here. The operator then
+        # reduces the batch again row by row, where the exception is raised with the failing
+        # record's context.
         except Exception:
             raise RowFallbackRequired("the function raised an exception") from None
         results = list(zip(*values, strict=True))
@@ -218,7 +233,7 @@ class ColumnReduce:
 
 
 def _is_sum(node: Node, field: int) -> bool:
-    """Return whether `node` is the sum of `field` in the two arguments."""
+    """Return whether `node` is `a[field] + b[field]`, for a reduce function of `(a, b)`."""
     if not isinstance(node, Binary) or node.operator != "+":
         return False
     sides = {node.left, node.right}

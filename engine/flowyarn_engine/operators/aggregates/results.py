@@ -1,8 +1,9 @@
 """The shapes and types of the records that built-in field aggregates emit.
 
-A single aggregate emits the key's first record with the aggregated field replaced, or just the
-value if there is no field. `min_by` and `max_by` emit a whole record. Multiple aggregates and
-record counts emit `(key fields..., values...)`.
+A single aggregate emits a copy of the first record that arrived for the key, with the aggregated
+field replaced by the result. If the aggregate has no field, it emits only the result. `min_by` and
+`max_by` emit a whole record. Multiple aggregates and record counts emit `(key fields...,
+values...)`.
 
 As in Flink, a sum has the type of its field, so a sum of INT wraps around at 32 bits. Wrapping once
 at the end is equivalent to wrapping after every addition. States therefore use the most convenient
@@ -61,8 +62,9 @@ class AggregateResults:
 
     Attributes:
         aggregates: The implementations of the aggregates.
-        replaces: The field of a key's first record that is replaced with the aggregate value. None
-            if the results have a different shape and need no first records.
+        replaces: The aggregated field, if each result is a copy of the first record that arrived
+            for its key, with this field replaced by the aggregate value. None if the results have
+            any other shape.
         records: The input record type, or None if unknown.
         type_info: The result type, or None if unknown.
     """
@@ -81,7 +83,7 @@ class AggregateResults:
         self._learn(records)
 
     def learn(self, records: TypeInformation | None) -> None:
-        """Update the input type to that of a batch, unless the batch has no type."""
+        """Set the input record type to `records`, the type of the current batch. Ignore None."""
         if records is not None and records is not self.records:
             self._learn(records)
 
@@ -107,11 +109,12 @@ class AggregateResults:
         return Types.TUPLE(known_types) if len(known_types) == len(parts) else None
 
     def rows(self, keys: Sequence[Any], firsts: list[Any], values: list[list[Any]]) -> list[Any]:
-        """Return the results as rows.
+        """Build the output records from the aggregate values, as rows.
 
         Args:
             keys: The key of each result.
-            firsts: The first record of each of these keys. Ignored if `replaces` is None.
+            firsts: The first record that arrived for each key, which supplies the fields that are
+                not aggregated. Ignored if `replaces` is None.
             values: The values of each aggregate. Sums are narrowed to their type.
         """
         values = [fit(value) for value, fit in zip(values, self._fits, strict=True)]
@@ -126,7 +129,14 @@ class AggregateResults:
     def of_states(
         self, firsts: StateTable, tables: Sequence[StateTable], keys: Sequence[Any]
     ) -> list[Any]:
-        """Return the results for `keys`, read from the first-record table and the state tables."""
+        """Build the output records for `keys` from keyed state.
+
+        Args:
+            firsts: Maps each key to the first record that arrived for it, which supplies the fields
+                that are not aggregated.
+            tables: For each aggregate, its state by key.
+            keys: The keys to build output records for.
+        """
         values = [
             aggregate.results([table.get(key) for key in keys])
             for aggregate, table in zip(self.aggregates, tables, strict=True)
@@ -137,11 +147,12 @@ class AggregateResults:
     def columns(
         self, keys: Sequence[pa.Array], firsts: pa.RecordBatch, values: Sequence[Any]
     ) -> pa.RecordBatch:
-        """Return the results as columns. Not supported for `min_by` and `max_by`.
+        """Build the output records as columns. Not supported for `min_by` and `max_by`.
 
         Args:
             keys: The columns of the key fields.
-            firsts: The first record of each result's key. Ignored if `replaces` is None.
+            firsts: For each result, the first record that arrived for its key, which supplies the
+                fields that are not aggregated. Ignored if `replaces` is None.
             values: The values of each aggregate, as an array or a list.
         """
         import pyarrow as pa
@@ -176,7 +187,10 @@ def _plain(records: TypeInformation) -> Any:
 
 
 def _position(records: TypeInformation, field: int | str) -> int | None:
-    """Return the position of a field in a type, resolved as in `fields.getter`, or None."""
+    """Return the position of a field in a row or tuple type, or None if there is no such field.
+
+    As in `fields.getter`, `field` is a position, a field name, or a positional name such as `f0`.
+    """
     records = _plain(records)
     if not isinstance(records, RowTypeInfo | TupleTypeInfo):
         return None

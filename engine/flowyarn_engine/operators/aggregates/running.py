@@ -1,8 +1,9 @@
 """Rolling built-in field aggregates by key: sum, min, max, min_by, max_by, count and avg.
 
-Each aggregate has its own state table. If the results have fields that are neither key fields nor
-aggregated, another table stores the first record of each key. While the input consists of large
-columnar batches, the states are stored in arrays.
+Each aggregate stores its per-key state in its own state table. A result may also have fields that
+are neither key fields nor aggregated. Their values are copied from the first record that arrived
+for the key, which is stored in an additional table. While the input consists of large columnar
+batches, the aggregates' states are held in NumPy arrays instead of their tables.
 """
 
 from __future__ import annotations
@@ -30,14 +31,15 @@ if TYPE_CHECKING:
     from flowyarn_engine.operators.aggregates.arrays import AggregateArrays, Borrowed
     from flowyarn_engine.state.snapshot import Piece
 
-#: The name of the state table of an aggregate, by the aggregate's position.
+#: The name template for an aggregate's keyed state. The placeholder is the aggregate's position.
 _TABLE: Final = "_aggregate/{}"
 
-#: Smaller batches are aggregated in the state tables, unless the state is in arrays already.
+#: The minimum number of rows in a columnar batch for moving the aggregates' state into NumPy
+#: arrays. Smaller batches update the state tables directly, unless the state is already in arrays.
 COLUMN_ROWS_MIN: Final = 2048
 
-#: With an on-disk state backend, state held in arrays is written back to the state tables once it
-#: exceeds this many keys.
+#: With an on-disk state backend, the maximum number of keys whose state is held in NumPy arrays.
+#: Above this limit, the state is written back to the backend.
 ARRAY_KEYS_MAX: Final = 1_000_000
 
 
@@ -60,10 +62,11 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
             self.spec.aggregates, self._key_fields or None, context.blob.input_type(0)
         )
         self._replaced = ResolvedField(self._results.replaces)
-        #: The most recently checked tuple length, and whether tuples of that length have fields
-        #: that are neither key fields nor aggregated.
+        #: A cache for `_needs_first`: the length of the last tuple record checked, and whether
+        #: tuples of that length have fields that are neither key fields nor aggregated.
         self._tuples = (0, True)
-        #: The entries of the state tables while they are held in arrays instead.
+        #: The per-key states while they are held in NumPy arrays for vectorized processing. None
+        #: while they are in the state tables.
         self._borrowed: Borrowed[AggregateArrays] | None = None
 
     def open(self) -> None:
@@ -81,7 +84,7 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         self._first = table("_aggregate/first")
 
     def state_pieces(self) -> Iterator[Piece]:
-        """Snapshot the state, including the entries that are stored in arrays."""
+        """Snapshot the state, including per-key states that are currently in NumPy arrays."""
         backend = self.keyed_backend()
         borrowed = () if self._borrowed is None else self._borrowed.snapshot()
         pieces = (backend.piece(_TABLE.format(index), entries) for index, entries in borrowed)
@@ -101,7 +104,7 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
             self.output.emit_watermark(batch.watermarks[-1][1])
 
     def _flush_arrays(self) -> None:
-        """Write the states in the arrays back to the state tables."""
+        """Write the per-key states that are held in NumPy arrays back to the state tables."""
         if self._borrowed is not None:
             self._borrowed.flush()
             self._borrowed = None
@@ -129,7 +132,10 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         return batch.with_records(rows, columns, type_info, private=False)
 
     def _needs_first(self, row: Any) -> bool:
-        """Return whether the key's first record is needed to fill in the result's other fields."""
+        """Return whether the first record that arrives for each key must be stored.
+
+        That record supplies the result fields that are neither key fields nor aggregated.
+        """
         if self.context.batch or not self._key_fields:
             return True
         if type(row) is tuple:
@@ -156,8 +162,8 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         assert batch.type_info is not None, "a columnar batch must have a type"
         if not self._key_fields or any(aggregate.keeps_record for aggregate in results.aggregates):
             return None
-        # Keys and first records must match those of row processing. Float keys are excluded,
-        # because every NaN would be a separate key.
+        # The keys and records stored in state must be the same as with row processing. Float keys
+        # fall back to rows, because every NaN would be a separate key here.
         key_columns = column_indices(columns.schema, self._key_fields)
         keys = [columns.column(index) for index in key_columns]
         if any(pa.types.is_floating(key.type) for key in keys):
@@ -172,7 +178,8 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
             replaced = column_indices(columns.schema, (results.replaces,))
             others = set(range(columns.num_columns)).difference(key_columns, replaced)
             if not others and not self.context.batch:
-                others = None  # only key and aggregated fields, so no first records are needed
+                # every field is a key or aggregated, so none is copied from a stored record
+                others = None
         is_small = self._borrowed is None and len(batch) < COLUMN_ROWS_MIN
         aggregated = (self._aggregate_in_tables if is_small else self._aggregate_in_arrays)(
             batch, keys, values, others
@@ -184,14 +191,15 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
     def _aggregate_in_tables(
         self, batch: RecordBatch, keys: list[Any], values: list[Any], others: set[int] | None
     ) -> tuple[pa.RecordBatch, list[Any]]:
-        """Aggregate a small columnar batch directly in the state tables.
+        """Aggregate a small columnar batch by updating the per-key state tables directly.
 
         Args:
             batch: The input records.
             keys: The key columns.
             values: The input column of each aggregate (None for a count).
-            others: The indices of the columns to copy from each key's first record, or None if
-                first records are not stored.
+            others: The indices of the columns that are neither key fields nor aggregated. Their
+                values are copied from the first record that arrived for the key. None if no such
+                records are stored.
 
         Returns:
             The batch's columns with `others` replaced, and each aggregate's value after each
@@ -220,8 +228,11 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
     def _aggregate_in_arrays(
         self, batch: RecordBatch, keys: list[Any], values: list[Any], others: set[int] | None
     ) -> tuple[pa.RecordBatch, list[Any]] | None:
-        """Aggregate like `_aggregate_in_tables`, but in arrays; return None if the records do not
-        fit the arrays.
+        """Aggregate a columnar batch with the per-key states held in NumPy arrays.
+
+        The arguments and the result are the same as for `_aggregate_in_tables`. Return None if the
+        arrays cannot hold the data, for example because a column type changed or the sum of an
+        average could exceed 64 bits.
         """
         from flowyarn_engine.operators.aggregates import arrays
 
@@ -249,7 +260,11 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
     def _first_records(
         self, batch: RecordBatch, keys: list[Any], positions: Sequence[int]
     ) -> list[Any]:
-        """Return each key's first record. For a new key, store the record at its batch position."""
+        """Return the first record that ever arrived for each of `keys`.
+
+        For a key that has no stored record yet, store the batch's record at the corresponding index
+        in `positions`.
+        """
         first = self._first.writable(keys)
         new: dict[Any, int] = {}
         for key, position in zip(keys, positions, strict=True):

@@ -1,14 +1,14 @@
 """The async I/O operator, which processes many records concurrently on one asyncio thread.
 
 Records and watermarks wait in a queue in arrival order. For each record, a user coroutine runs on
-the process's asyncio thread. When a coroutine completes, the task thread wakes up and emits the
-completed records at the head of the queue (ordered mode) or all completed records before the first
-watermark (unordered mode).
+the process's asyncio thread. When a coroutine completes, the task thread wakes up. In ordered mode,
+it emits the completed records at the head of the queue. In unordered mode, it emits all completed
+records before the first watermark.
 
-The operator is `full` while records are waiting for queue capacity. All pending records and the
-watermarks between them are checkpointed, so a slow external system does not delay barriers. The
-requests are repeated after a restore. Only at the end of the input does a barrier wait for all
-requests to complete.
+While records are waiting for queue capacity, the operator sets `full` to backpressure its input.
+All pending records and the watermarks between them are checkpointed, so a slow external system does
+not delay barriers. The requests are repeated after a restore. A barrier waits for all requests to
+complete only at the end of the input.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ from flowyarn_engine.state.snapshot import Piece, items_of, items_piece
 #: The name of the list state of records whose results are pending, in order, with their timestamps.
 _IN_FLIGHT: Final = "_in-flight"
 
-#: The name of the union state of the watermarks between pending records: for each subtask, every
-#: watermark with the number of records before it.
+#: The name of the union state that stores the watermarks queued between pending records. Each
+#: subtask stores a list of `(number of preceding records, watermark)` pairs.
 _WATERMARKS: Final = "_watermarks"
 
 
@@ -61,8 +61,8 @@ class _Entry:
 
 
 def _run(loop: asyncio.AbstractEventLoop) -> None:
-    # Rehearsals use this stack frame to detect that the thread runs user code
-    # (`flowyarn.system.read_only`).
+    # This wrapper exists for its stack frame. During a rehearsal (a dry run with sinks disabled),
+    # `flowyarn.system.read_only` uses the frame to detect that the thread runs user code.
     loop.run_forever()
 
 
@@ -98,13 +98,13 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
         self._on_timeout = getattr(self.spec.function, "timeout", None)
         #: Pending records, watermarks and stream statuses, in order.
         self._queue: deque[_Entry | Watermark | StreamStatus] = deque()
-        #: Elements that did not fit into the queue yet.
+        #: Records, watermarks and stream statuses that wait for capacity in `_queue`.
         self._rest: deque[_Entry | Watermark | StreamStatus] = deque()
         #: Restored watermarks, by the `(parallelism, subtask index)` that checkpointed them.
         self._watermarks: dict[tuple[int, int], list[tuple[int, int]]] = {}
         self._in_flight = 0
-        #: Whether a wake-up mail for completed records is already pending, which makes another
-        #: redundant.
+        #: Whether a `_wake` call is already in the task's mailbox. If so, a coroutine that
+        #: completes does not need to post another.
         self._wake_pending = False
         self._finishing = False
 
@@ -165,7 +165,10 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
         self.full = bool(rest)
 
     def _emit_done(self) -> None:
-        """Emit the completed results that are ready. Records never overtake a watermark."""
+        """Emit the completed results that the ordering mode allows.
+
+        Records never overtake a watermark.
+        """
         rows: list[Any] = []
         times = array("q")
         queue = self._queue
@@ -187,7 +190,10 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
         self._emit(rows, times)
 
     def _take_unordered(self, rows: list[Any], times: array[int]) -> bool:
-        """Collect completed entries before the first watermark; return whether there were any."""
+        """Dequeue the completed records before the first watermark and collect their results.
+
+        Return whether there were any such records.
+        """
         before = len(self._queue)
         pending: list[_Entry] = []
         queue = self._queue
@@ -277,8 +283,12 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
         return _results(results, row)
 
     def _wake(self) -> None:
-        """Handle the mail for completed records. A suspended operator is resumed by its task."""
-        # Reset before the queue is read, so that results which finish meanwhile are reported again.
+        """Emit completed results. The asyncio thread posts this call to the task's mailbox.
+
+        If the operator is suspended, emit nothing, because the task resumes the operator itself.
+        """
+        # Clear the flag before reading the queue to avoid a lost wakeup. A coroutine that completes
+        # in the meantime then posts a new `_wake` call.
         self._wake_pending = False
         if not self.suspended:
             self.resume()
@@ -306,7 +316,10 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
             super().restore_piece(piece)
 
     def _subtask_key(self) -> tuple[int, int]:
-        """Return `(parallelism, subtask index)`, which matches no subtask after rescaling."""
+        """Return `(parallelism, subtask index)`, the key of this subtask's checkpointed watermarks.
+
+        After rescaling, no stored key matches, so the watermarks are not restored.
+        """
         return self.context.task.parallelism, self.context.task.subtask_index
 
     def close(self) -> None:

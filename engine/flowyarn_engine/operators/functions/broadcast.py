@@ -116,7 +116,7 @@ class BroadcastProcessOperator(RowProcessOperator[BroadcastProcessSpec]):
     _complete = False
 
     def make_row_context(self) -> Any:
-        """Create the contexts of both inputs and return that of the non-broadcast input."""
+        """Create a function context for each input, and return the non-broadcast context."""
         self._names = {descriptor.name for descriptor in self.spec.state_descriptors}
         self._broadcast_context = _BroadcastContext(self)
         self._stream_context = _ReadOnlyContext(self)
@@ -126,10 +126,11 @@ class BroadcastProcessOperator(RowProcessOperator[BroadcastProcessSpec]):
         self._complete |= input_index == 1
 
     def writes_broadcast_state(self) -> bool:
-        """Return True for subtask 0, and for all subtasks once subtask 0 may have finished.
+        """Return whether this subtask includes the broadcast state in its snapshots.
 
-        Subtask 0 cannot finish before the broadcast input ends. All subtasks see the end of that
-        input before the same barrier.
+        Normally only subtask 0 writes the state. After the broadcast input has ended, all subtasks
+        write it, because subtask 0 may have finished. Subtask 0 cannot finish earlier, and all
+        subtasks see the end of that input before the same barrier.
         """
         return self._complete or self.context.task.subtask_index == 0
 
@@ -149,7 +150,7 @@ class BroadcastProcessOperator(RowProcessOperator[BroadcastProcessSpec]):
         return self.operator_state.get_broadcast_state(descriptor)
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Call the function's method for this input on every record."""
+        """Call `process_element` or `process_broadcast_element` for each record, by input."""
         function = self.spec.function
         if input_index:
             self.row_context = self._broadcast_context
@@ -171,7 +172,7 @@ class BroadcastProcessOperator(RowProcessOperator[BroadcastProcessSpec]):
         return process_broadcast_element
 
     def resume(self) -> None:
-        """Resume processing, then restore the non-broadcast context for timers."""
+        """Resume processing. When done, switch back to the read-only context, which timers use."""
         super().resume()
         if not self.suspended:
             self.row_context = self._stream_context

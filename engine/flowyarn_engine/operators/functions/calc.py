@@ -29,7 +29,8 @@ _MILLISECOND: Final = timedelta(milliseconds=1)
 #: Smaller batches are processed row by row, which is just as fast for them.
 _COLUMN_ROWS_MIN: Final = 128
 
-#: `CombineOperator` combines its buffered rows when it reaches this row count or this delay in ms.
+#: Limits for the buffer of `CombineOperator`. The buffered rows are pre-aggregated and emitted when
+#: there are `_GATHERED_ROWS_MAX` of them, or after `_GATHER_MS` milliseconds.
 _GATHERED_ROWS_MAX: Final = 16_384
 _GATHER_MS: Final = 20
 
@@ -110,7 +111,7 @@ class CombineOperator(Operator[CombineSpec]):
         self._rows = 0
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Buffer a large columnar batch. For any other batch, flush the buffer and forward it."""
+        """Buffer a large columnar batch. Forward any other batch after flushing the buffer."""
         if not batch.has_columns or batch.has_rows or len(batch) < _COLUMN_ROWS_MIN:
             self._send()
             self.output.emit(batch)

@@ -10,7 +10,7 @@ from flowyarn_engine.operators.operator import OperatorContext
 
 
 class CalledFunctions:
-    """Opens functions together, and closes those that were opened."""
+    """The user functions that an operator's expressions call, opened and closed as a group."""
 
     def __init__(self) -> None:
         self._opened: list[Any] = []

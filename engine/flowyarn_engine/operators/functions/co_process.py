@@ -1,7 +1,8 @@
 """Operators for functions on two connected streams.
 
-An operator has one function per input. In batch mode, sorting by key merges the records of both
-inputs into one batch, which is processed with both functions.
+Each operator calls a different user method for each input, such as `map1` and `map2`. In batch
+mode, the inputs are sorted by key and merged. One batch can then contain records of both inputs,
+and each record is passed to the method for its input.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class CoMapOperator(RowProcessOperator[CoMapSpec]):
         self._calls: Any = (first, second, (first, second))
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Apply the input's function to every record."""
+        """Call `map1` or `map2` for every record, depending on its input."""
         if (
             self.keyed
             or batch.watermarks
@@ -76,7 +77,7 @@ class CoFlatMapOperator(RowProcessOperator[CoFlatMapSpec]):
         self._calls: Any = (first, second, (first, second))
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Apply the input's function to every record."""
+        """Call `flat_map1` or `flat_map2` for every record, depending on its input."""
         self.process_rows(batch, self._calls[input_index], input_index)
 
 
@@ -87,6 +88,8 @@ class CoProcessOperator(RowProcessOperator[CoProcessSpec]):
     can_dead_letter = True
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Call the input's function with every record."""
+        """Call `process_element1` or `process_element2` for every record, depending on its
+        input.
+        """
         calls = self.spec.function.process_element1, self.spec.function.process_element2
         self.process_rows(batch, calls if input_index == BOTH else calls[input_index], input_index)

@@ -24,15 +24,17 @@ if TYPE_CHECKING:
 #: Minimum batch size for vectorization. Smaller batches are just as fast row by row.
 ROWS_MIN: Final = 512
 
-#: Vectorization is disabled for a function when more consecutive batches than this fail.
+#: The maximum number of consecutive batches that may fall back to row processing. After more
+#: fallbacks, vectorization is disabled for the function.
 FAILURES_MAX: Final = 8
 
 
 class ColumnFunction:
-    """A per-record function that is evaluated as a vectorized expression.
+    """A per-record user function that is evaluated on whole columns, as an expression tree.
 
     Args:
-        blob: The operator's blob, which contains the function's expression.
+        blob: The operator's definition from the job graph, which contains the expression tree
+            parsed from the function.
         function: The original function, used to resolve global and closure variables.
     """
 
@@ -43,17 +45,21 @@ class ColumnFunction:
 
     @property
     def expression(self) -> Expression | None:
-        """The function's expression, or None if the function must be called for each record."""
+        """The function's parsed expression tree, or None if it must be called for each record."""
         if type(self._function) is not FunctionType or self._failures > FAILURES_MAX:
             return None
         return self._blob.facts.expression
 
     def evaluated(self, batch: RecordBatch, use: Callable[[Evaluation, Node], Any]) -> Any:
-        """Return the result of `use` for a columnar batch, or None if vectorization fails.
+        """Evaluate the function on a columnar batch through the callback `use`.
 
         Args:
             batch: A columnar batch of a known type.
-            use: Called with an `Evaluation` for the batch and the root node of the expression.
+            use: Called with an `Evaluation` for the batch and the root node of the function's
+                expression tree.
+
+        Returns:
+            The result of `use`, or None if vectorization fails.
         """
         expression = self.expression
         if expression is None or len(batch) < ROWS_MIN or is_traced():
@@ -204,7 +210,10 @@ def columns_of(value: Any, length: int) -> tuple[list[pa.Array], TypeInformation
 def _field_of(
     batch: RecordBatch, evaluation: Evaluation, node: Node
 ) -> tuple[pa.Array, TypeInformation]:
-    """Return the column and type of a result field. Forwarded fields keep both unchanged."""
+    """Return the column and the type of the result field that `node` computes.
+
+    If `node` only forwards an input field, return that field's column and type unchanged.
+    """
     from flowyarn.expressions.values import to_arrow
 
     position = _forwarded_position(batch, evaluation, node)
@@ -241,7 +250,10 @@ def _names(kind: TypeInformation) -> list[str]:
 
 
 def _is_numeric_cast(kind: pa.DataType, target_type: pa.DataType) -> bool:
-    """Return whether a numeric column can be cast to the declared type if its values fit."""
+    """Return whether `kind` can be cast to `target_type`, assuming the values are in range.
+
+    The supported casts are integer to integer, and integer or float to float.
+    """
     import pyarrow as pa
 
     is_a = pa.types
@@ -262,7 +274,7 @@ def field_types(batch: RecordBatch) -> Sequence[TypeInformation]:
 
 
 def record_of(batch: RecordBatch) -> Any:
-    """Convert a columnar batch to the argument of an expression."""
+    """Wrap a columnar batch as the record argument for a function's vectorized evaluation."""
     from flowyarn.expressions.values import NotVectorizable, Record, read_column
     from flowyarn.records.arrow import stores_plain_values
 

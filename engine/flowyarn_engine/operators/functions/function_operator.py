@@ -1,12 +1,12 @@
 """Base for operators with user functions: lifecycle, keys, keyed state and chunked output.
 
-`FunctionOperator` opens the functions of its spec with a `RuntimeContext` and closes them. If the
-input is keyed, a state backend is created on first use.
+`FunctionOperator` opens the user functions with a `RuntimeContext` and closes them. If the input is
+keyed, a state backend is created on first use.
 
-An operator whose functions may emit an unbounded number of records works in *chunks*, which are
-batches yielded by a generator that `run_chunks` drives. The generator runs inside `user_code()`,
-and its batches are emitted outside. When the output is full, the operator suspends between two
-chunks.
+Some functions may emit an unbounded number of records. Their operator produces its output in
+*chunks*: batches of limited size that a generator yields. `run_chunks` advances the generator
+inside the `user_code()` context manager and emits each chunk outside of it. Under backpressure, the
+operator suspends between two chunks.
 """
 
 from __future__ import annotations
@@ -53,13 +53,15 @@ if TYPE_CHECKING:
     from flowyarn_engine.state.snapshot import Piece
 
 S = TypeVar("S", bound=OperatorSpec)
-#: One function call, as a tuple that starts with the key and the record.
+#: The inputs for one call of a user function, as a tuple that starts with the key and the record.
 Step = TypeVar("Step", bound=tuple[Any, ...])
 
-#: Maximum number of buffered results. One input record can produce an unbounded number.
+#: The maximum number of results that an operator buffers before emitting them as a batch. The limit
+#: is needed because one input record can produce an unbounded number of results.
 CHUNK_ROWS_MAX: Final = 1024
 
-#: Key types that are always hashable, although a value may be unequal to itself (NaN).
+#: Key types whose values are always hashable. Such keys must still be checked for NaN, which is not
+#: equal to itself.
 _HASHABLE_KEYS: Final = PLAIN_KEYS | {float, Decimal, date, datetime, timedelta}
 
 
@@ -75,8 +77,9 @@ def method_of(function: Any, name: str) -> Callable[..., Any]:
 def reducer(function: Any, records: TypeInformation | None) -> Callable[[Any, Any], Any]:
     """Return a reduce callable that adds the stream's field names to unnamed result rows.
 
-    A reduce function receives its own results as input. The names are added immediately, so that
-    access to fields does not depend on batch boundaries.
+    A reduce function receives its previous result as an argument and may access its fields by name.
+    The names are therefore added after every call. Otherwise, access by name would depend on where
+    a batch ends.
 
     Args:
         function: The user's reduce function.
@@ -104,7 +107,11 @@ def may_use_state(function: Any) -> bool:
 
 
 def key_reader(key: Any) -> Callable[[RecordBatch], list[Any]]:
-    """Return a function that reads a batch's keys, reusing any that the exchange shipped."""
+    """Return a function that extracts the key of each record in a batch.
+
+    If the upstream `key_by` exchange already sent the keys with the batch, the function reuses
+    them.
+    """
     if isinstance(key, FieldKey):
         from flowyarn.common.fields import reader
 
@@ -126,9 +133,10 @@ def key_reader(key: Any) -> Callable[[RecordBatch], list[Any]]:
 
 
 def inline_key(key: Any) -> Callable[[Any], Any] | None:
-    """Return a single callable that computes a record's key, or None if there is none.
+    """Return a callable that computes one record's key, for use inside a processing loop.
 
-    For a field selector, the callable is an `itemgetter`, which runs in C.
+    For a field selector, the callable is an `itemgetter`, which runs in C. Return None if `key` is
+    neither such a selector nor a plain callable.
     """
     field = key_field(key)
     if isinstance(field, int) or isinstance(key, FieldSelector):
@@ -137,7 +145,11 @@ def inline_key(key: Any) -> Callable[[Any], Any] | None:
 
 
 def _are_usable(keys: list[Any], key_types: set[type]) -> bool:
-    """Return whether all keys are valid dict keys as is, without a Python call per key."""
+    """Return whether all keys can be used as dict keys without normalization.
+
+    The keys must be hashable and must not contain NaN. For speed, the check makes no Python
+    function call per key.
+    """
     values = keys
     if tuple in key_types:
         values = list(chain.from_iterable([key if type(key) is tuple else (key,) for key in keys]))
@@ -149,17 +161,18 @@ class FunctionOperator(Operator[S]):
     """Base class for operators with user functions.
 
     Attributes:
-        key_readers: The key reader of each input, or None for a non-keyed input.
+        key_readers: For each input, a function that returns the keys of a batch, or None for a
+            non-keyed input.
         copy_value: Copies a function's result, if necessary, to protect it from later mutation. See
-            `results`.
+            the `results` module.
         by_key: Whether records arrive grouped by key, so that a key's state can be discarded after
             its last record.
-        state_before: The current key's state before the current record, or None if it is not being
-            captured.
+        state_before: A copy of the current key's state from before the current record was
+            processed, for `flow debug`. None if state is not being captured.
     """
 
-    #: Whether the operator retains data for every key until the end of input. If so, a sorted input
-    #: only needs to be ordered by timestamp.
+    #: Whether the operator retains state for every key until the end of input. If True, grouping
+    #: the input by key in BATCH mode is unnecessary, and only timestamp order matters.
     keeps_keys = False
     #: Whether a record on which the function fails can be skipped without affecting others.
     can_dead_letter = False
@@ -225,7 +238,10 @@ class FunctionOperator(Operator[S]):
             )
 
     def process_sorted(self, batch: RecordBatch, input_index: int) -> None:
-        """Process a batch that is sorted by key. With `by_key`, drop earlier keys' state."""
+        """Process a batch that is sorted by key.
+
+        If `by_key` is set, first discard the state of earlier keys, which receive no more records.
+        """
         if self.by_key and self._backend is not None:
             assert batch.keys is not None, "a sorted batch must have keys"
             self._backend.keep_only(batch.keys[0])
@@ -234,10 +250,11 @@ class FunctionOperator(Operator[S]):
     # ------------------------------------------------------------------------- failed records
 
     def with_state_capture(self, steps: Iterable[Step]) -> Iterable[Step]:
-        """Wrap `steps` to capture the key's state in `state_before` before each call.
+        """Wrap the loop over records so that each key's state is copied before the function call.
 
-        This copies all of a key's state for every record. It is therefore enabled only if the
-        previous attempt failed in a user function, and only until the first checkpoint.
+        The copy is stored in `state_before`, for debugging a failed call. Copying all of a key's
+        state for every record is expensive. It is therefore enabled only if the previous attempt
+        failed in a user function, and only until the first checkpoint.
         """
         return self._capture_state(steps) if self._captures_state else steps
 
@@ -256,7 +273,10 @@ class FunctionOperator(Operator[S]):
             yield step
 
     def remembering_record(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Return a function that sets `failed_record` when it fails, for the dead-letter store."""
+        """Wrap `function` so that the record on which it raises is saved in `failed_record`.
+
+        `dead_letter` then writes that record to the dead-letter store.
+        """
         copy = self.copy_value
 
         def remembering(value: Any, *more: Any) -> Any:
@@ -279,7 +299,8 @@ class FunctionOperator(Operator[S]):
         self.failed_at_ms = None if time_ms == NO_TIMESTAMP else time_ms
         restored_id = self.context.task.restored_checkpoint_id or 0
         checkpoint_id = max(self._last_snapshot_id, restored_id)
-        # An error from elsewhere, such as a key selector, has no record to store.
+        # Only a failed call of the user function sets `failed_record`. Other errors, such as one in
+        # a key selector, cannot be dead-lettered.
         has_record = self.failed_record is not None
         try:
             return has_record and self.context.dead_letter(self, checkpoint_id, error)
@@ -288,7 +309,10 @@ class FunctionOperator(Operator[S]):
 
     @staticmethod
     def records_after(batch: RecordBatch, index: int) -> RecordBatch:
-        """Return the records after the dead letter at `index`, keeping adjacent watermarks."""
+        """Return the rest of `batch` after the failed record at `index`.
+
+        Watermarks directly before or after the failed record are preserved.
+        """
         rest = batch.slice(index, len(batch) - index)
         return rest.filter([False, *repeat(True, len(rest) - 1)])
 
@@ -342,10 +366,11 @@ class FunctionOperator(Operator[S]):
                         function.close()
 
     def with_inline_keys(self, batch: RecordBatch, loop: Callable[[], None]) -> None:
-        """Run a loop over a batch that computes its keys with an `inline_key`.
+        """Run `loop`, which computes the keys of `batch` with a callable from `inline_key`.
 
-        An inline key may run in C, so its errors have no user frame in the traceback. After a
-        failure, the keys are recomputed so that the user's key selector raises the error itself.
+        That callable may be an `itemgetter` that runs in C, so the traceback of its errors shows no
+        user code. If the loop fails, the keys are therefore computed again with the user's key
+        selector, so that the selector raises the error itself.
         """
         failed = None
         try:
@@ -396,8 +421,9 @@ class FunctionOperator(Operator[S]):
     def writes_broadcast_state(self) -> bool:
         """Return whether this subtask includes the broadcast state in its snapshots.
 
-        Broadcast state is equal in all subtasks. A finished subtask writes no state, so a single
-        writer is safe only if it is known to be running.
+        Broadcast state is equal in all subtasks, so one copy would suffice. However, a finished
+        subtask writes no state. A subclass may therefore rely on a single subtask only while that
+        subtask is known to be running.
         """
         return True
 
@@ -464,9 +490,10 @@ class FunctionOperator(Operator[S]):
         )
 
     def notify_checkpoint(self, checkpoint_id: int, completed: bool) -> None:
-        """Release the snapshot of a completed or aborted checkpoint and notify the listeners.
+        """Release the state snapshot when a checkpoint completes or is aborted.
 
-        The snapshot of a newer checkpoint, whose barrier may have arrived first, is retained.
+        Also notify the user functions that implement `CheckpointListener`. If the operator has
+        already taken a snapshot for a newer checkpoint, that snapshot is retained.
         """
         if checkpoint_id >= self._last_snapshot_id:
             self.operator_state.abort_snapshot()
@@ -519,5 +546,5 @@ class FunctionOperator(Operator[S]):
         return 1 if self.single_record_mode else CHUNK_ROWS_MAX
 
     def emit_chunk(self, batch: RecordBatch) -> None:
-        """Emit one chunk."""
+        """Emit one batch of results that the generator passed to `run_chunks` yielded."""
         self.output.emit(batch)

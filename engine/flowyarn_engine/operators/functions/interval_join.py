@@ -4,9 +4,9 @@ A left record at time `l` matches a right record at time `r` if lower <= r - l <
 is joined with the matching records that arrived earlier, and is buffered as long as another match
 can arrive.
 
-Buffered records are grouped into event-time *spans* of equal length. Each span has a table that
-maps a key to its records in timestamp order, so matches are found by binary search. An expired span
-is dropped as a whole, which avoids a timer per record.
+Buffered records are grouped into *spans*, which are event-time buckets of equal length. Each span
+has a state table that maps a key to its records in timestamp order, so matches are found by binary
+search. An expired span is dropped as a whole, which avoids a timer per record.
 """
 
 from __future__ import annotations
@@ -35,25 +35,31 @@ from flowyarn_engine.state.table import StateTable
 LEFT: Final = 0
 RIGHT: Final = 1
 
-#: The state table names of the two inputs. Time is divided into numbered spans, and a span's number
-#: is the namespace of its table.
+#: The names of the keyed states that buffer the left and the right input. Records are grouped into
+#: numbered event-time buckets (spans), and the span number is the state namespace.
 _TABLE_NAMES: Final = ("_interval-join/left", "_interval-join/right")
 
-#: The minimum length in ms of a span, the time range of buffered records that expire together.
-#: Otherwise a span is half of the join interval, so a record's matches are in only a few spans. A
-#: record is retained at most one span longer than necessary.
+#: Buffered records are grouped into spans, which are event-time buckets that expire as a whole. A
+#: span's length is the join interval divided by `_SPANS_OF_INTERVAL`, but at least `_SPAN_MS_MIN`
+#: ms. A record's matches are therefore in only a few spans, and a record is retained at most one
+#: span longer than necessary.
 _SPAN_MS_MIN: Final = 1000
 _SPANS_OF_INTERVAL: Final = 2
 
-#: The entry of one key in a span: the sorted timestamps and the corresponding records.
+#: The buffered records of one key in one span (event-time bucket), as two parallel lists: the
+#: sorted timestamps and the records.
 _SpanEntry = tuple[list[int], list[Any]]
 
-#: Writable entries borrowed from the state tables for one batch, by span number.
+#: Maps a span (event-time bucket) number to a writable dict of its buffered records by key. The
+#: dicts are obtained from keyed state and are valid for one batch.
 _BorrowedEntries = dict[int, dict[Any, _SpanEntry]]
 
 
 class _PairContext(ProcessJoinFunction.Context):
-    """The context of a joined pair, updated before each call."""
+    """The context passed to a `ProcessJoinFunction`, with the timestamps of the joined records.
+
+    The operator updates the timestamps before each call.
+    """
 
     left_ms: int = 0
     right_ms: int = 0
@@ -70,7 +76,7 @@ class _PairContext(ProcessJoinFunction.Context):
 
 @implements(IntervalJoinSpec)
 class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
-    """Operator that buffers both inputs in spans and calls the join function for each match."""
+    """Operator that buffers both inputs by event time and calls the join function per match."""
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
@@ -83,9 +89,11 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
         self._late_tags = (spec.left_late_tag, spec.right_late_tag)
         self._function = method_of(spec.function, "process_element")
         self._pair = _PairContext()
-        #: Whether the function may mutate records, and so receives copies of the buffered ones.
+        #: Whether buffered records must be copied before each call, because the join function may
+        #: mutate them.
         self._copies = False
-        #: The tables of each input, by span number.
+        #: For each input, maps a span (event-time bucket) number to the state table that buffers
+        #: its records.
         self._spans: tuple[dict[int, StateTable], dict[int, StateTable]] = ({}, {})
 
     def has_timers(self) -> bool:
@@ -138,7 +146,11 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
     def _pairs(
         self, records: Iterable[tuple[Any, int, Any, int]], keys: list[Any], out: Chunk
     ) -> Iterator[tuple[Any, tuple[Any, Any], int]]:
-        """Buffer each record and yield the key, the pair and the later timestamp per match."""
+        """Buffer each record and find its matches in the other input.
+
+        For each match, yield `(key, (left, right), timestamp)`, with the later of the two records'
+        timestamps.
+        """
         length, watermark, context = self._span_ms, self.timers.watermark, self._pair
         borrowed: tuple[_BorrowedEntries, _BorrowedEntries] = ({}, {})
         # A record expires when the watermark passes the timestamp of its last possible match.
@@ -201,7 +213,9 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
             out.stamp(time)
 
     def _span(self, side: int, span: int) -> StateTable:
-        """Return the table of a span, creating it if necessary."""
+        """Return the state table for one input's span (event-time bucket), creating it if
+        needed.
+        """
         table = self._spans[side].get(span)
         if table is None:
             table = self._spans[side][span] = self.keyed_backend().namespace(
@@ -215,7 +229,9 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
         return any(self._expired_spans(side, timestamp_ms) for side in (LEFT, RIGHT))
 
     def _expired_spans(self, side: int, watermark: int) -> list[int]:
-        """Return the spans whose records can no longer be matched at `watermark`."""
+        """Return the spans (event-time buckets) whose records can no longer match at
+        `watermark`.
+        """
         reach, length = max(self._bounds[side][1], 0), self._span_ms
         return [
             span
@@ -224,7 +240,7 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
         ]
 
     def _advance(self, watermark: int, out: Chunk) -> Iterator[RecordBatch]:
-        """Advance the watermark and drop the expired spans."""
+        """Advance the watermark and drop the expired spans (event-time buckets of records)."""
         yield from super()._advance(watermark, out)
         for side, name in enumerate(_TABLE_NAMES):
             for span in self._expired_spans(side, watermark):

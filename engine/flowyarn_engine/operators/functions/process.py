@@ -36,7 +36,11 @@ class KeyedProcessOperator(RowProcessOperator[KeyedProcessSpec]):
         assert self.keyed, "a keyed process function needs a key"
 
     def open(self) -> None:
-        """Open the function, then recheck whether it is read-only now that it has its state."""
+        """Open the function, and stop copying state values if the function never mutates them.
+
+        The mutation analysis is repeated here, because the function obtains its state objects only
+        in `open`.
+        """
         super().open()
         if self.only_reads or only_reads(self.spec.function):
             self.only_reads = True
@@ -48,7 +52,7 @@ class KeyedProcessOperator(RowProcessOperator[KeyedProcessSpec]):
 
 
 class GroupsOperator(KeyedProcessOperator):
-    """Operator that reads and writes a query's per-key state for a whole batch at once."""
+    """Keyed process operator for query groups that accesses state once per batch, not per row."""
 
     def open(self) -> None:
         super().open()
@@ -71,8 +75,8 @@ class GroupsOperator(KeyedProcessOperator):
                 del states[key]
             table.put_all(states if ttl is None else ttl.stamped(states))
         self.output.emit(RecordBatch.from_rows(changes))
-        # The changelog rows have no timestamps, so they may overtake the watermarks within the
-        # batch.
+        # Forward only the batch's last watermark, after all results. This reordering is safe
+        # because the changelog rows have no timestamps.
         if batch.watermarks:
             self.process_watermark(batch.watermarks[-1][1])
 

@@ -1,9 +1,12 @@
 """Base for operators with process functions: the record loop, timers and side outputs.
 
-A user function receives a record and a context, and returns None or an iterable of results. The
-loop sets the key and timestamp by plain assignment and collects the results in a list. It emits the
-list at least every `CHUNK_ROWS_MAX` results, even in the middle of a record. Watermarks inside a
-batch are handled at their positions, so timers fire between the correct records.
+A user function receives a record and a context, and returns None or an iterable of results. Before
+each call, the record loop assigns the current key and timestamp directly to attributes. The results
+are buffered and emitted at least every `CHUNK_ROWS_MAX` results, even if the function is still
+yielding results for one record.
+
+A batch can contain watermarks between its records. Each watermark is handled at its position, so
+timers fire between the correct records.
 """
 
 from __future__ import annotations
@@ -38,7 +41,8 @@ from flowyarn_engine.state.timers import TimerQueue
 
 _FIRST: Final = itemgetter(0)
 
-#: Converts a timer (time, key, namespace) to a loop step (key, time, time).
+#: Converts a timer `(time, key, namespace)` to the `(key, argument, timestamp)` tuple that
+#: `_call_all` expects. The timer's time is both the argument of `on_timer` and the timestamp.
 _STEP_OF_TIMER: Final = itemgetter(1, 0, 0)
 
 #: A user function: (record, context) -> None or results.
@@ -177,11 +181,17 @@ class RowProcessOperator(FunctionOperator[S]):
             yield out.take()
 
     def _guarded(self, call: Call) -> Call:
-        """Wrap a function so that a failed call emits nothing and can be dead-lettered."""
+        """Wrap `call` for dead-lettering, if that is enabled.
+
+        If the wrapped function raises, its partial results are discarded and its record is saved.
+        """
         return self.remembering_record(all_or_nothing(call)) if self.dead_letters_enabled else call
 
     def _end_key(self, out: Chunk) -> Iterator[RecordBatch]:
-        """Fire the remaining timers after a key's last record, and reset time for the next key."""
+        """Fire a key's remaining timers after its last record, then reset the watermark.
+
+        This is used in BATCH mode, where the input is processed one key at a time.
+        """
         timers = self.timers
         assert isinstance(timers, KeyedTimerService), (
             "input sorted by key requires a keyed timer service"
@@ -216,7 +226,7 @@ class RowProcessOperator(FunctionOperator[S]):
     ) -> Iterator[RecordBatch]:
         """Call a function for each record of a key, firing due timers between the records.
 
-        The watermark is always just below the timestamp of the next record.
+        Before each call, the watermark is advanced to just below the record's timestamp.
         """
         timers = self.timers
         assert isinstance(timers, KeyedTimerService), (
@@ -246,7 +256,11 @@ class RowProcessOperator(FunctionOperator[S]):
         out: Chunk,
         in_event_time: bool = True,
     ) -> Iterator[RecordBatch]:
-        """Run `_call_all`, with state capture and dead-lettering if they are enabled."""
+        """Call a function for each record or timer, and collect its results in `out`.
+
+        This wraps `_call_all` with dead-lettering and with the state capture for `flow debug`, if
+        they are enabled.
+        """
         steps = self.with_state_capture(steps)
         if not self.dead_letters_enabled:
             return self._call_all(steps, holder, call, out, in_event_time)
@@ -255,7 +269,11 @@ class RowProcessOperator(FunctionOperator[S]):
     def _calls_that_may_fail(
         self, steps: Iterator[Any], holder: Any, call: Call, out: Chunk, in_event_time: bool
     ) -> Iterator[RecordBatch]:
-        """Run `_call_all`, dead-lettering failed records and discarding their results."""
+        """Call a function for each record, dead-lettering the records on which it raises.
+
+        The results of a call that raises are discarded, and processing continues with the next
+        record.
+        """
         while True:
             try:
                 yield from self._call_all(steps, holder, call, out, in_event_time)
@@ -272,13 +290,14 @@ class RowProcessOperator(FunctionOperator[S]):
         out: Chunk,
         in_event_time: bool,
     ) -> Iterator[RecordBatch]:
-        """Call a function for each item of `steps` and collect its results.
+        """Call a function for each record or timer in `steps` and collect its results.
 
         Args:
-            steps: Tuples of the key, the function's argument and the timestamp.
-            holder: The object whose `key` attribute holds the current key.
+            steps: One `(key, argument, timestamp)` tuple per call.
+            holder: The object whose `key` attribute is set before each call. For keyed input, this
+                is the state backend.
             call: The function to call.
-            out: The chunk that collects the results.
+            out: The buffer that collects the results.
             in_event_time: Whether the results inherit the timestamp of the record or timer.
         """
         context, private = self.row_context, not self.only_reads
@@ -302,7 +321,8 @@ class RowProcessOperator(FunctionOperator[S]):
                     rows, timestamps = out.rows, out.timestamps
                     max_rows = self.max_chunk_size()
 
-    #: Placeholder that the loop assigns to instead of the backend's key if the input is not keyed.
+    #: A dummy attribute. The record loop always assigns the current key to an object's `key`. For
+    #: non-keyed input, that object is this operator instead of the state backend.
     key: Any = None
 
     # --------------------------------------------------------------------------------- timers
@@ -358,7 +378,7 @@ class RowProcessOperator(FunctionOperator[S]):
     def _advance(self, watermark: int, out: Chunk) -> Iterator[RecordBatch]:
         timers = self.timers
         if watermark <= timers.watermark:
-            return  # timers registered for the past fire at the next watermark, not now
+            return  # the watermark did not advance; overdue timers fire when it next does
         timers.watermark = watermark
         if isinstance(timers, KeyedTimerService):
             timers.over = self._is_end_of_batch_input(watermark)
@@ -410,7 +430,7 @@ def all_or_nothing(call: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _call_of_either(*calls: Call) -> Call:
-    """Return a function that dispatches `(input_index, row)` to that input's function."""
+    """Return a function that passes each `(input_index, row)` record to `calls[input_index]`."""
 
     def either(record: tuple[int, Any], context: Any) -> Iterable[Any] | None:
         input_index, row = record
@@ -424,7 +444,10 @@ def _ignore_timer(timestamp_ms: int, context: Any) -> None:
 
 
 def _may_be_tagged(rows: list[Any]) -> bool:
-    """Return whether any row may be tagged for a side output, without a Python call per row."""
+    """Return whether any row may be an `(OutputTag, value)` pair for a side output.
+
+    For speed, the check makes no Python function call per row.
+    """
     if not rows or type(rows[0]) is not tuple:
         return tuple in set(map(type, rows))
     try:

@@ -24,8 +24,10 @@ class BackendStateStore(KeyedStateStore):
 
     Args:
         backend: Returns the backend, or raises `StateError` if there is none.
-        keep: Applied to values that are written to state, to protect them from later mutation.
-        cursor: The cursor for state that is scoped by key and namespace.
+        keep: A copy function applied to values that are written to state, to protect them from
+            later mutation.
+        cursor: Holds the current lookup key for state that is scoped by key and namespace. If None,
+            the backend's current key is used.
     """
 
     def __init__(

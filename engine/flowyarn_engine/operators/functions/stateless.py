@@ -1,9 +1,11 @@
 """Stateless operators: map, flat_map, filter, map_batches, project and split.
 
-Functions are called in plain loops with little overhead per record. This also makes a
-`StopIteration` from a function an error, whereas `map()` would treat it as the end of the batch. On
-a keyed stream, map, flat_map and filter set the current key for every record if the function is an
-object that may use state.
+User functions are called in plain `for` loops with little overhead per record. Python's built-in
+`map()` is avoided, because a `StopIteration` raised by a user function would silently end the batch
+instead of being an error.
+
+On a keyed stream, a map, flat_map or filter function object may use keyed state. In that case, the
+operator sets the current key for every record.
 """
 
 from __future__ import annotations
@@ -58,8 +60,8 @@ class _RowFunctionOperator(FunctionOperator[S]):
         function = self.spec.function  # type: ignore[attr-defined]
         self.function = method_of(function, self.spec.method)  # type: ignore[attr-defined]
         self._sets_key = self.keyed and may_use_state(function)
-        #: At parallelism 1, no exchange computes the keys. This operator then calls the key
-        #: selector itself, so that its errors still surface.
+        #: Whether to call the key selector only so that its errors are reported. At parallelism 1,
+        #: there is no `key_by` exchange that would call it.
         self._checks_key = self.keyed and not self._sets_key and context.task.parallelism == 1
         if context.blob.facts.expression is not None and not self.keyed:
             self.tries_columns = True
@@ -73,20 +75,30 @@ class _RowFunctionOperator(FunctionOperator[S]):
         return None if self.keyed else self.context.blob.facts.fields_read
 
     def keys_to_set(self, batch: RecordBatch) -> list[Any] | None:
-        """Return the batch's keys if the function can use state. Call inside `user_code()`."""
+        """Return the batch's keys, or None if the function cannot use keyed state.
+
+        This method may run the user's key selector, so the caller must be inside `user_code()`.
+        """
         reader = self.key_readers[0] if self._sets_key or self._checks_key else None
         keys = None if reader is None else reader(batch)
         return keys if self._sets_key else None
 
     def emit_chunk(self, batch: RecordBatch) -> None:
-        """Emit results. As in PyFlink, tagged results go to side outputs if any are consumed."""
+        """Emit a batch of results.
+
+        As in PyFlink, `(OutputTag, value)` results are routed to side outputs if the job consumes
+        any side output of this operator.
+        """
         if self.context.blob.side_output_types:
             emit_with_side_outputs(self.output, batch)
         else:
             self.output.emit(batch)
 
     def results(self, batch: RecordBatch, function: Callable[[Any], Any], out: list[Any]) -> None:
-        """Append each record's result to `out`, which retains earlier results on failure."""
+        """Call `function` for each record and append the result to `out`.
+
+        If a call raises, `out` still contains the results of the earlier records.
+        """
         append, copies = out.append, not self.only_reads
         if self.dead_letters_enabled:
             function = self.remembering_record(function)
@@ -102,11 +114,12 @@ class _RowFunctionOperator(FunctionOperator[S]):
             result = function(row)
             append(defensive_copy(result) if copies else result)
 
-    #: Placeholder that the loops assign to instead of the backend's key if no key is needed.
+    #: A dummy attribute. The record loops always assign the current key to an object's `key`. If no
+    #: key is needed, that object is this operator instead of the state backend.
     key: Any = None
 
 
-#: The key, record and timestamp of a call.
+#: The key, record and timestamp for one call of a user function.
 _Step = tuple[Any, Any, int]
 
 
@@ -128,7 +141,10 @@ class MapOperator(_RowFunctionOperator[MapSpec]):
             rest = self._map(rest)
 
     def _map(self, batch: RecordBatch) -> RecordBatch | None:
-        """Map records up to the first dead letter. Return the rest, or None if none failed."""
+        """Map the records until the function fails on one, and dead-letter that record.
+
+        Return the records after the failed one, or None if no record failed.
+        """
         batch.rows()  # convert columns to rows outside of user code
         rows: list[Any] = []
         try:
@@ -150,13 +166,17 @@ class MapOperator(_RowFunctionOperator[MapSpec]):
         return result is not None
 
     def _mapped(self, batch: RecordBatch, rows: list[Any]) -> RecordBatch:
-        # The results of a read-only function are not copied and may share objects with the input.
-        # They are private only if the input was.
+        # `private` means that no other code references the records. The results of a function that
+        # does not mutate or retain records are not copied, so they may share objects with the
+        # input. Such results are private only if the input batch is.
         return mapped(batch, rows, private=batch.private or not self.only_reads)
 
 
 def mapped(batch: RecordBatch, rows: list[Any], *, private: bool) -> RecordBatch:
-    """Return a batch in which `rows` replace the first records of `batch` (usually all)."""
+    """Return `batch` with its records replaced by the results `rows`, one result per record.
+
+    If there are fewer results than records, the batch is truncated to the length of `rows`.
+    """
     if len(rows) < len(batch):
         batch = batch.slice(0, len(rows))
     return batch.with_records(rows, private=private)
@@ -176,7 +196,10 @@ class FilterOperator(_RowFunctionOperator[FilterSpec]):
             rest = self._filter(rest)
 
     def _filter(self, batch: RecordBatch) -> RecordBatch | None:
-        """Filter records up to the first dead letter. Return the rest, or None if none failed."""
+        """Filter the records until the predicate fails on one, and dead-letter that record.
+
+        Return the records after the failed one, or None if no record failed.
+        """
         rows = batch.rows()
         function = self.function
         if not (self.only_reads or all_immutable(rows)):
@@ -206,9 +229,11 @@ class FilterOperator(_RowFunctionOperator[FilterSpec]):
         return result is not None
 
     def _copying_filter(self, batch: RecordBatch) -> tuple[RecordBatch, Callable[[Any], Any]]:
-        """Return a new batch, and a predicate that copies each accepted record into it.
+        """Return a shallow copy of `batch`, and a wrapper around the user's predicate.
 
-        The copy is needed because the user function may retain a record and mutate it later.
+        When the predicate accepts a record, the wrapper replaces that record in the returned batch
+        with a defensive copy. The copy is needed because the user function may retain a record and
+        mutate it later.
         """
         rows, function = list(batch.rows()), self.function
         index = count()
@@ -253,7 +278,7 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
         return result is not None
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Apply the function to every record and emit the results in chunks."""
+        """Apply the function to every record and emit the results in batches of limited size."""
         batch.rows()
         with self.context.user_code():
             chunks = self._chunks_of(batch)
@@ -306,7 +331,7 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
                     results = detached_records(results, row)
                 if type(results) is list and len(results) <= CHUNK_ROWS_MAX:
                     extend(results)
-                else:  # results other than a short list may be an endless generator
+                else:  # this may be an infinite generator, so consume a limited number at a time
                     try:
                         results = iter(results)
                     except TypeError:
@@ -378,7 +403,10 @@ class ProjectOperator(Operator[ProjectSpec]):
         self._pick = pick
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Select the fields, without copying for columns and with `itemgetter` for rows."""
+        """Select the fields of each record.
+
+        A columnar batch is projected without copying. Rows are projected with `itemgetter`.
+        """
         output_type = self.context.blob.output_type
         if batch.has_columns and not batch.has_rows and output_type is not None:
             columns = batch.columns().select(list(self.spec.fields))
@@ -427,7 +455,8 @@ class SplitOperator(FunctionOperator[SplitSpec]):
 class MapBatchesOperator(FunctionOperator[MapBatchesSpec]):
     """Operator for `map_batches`, which transforms Arrow record batches.
 
-    A result with as many rows as its input keeps the timestamps. Other results have none.
+    If an output batch has as many rows as the input batch, its rows inherit the input's timestamps.
+    Otherwise, its rows have no timestamps.
     """
 
     takes_columns = True

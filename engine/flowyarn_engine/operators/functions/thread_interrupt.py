@@ -1,4 +1,4 @@
-"""Cancellation of Python code on a thread that signals cannot reach."""
+"""Cancellation of user code on a non-main thread, where Python signal handlers do not run."""
 
 from __future__ import annotations
 

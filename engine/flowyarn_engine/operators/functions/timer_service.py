@@ -61,9 +61,10 @@ class UnkeyedTimerService(TimerService):
 class KeyedTimerService(UnkeyedTimerService):
     """Timer service whose timers are scoped to the backend's current key.
 
-    In BATCH mode, all pending timers fire at the end of the input or of the current key's records.
-    Timers registered during that phase are discarded, so that it terminates. With
-    `execution.batch.interleave-timers`, event-time timers also fire between a key's records.
+    In BATCH mode, all pending timers fire at the end of the input, or after the current key's last
+    record. Timers that are registered during this final firing are discarded, because they could
+    otherwise cause an infinite loop. With `execution.batch.interleave-timers`, event-time timers
+    also fire between a key's records.
 
     Attributes:
         event: The queue of event-time timers, which the operator fires.

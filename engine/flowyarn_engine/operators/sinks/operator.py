@@ -1,7 +1,7 @@
 """The sink operator, which runs one writer. The commit strategy depends on the job.
 
 * With checkpointing, the operator includes its committables in every snapshot until one of these
-  snapshots is part of a completed checkpoint. The coordinator then commits them
+  snapshots is part of a completed checkpoint. The sink's coordinator then commits them
   (`coordination.sink`).
 * A bounded stream without checkpointing can commit safely only after all subtasks have processed
   all input. The operator sends its committables to the coordinator when its input ends.
@@ -9,9 +9,10 @@
   *immediately*. It commits on the writer's request, every `sink.commit-interval`, and when the task
   ends, even through cancellation or the failure of another operator.
 
-A job without checkpointing can still take savepoints. Its sinks do not wait for them. However, a
-savepoint contains the committables that are not known to be committed, and the coordinator commits
-them when the savepoint completes. Committers must therefore tolerate duplicate commits.
+A job without checkpointing can still take savepoints, but its sinks do not wait for a savepoint
+before committing. A savepoint contains the committables that are not known to be committed, and the
+coordinator commits them when the savepoint completes. A committable may thus be committed twice, so
+committers must be idempotent.
 """
 
 from __future__ import annotations
@@ -50,8 +51,9 @@ WRITER_STATE = "writer"
 #: The name of the state that holds pickled committables. This state is sent to the coordinator and
 #: never restored to an operator, so user functions must not use the name.
 COMMITTABLES_STATE = "_committables"
-#: The prefix byte that marks an entry among the committables as a writer state item, so that state
-#: items can be identified for `Sink.clean_up`.
+#: A prefix byte that distinguishes writer state from committables. Snapshots store copies of the
+#: writer state items in the list of committables, so that the coordinator can pass them to
+#: `Sink.clean_up`.
 OF_STATE: Final = b"S"
 
 #: The prefix bytes of events that carry committables to the coordinator: `MORE` if further events
@@ -59,8 +61,8 @@ OF_STATE: Final = b"S"
 MORE: Final = b"+"
 LAST: Final = b"."
 
-#: The approximate maximum size of an event with committables. Control messages are limited to 64
-#: MiB.
+#: The approximate maximum size, in bytes, of one event that carries committables to the
+#: coordinator. Events are sent as control messages, which are limited to 64 MiB.
 EVENT_BYTES_MAX: Final = 1 << 20
 
 #: The number of attempts for the final commit of a sink that commits immediately (an unbounded
@@ -135,9 +137,10 @@ class _WriterContext:
 
 
 class _UninterruptedCalls:
-    """A context manager around writer calls whose results are committed immediately.
+    """A context manager that protects calls to a sink writer from cancellation.
 
-    Cancellation does not interrupt these calls, because that could leave a partially written file.
+    It is used for sinks that commit without waiting for a checkpoint or the end of input.
+    Interrupting such a writer could leave a partially written file.
 
     Attributes:
         failed: Whether a call raised an exception, in which case the writer's data is unreliable.
@@ -173,10 +176,12 @@ class SinkWriterOperator(Operator[SinkSpec]):
         self._watermark = NO_TIMESTAMP
         self._recovered: list[Any] = []
         self._finished = False
-        #: Maps checkpoint IDs to their prepared committables, until a checkpoint completes.
+        #: Maps each checkpoint ID to the committables prepared for it. An entry is removed when
+        #: that checkpoint or a later one completes.
         self._prepared: dict[int, list[bytes]] = {}
-        #: The committer of a two-phase sink that commits immediately, as it does in an unbounded
-        #: stream without checkpointing. None otherwise.
+        #: The committer, if this operator commits by itself instead of through the coordinator.
+        #: This applies to a two-phase sink on an unbounded stream without checkpointing. None
+        #: otherwise.
         self._committer: Committer | None = None
         self._ready: Sequence[Any] = ()
 
@@ -208,7 +213,10 @@ class SinkWriterOperator(Operator[SinkSpec]):
         self._writer_context.call_later(self._interval_ms, self._commit_periodically)
 
     def _commit_if_requested(self) -> None:
-        """Commit if the writer requested a commit and the operator commits immediately."""
+        """Commit if the writer requested it by calling `commit_soon`.
+
+        This applies only to a two-phase sink on an unbounded stream without checkpointing.
+        """
         if self.completes and self._writer_context.commit_requested:
             self._commit_ready()
 
@@ -312,8 +320,9 @@ class SinkWriterOperator(Operator[SinkSpec]):
     def close(self) -> None:
         """Close the writer and the committer.
 
-        A sink that commits immediately first commits once more, unless it has finished or a call to
-        its writer failed.
+        A two-phase sink on an unbounded stream without checkpointing first commits its remaining
+        results. That commit is skipped if the operator has already finished or a call to the writer
+        failed.
         """
         with self.context.user_code(), ExitStack() as stack:
             if self._committer is not None:

@@ -30,19 +30,23 @@ from flowyarn_engine.operators.registry import implements
 from flowyarn_engine.operators.sinks.operator import COMMITTABLES_STATE
 from flowyarn_engine.state.snapshot import Piece, items_piece
 
-#: The approximate size of a chunk of collected records, in bytes. It is small enough to interleave
-#: with other messages and large enough to send efficiently.
+#: The approximate size, in bytes, of a chunk: a list of pickled records that the collect sink sends
+#: to the client. This size is small enough to interleave with other messages and large enough to
+#: send efficiently.
 COLLECT_CHUNK_BYTES: Final = 256 * 1024
 
-#: The minimum size that a chunk counts toward the limit on unfetched bytes. It accounts for the
-#: overhead of a message.
+#: The collect sink limits the number of bytes that the client has not fetched yet. Each message of
+#: records counts as at least this many bytes toward that limit, to account for per-message
+#: overhead.
 COLLECT_CHUNK_BYTES_MIN: Final = 4 * 1024
 
-#: With checkpointing, the maximum number of bytes that wait for the next checkpoint or for the
-#: client. They are sent in one message, which is limited to 64 MiB.
+#: With checkpointing, the maximum number of bytes of collected records that wait for the next
+#: checkpoint or for the client to fetch them. These records are sent in one message, which is
+#: limited to 64 MiB.
 COLLECT_HELD_BYTES_MAX: Final = 32 << 20
 
-#: The number of records that are pickled together before their size is known.
+#: The maximum number of records that the collect sink pickles at once. If the result exceeds
+#: `COLLECT_CHUNK_BYTES`, the records are split in half and pickled again.
 COLLECT_CHUNK_ROWS: Final = 4_096
 
 
@@ -140,13 +144,16 @@ class LegacySinkOperator(FunctionOperator[LegacySinkSpec]):
 
 @implements(CollectSpec)
 class CollectOperator(Operator[CollectSpec]):
-    """Sends records to the client in chunks, through the JobManager.
+    """Sends records to the client through the JobManager, in chunks (pickled lists of records).
 
-    Without checkpointing, each chunk is sent immediately, and up to `window_bytes` may be
-    unfetched. With checkpointing, chunks become part of the next checkpoint and reach the client
-    when it completes, so a restart produces no duplicates. The data that is unfetched or not yet
-    checkpointed is also limited, and the operator requests a checkpoint at the limit. A client that
-    does not fetch therefore backpressures the job, and memory use stays bounded.
+    Without checkpointing, each chunk is sent immediately. Sending pauses when the client has not
+    yet fetched `window_bytes` of data.
+
+    With checkpointing, chunks become part of the next checkpoint and reach the client when it
+    completes, so a restart produces no duplicates. The amount of data that is not yet checkpointed
+    or fetched is also limited, and the operator requests a checkpoint at that limit.
+
+    In both cases, a client that does not fetch backpressures the job, and memory use stays bounded.
     """
 
     only_reads = True
@@ -157,16 +164,19 @@ class CollectOperator(Operator[CollectSpec]):
         self._waiting: deque[bytes] = deque()
         self._unacknowledged: deque[int] = deque()
         self._unacknowledged_bytes = 0
-        #: Maps checkpoint IDs to the chunks that each checkpoint first included, until a checkpoint
-        #: completes.
+        #: Maps each checkpoint ID to the chunks of pickled records that were new in that
+        #: checkpoint. An entry is removed when that checkpoint or a later one completes.
         self._prepared: dict[int, list[bytes]] = {}
-        #: The lengths of the chunks in completed checkpoints that the client has not fetched yet.
+        #: The size in bytes of each chunk of pickled records that is in a completed checkpoint but
+        #: that the client has not fetched yet.
         self._unfetched: deque[int] = deque()
         self._held_bytes = 0
         self._checkpoint_requested = False
 
     def restore(self, pieces: Iterable[Piece]) -> None:
-        """Restore nothing, because the chunks of a completed checkpoint belong to the client."""
+        """Restore nothing. Records in a completed checkpoint are already handed off to the
+        client.
+        """
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         rows = batch.rows()
@@ -186,7 +196,8 @@ class CollectOperator(Operator[CollectSpec]):
     def _hold(self, more_bytes: int) -> None:
         self._held_bytes += more_bytes
         was_full, self.full = self.full, self._held_bytes >= COLLECT_HELD_BYTES_MAX
-        # While chunks are unfetched the sink waits for the client, not for a checkpoint.
+        # If the client has not fetched all checkpointed records yet, a full sink waits for the
+        # client instead of requesting another checkpoint.
         self.awaits_checkpoint = not self._unfetched
         if was_full and not self.full:
             self.context.mailbox.post(lambda: None)
@@ -195,8 +206,9 @@ class CollectOperator(Operator[CollectSpec]):
             self.context.send_event(b"full")
 
     def snapshot(self, checkpoint: CheckpointRequest) -> Iterator[Piece]:
-        """Snapshot all chunks that are not yet in a completed checkpoint."""
-        # Without checkpoints all chunks were sent before the barrier passed.
+        """Snapshot all collected records that are not yet in a completed checkpoint."""
+        # Without checkpointing, all records were sent to the client before the barrier, so there is
+        # nothing to snapshot.
         if not self._checkpointed:
             return iter([])
         self._prepared[checkpoint.checkpoint_id] = list(self._waiting)
@@ -209,9 +221,9 @@ class CollectOperator(Operator[CollectSpec]):
         return iter([items_piece(COMMITTABLES_STATE, chunks)] if chunks else [])
 
     def notify_checkpoint(self, checkpoint_id: int, completed: bool) -> None:
-        """Mark the chunks of a completed checkpoint as waiting for the client to fetch them.
+        """Mark the records of a completed checkpoint as waiting for the client to fetch them.
 
-        The chunks of an aborted checkpoint are included in the next checkpoint.
+        The records of an aborted checkpoint are included in the next checkpoint.
         """
         if completed and self._checkpointed:
             for prepared_id in [
@@ -230,7 +242,7 @@ class CollectOperator(Operator[CollectSpec]):
             self._send()
 
     def resume(self) -> None:
-        """Resume sending if the client has fetched chunks in the meantime."""
+        """Resume sending records if the client has fetched earlier ones in the meantime."""
         self._send()
 
     def _send(self) -> None:

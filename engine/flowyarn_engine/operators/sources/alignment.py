@@ -1,6 +1,7 @@
-"""The reader side of watermark alignment: reports progress and pauses at the limit.
+"""The reader side of watermark alignment: pauses a reader that is too far ahead.
 
-The limit is computed in `coordination.alignment` and sent through the source's coordinator.
+The reader reports its event-time progress and pauses at the maximum allowed event time. That limit
+is computed in `coordination.alignment` and sent through the source's coordinator.
 """
 
 from __future__ import annotations

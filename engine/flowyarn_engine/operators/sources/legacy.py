@@ -50,7 +50,8 @@ HANDOFF_ROWS_MAX: Final = 2_048
 #: Seconds that `close` waits for `run` to return after `cancel`, and again after interrupting it.
 CLOSE_TIMEOUT_S: Final = 0.2
 
-#: A watermark or idle status between records in the handoff, as (kind, value).
+#: A watermark or idle status that is buffered between the source function's records, as (kind,
+#: value).
 _Mark = tuple[str, int]
 
 #: The name of the union state that records whether each subtask's function has finished.
@@ -109,11 +110,13 @@ class Handoff(SourceFunction.SourceContext):
         self.lock = _CheckpointLock(self._wait_for_task)
         self._lock_requested = False  # the task thread has requested or holds the checkpoint lock
         self._lock_acquired = False  # the task thread holds the lock; read only by that thread
-        #: The maximum number of buffered records: up to twice the task's batch size.
+        #: The maximum number of buffered records. The operator sets it to at most twice the task's
+        #: batch size.
         self.rows_max = HANDOFF_ROWS_MAX
         self._rows: list[Any] = []
         self._times: array[int] | None = None
-        # Watermarks and idle statuses, each with the number of preceding records.
+        # The buffered watermarks and idle statuses, each paired with the number of buffered records
+        # that precede it.
         self._watermarks: list[tuple[int, _Mark]] = []
         self._idle = False
         self._closed = False
@@ -187,7 +190,10 @@ class Handoff(SourceFunction.SourceContext):
             self._watermarks.append((len(self._rows), ("idle", 0)))
 
     def _wait_for_task(self) -> None:
-        """After a lock release, block while a snapshot is pending or the handoff is full."""
+        """Block the source function while a snapshot is pending or the buffer is full.
+
+        Called after the function releases the checkpoint lock.
+        """
         thread = threading.get_ident()
         if thread == self._task_thread:
             return
@@ -216,7 +222,10 @@ class Handoff(SourceFunction.SourceContext):
     # ----------------------------------------------------------------------- the task's thread
 
     def take(self) -> tuple[list[Any], array[int] | None, list[tuple[int, _Mark]]]:
-        """Remove and return the buffered rows, their timestamps, and the markers between them."""
+        """Remove and return the buffered rows, their timestamps, and the markers.
+
+        The markers are the watermarks and idle statuses that were emitted between the rows.
+        """
         with self._mutex:
             buffered = self._rows, self._times, self._watermarks
             self._rows, self._times, self._watermarks = [], None, []
@@ -224,11 +233,11 @@ class Handoff(SourceFunction.SourceContext):
         return buffered
 
     def hold(self) -> bool:
-        """Acquire the checkpoint lock unless the function holds it.
+        """Try to pause the source function by acquiring the checkpoint lock without blocking.
 
         Returns:
-            Whether the function is now paused. If not, it pauses when it next releases the lock,
-            and `wake` is called at that point.
+            True if the function is now paused. False if the function holds the lock. In that case,
+            the function pauses when it next releases the lock, and the `wake` callback is called.
         """
         with self._mutex:
             self._lock_requested = True
@@ -236,7 +245,7 @@ class Handoff(SourceFunction.SourceContext):
         return self._lock_acquired
 
     def release(self) -> None:
-        """Resume the function if it was paused or requested to pause."""
+        """Undo `hold`: resume the source function, or withdraw the request to pause it."""
         if self._lock_acquired:
             self._lock_acquired = False
             self.lock.release()
@@ -245,7 +254,7 @@ class Handoff(SourceFunction.SourceContext):
             self._room.notify_all()
 
     def close(self) -> None:
-        """Unblock a waiting function. The function is interrupted when it next emits."""
+        """Unblock the source function if it waits, and interrupt it when it next emits."""
         with self._mutex:
             self._closed = True
             self._room.notify_all()
@@ -256,7 +265,7 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
     """Runs one SourceFunction."""
 
     def setup(self, context: OperatorContext, output: Output) -> None:
-        """Create the handoff. The thread is started later, in `open`."""
+        """Create the record buffer. The source function's thread is started later, in `open`."""
         super().setup(context, output)
         self._handoff = Handoff(self._wake, self.copy_value)
         self._thread: threading.Thread | None = None
@@ -264,7 +273,8 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
         self._woken = False
         #: The ID of the checkpoint for which the function's thread must pause, or None.
         self._pending_checkpoint_id: int | None = None
-        #: Maps (parallelism, index) of restored subtasks to whether their function had finished.
+        #: Maps each subtask in the restored snapshot, as (parallelism, subtask index), to whether
+        #: its source function had finished.
         self._ended: dict[tuple[int, int], bool] = {}
 
     def open(self) -> None:
@@ -290,8 +300,9 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
     def poll(self, max_rows: int) -> str:
         handoff = self._handoff
         handoff.rows_max = min(2 * max_rows, HANDOFF_ROWS_MAX)
-        # Read the flag before taking the records. Otherwise, final records that are added in
-        # between would be lost.
+        # Read `done` before taking the buffered records. In the opposite order, the source function
+        # could add its final records and finish between the two steps, and those records would be
+        # lost.
         done = handoff.done
         if self._stopped and not done:
             done = handoff.hold()
@@ -308,9 +319,10 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
         self.resume()
 
     def resume(self) -> None:
-        """Retry pausing the function."""
+        """Retry pausing the source function for a pending checkpoint barrier."""
         self.suspended = not self._handoff.hold()
-        # Records emitted before the function's thread stops belong before the barrier.
+        # Records that the source function emitted before it paused must precede the checkpoint
+        # barrier.
         self._emit_all()
 
     @property
@@ -345,7 +357,11 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
         return chain([items_piece(_ENDED, [item], "union")], super().state_pieces())
 
     def restore_piece(self, piece: Piece) -> None:
-        """Restore a piece of state, including the finished flags of other subtasks."""
+        """Restore one chunk of a snapshot.
+
+        The chunk holds either the source function's state or the flags that record which subtasks
+        had finished.
+        """
         if piece.state.name == _ENDED:
             self._ended.update(items_of(piece))
         else:

@@ -53,7 +53,8 @@ class _ReaderContext:
         self._context = context
         chained = output.chained() if isinstance(output, ChainOutput) else []
         self.fields_read: frozenset[int | str] | None = None
-        # Read all fields under a debugger, because the user may inspect the whole record.
+        # Do not skip unused fields when a debugger is attached, because the user may inspect the
+        # whole record.
         if isinstance(output, ChainOutput) and timestamp_fields is not None and not is_traced():
             read = output.fields_read()
             self.fields_read = None if read is None else read | timestamp_fields
@@ -81,7 +82,8 @@ class _ReaderContext:
             self._context.mailbox.post(self._on_wake)
 
     def _on_wake(self) -> None:
-        # Only the flag needs to be reset, because the task polls the source after any mail.
+        # This callback only has to reset `_woken`, because the task polls the source after every
+        # mailbox message.
         self._woken = False
 
 
@@ -213,7 +215,7 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         if kind == events.LIMIT:
             if self._alignment is not None:
                 self._alignment.limit_ms = events.decode_time(body)
-            return  # the task polls again, and skips the splits that are beyond the limit
+            return  # the next poll skips the splits beyond the new alignment limit
         if kind == events.WATERMARK:
             if self._watermarks is not None and not self._stopped:
                 self._watermarks.sent(events.decode_time(body))

@@ -1,12 +1,12 @@
 """Per-split timestamps and watermarks in a source.
 
-Splits are read at different rates, so each split has its own `EventTime`. The source's watermark is
-the minimum of the split watermarks, excluding idle and finished splits.
+Splits are read at different rates, so each split has its own watermark generator (`EventTime`). The
+source's watermark is the minimum of the split watermarks, excluding idle and finished splits.
 
 A source can declare a split to be *enumerator-driven* (`Source.uses_enumerator_watermarks`). The
-watermark of such a split is the last watermark that the enumerator sent before the split. While a
-reader has such splits, they alone determine its watermark. When the split finishes, the watermark
-of its own records is reported to the enumerator.
+watermark of such a split is the last watermark that the enumerator sent before assigning the split.
+While a reader has such splits, they alone determine the reader's watermark. When such a split
+finishes, the watermark generated from its records is reported to the enumerator.
 """
 
 from __future__ import annotations
@@ -43,16 +43,18 @@ class SplitWatermarks:
         self._splits: dict[str, EventTime] = {}
         self._emitted = NO_TIMESTAMP
         self._idle = False
-        #: Measures how long the reader has had no split.
+        #: Measures how long the reader has had no split, so that a reader without splits can be
+        #: marked idle.
         self._no_splits = self._new()
         self.silent = self._no_splits.silent
         self.fields_read = self._no_splits.fields_read
-        #: The watermark of the last finished split. It is held back in case another split follows
-        #: immediately.
+        #: The watermark of the last finished split. It is not emitted at once, because another
+        #: split with older records may follow immediately.
         self._left_ms = NO_TIMESTAMP
         self._rests = False
         self.paused: set[str] = set()
-        #: The enumerator's last watermark, and the watermark of each enumerator-driven split.
+        #: `_sent_ms` is the last watermark received from the split enumerator. `_enumerator_driven`
+        #: maps each split that takes its watermark from the enumerator to that watermark.
         self._sent_ms = NO_TIMESTAMP
         self._enumerator_driven: dict[str, int] = {}
 
@@ -82,22 +84,25 @@ class SplitWatermarks:
         split.idle = False
         batch = split.assign(batch)
         if batch.watermarks and (len(self._splits) > 1 or self._enumerator_driven):
-            # With several splits, a single split's watermarks are not valid for the source. Remove
-            # them. The combined watermark follows the batch.
+            # With several splits, one split's watermarks are not valid for the whole source, so
+            # remove them from the batch. The combined watermark of all splits is emitted after the
+            # batch.
             batch = batch.with_watermarks()
         elif batch.watermarks:
             self._emitted = max(self._emitted, batch.watermarks[-1][1])
         return batch
 
     def finished(self, split_id: str) -> int:
-        """Remove a finished split, so that it no longer holds back the watermark. Runs user code.
+        """Remove a finished split, so that it no longer holds back the watermark.
 
-        The next split may start with older records, for example when reading many small files. The
-        finished split does not make these records late, unless no split follows for a while.
+        The next split may start with older records, for example when reading many small files. To
+        keep these records from being late, the finished split's final watermark is emitted only if
+        no split follows for a while. This method runs user code.
 
         Returns:
-            The watermark to report to the enumerator. This is the watermark of the split's records
-            if the split was enumerator-driven and has one, and `NO_TIMESTAMP` otherwise.
+            The watermark to report to the enumerator. For a split that took its watermark from the
+            enumerator, this is the watermark generated from the split's records, if any. In all
+            other cases, it is `NO_TIMESTAMP`.
         """
         split = self._splits.pop(split_id, None)
         enumerator_driven = self._enumerator_driven.pop(split_id, None) is not None
@@ -138,13 +143,16 @@ class SplitWatermarks:
         return min((value for value in active if value != NO_TIMESTAMP), default=self._emitted)
 
     def _reached(self, split_id: str) -> int:
-        # Ignore the records of an enumerator-driven split. Time advances only when that split
-        # finishes, so a pause caused by its records would never end.
+        # If a split takes its watermark from the enumerator, use that watermark instead of the
+        # timestamps of the split's records. Event time advances only when such a split finishes, so
+        # pausing it because of its records would deadlock.
         return self._enumerator_driven.get(split_id, self._splits[split_id].reached)
 
     def pause_beyond(self, limit_ms: int) -> tuple[set[str], set[str]]:
-        """Mark the splits beyond `limit_ms` as paused, and return the IDs to pause and to
-        resume.
+        """Mark the splits whose event time exceeds `limit_ms` as paused.
+
+        Returns:
+            The IDs of the splits to pause, and the IDs of the splits to resume.
         """
         ahead = {split_id for split_id in self._splits if self._reached(split_id) > limit_ms}
         before, self.paused = self.paused, ahead

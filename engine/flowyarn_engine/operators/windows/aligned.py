@@ -1,10 +1,10 @@
 """The fast path for tumbling and sliding windows with the default trigger.
 
-These windows end at the same time for all keys, so they need no per-key timers and no trigger
-state. Each window has tables that map keys to contents, and records are added in batches. All keys
-of a window fire when the watermark or processing time passes the window's end. Processing time is
-the same for a whole batch. With allowed lateness, a fired window is retained separately from the
-windows that have yet to fire.
+These windows are *aligned*: they end at the same time for all keys. They therefore need no per-key
+timers and no trigger state. Each window has state tables that map each key to its window contents,
+and records are added in batches. All keys of a window fire when the watermark or processing time
+passes the window's end. Processing time is the same for a whole batch. With allowed lateness, a
+fired window is retained separately from the windows that have yet to fire.
 """
 
 from __future__ import annotations
@@ -60,8 +60,9 @@ def is_aligned(spec: WindowSpec) -> bool:
     return type(assigner) in kinds and assigner.is_aligned
 
 
-#: The minimum number of windows per record for using panes. With fewer windows, it is cheaper to
-#: add the record to each window.
+#: Panes (non-overlapping time slices shared by sliding windows) are used only if each record
+#: belongs to at least this many windows. With fewer windows, it is cheaper to add the record to
+#: each window.
 _PANES_MIN: Final = 4
 
 #: The maximum number of rows in a batch of window results.
@@ -88,7 +89,8 @@ class AlignedWindows(Windows):
         #: Whether records must be copied for each window, because functions may modify records that
         #: other windows also hold.
         self._shares = not (tumbling or operator.only_reads or self._contents.are_records)
-        #: Whether a reduce function aggregates the windows. See `_reduced`.
+        #: If a reduce function aggregates the windows, `_reduced` can compute each record's key
+        #: while it reduces the batch.
         reduces = isinstance(self._contents, Reduced)
         self._key_function = inline_key(operator.context.blob.keys[0]) if reduces else None
         self._panes: Panes | None = None
@@ -97,10 +99,11 @@ class AlignedWindows(Windows):
             self._use_memory()
 
     def _use_memory(self) -> None:
-        """Enable in-memory optimizations.
+        """Enable the optimizations that require an in-memory state backend.
 
-        Panes are used if each record belongs to many windows and partial results can be merged.
-        Arrays are used for built-in aggregates of columns.
+        Panes (time slices shared by overlapping windows) are used if each record belongs to many
+        windows and partial results can be merged. NumPy arrays are used for built-in aggregates of
+        columns.
         """
         operator, contents = self._operator, self._contents
         count, rest = divmod(self._size, self._slide)
@@ -140,10 +143,10 @@ class AlignedWindows(Windows):
         return self._key_function is not None and self._reduced(batch)
 
     def _reduced(self, batch: RecordBatch) -> bool:
-        """Reduce a batch that belongs to a single window, computing the keys inline.
+        """Reduce a batch whose records all belong to one window, in a single pass.
 
-        Each record is accessed only once, while it is in the CPU cache. Return False if the batch
-        needs the general path.
+        Each key is computed in the same loop, so each record is accessed only once, while it is in
+        the CPU cache. Return False if the batch must be added through `add` instead.
         """
         stamps = self._stamps(batch)
         if stamps is None or batch.watermarks or batch.keys is not None:
@@ -163,8 +166,9 @@ class AlignedWindows(Windows):
         return True
 
     def _stamps(self, batch: RecordBatch) -> array[int] | None:
-        """Return the times that assign the batch's records to windows, or None if there are
-        none.
+        """Return each record's event timestamp or processing time, for window assignment.
+
+        Return None if the windows use event time and the batch has no timestamps.
         """
         operator = self._operator
         return batch.timestamps if operator.event_time else operator.now_for(len(batch))
@@ -222,10 +226,13 @@ class AlignedWindows(Windows):
     def _into_panes(
         self, panes: Panes, placed: Placed, keys: list[Any], rows: list[Any]
     ) -> list[tuple[int, list[int]]]:
-        """Add records to panes. `placed` pairs each pane start with its record indexes.
+        """Add records to panes, the time slices that overlapping windows share.
+
+        `placed` pairs the start time of each pane with the indexes of its records.
 
         Returns:
-            The windows that do not use panes, each with the indexes of the records to add to it.
+            The start times of the windows that do not use panes, each with the indexes of the
+            records that the caller must add to that window.
         """
         direct: dict[int, list[int]] = {}
         for last, members in placed:
@@ -239,9 +246,10 @@ class AlignedWindows(Windows):
         return [(start, sorted(members)) for start, members in sorted(direct.items())]
 
     def _is_paned(self, panes: Panes, start: int) -> bool:
-        """Return whether a window uses panes.
+        """Return whether a window is stored in panes (time slices shared between windows).
 
-        Every window uses panes from its first record, unless it has already fired.
+        A new window uses panes from the moment its first record arrives. A window that has already
+        fired does not use panes.
         """
         if start in self._windows.fired or self._is_over(start):
             return False
@@ -250,7 +258,10 @@ class AlignedWindows(Windows):
         return self._window(start).dense is not None
 
     def _is_over(self, start: int, lateness_ms: int = 0) -> bool:
-        """Return whether the window's end plus `lateness_ms` has passed for incoming records."""
+        """Return whether the watermark has passed the window's end plus `lateness_ms`.
+
+        Processing-time windows are never over for an incoming record.
+        """
         return start + self._size - 1 + lateness_ms <= self._operator.passed_ms
 
     def _window(self, start: int, name: str = OPEN) -> AlignedWindow:
@@ -274,8 +285,8 @@ class AlignedWindows(Windows):
         rest: list[tuple[int, Sequence[int]]] = []
         for start, chosen in windows:
             takes_columns = not (start in self._windows.fired or self._is_over(start))
-            # Records for a window that has ended or already fired are added as rows, where late
-            # records are handled.
+            # Only the row-based path handles late records. Use it for a window that has ended or
+            # already fired.
             if takes_columns:
                 if start not in self._windows.open:
                     self._window(start).dense = dense.new_window(values)
@@ -295,7 +306,7 @@ class AlignedWindows(Windows):
         rest: list[tuple[int, Sequence[int]]],
         newest: Any,
     ) -> Iterator[RecordBatch]:
-        """Add the records that could not be added as columns to their windows as rows."""
+        """Add the records that the vectorized path rejected to their windows, as rows."""
         keys = self._operator.keys_of(batch, 0)
         assert keys is not None, "windows require a key"
         out = Chunk(with_timestamps=True, private=not self._operator.only_reads)
@@ -322,8 +333,10 @@ class AlignedWindows(Windows):
         return self._last_ms(min(self._windows.open)) if self._windows.open else None
 
     def _ends_by(self, watermark: int) -> bool:
-        """Return whether a watermark can end windows: in event time, or at the end of batch
-        input.
+        """Return whether this watermark is able to end windows.
+
+        Any watermark can end event-time windows. Processing-time windows are ended by a watermark
+        only at the end of the input in batch mode.
         """
         operator = self._operator
         return operator.event_time or (operator.context.batch and watermark == MAX_WATERMARK)
@@ -404,5 +417,5 @@ class AlignedWindows(Windows):
 
 
 def _chosen(values: list[Any], members: Sequence[int]) -> list[Any]:
-    """Return the values at the given indexes, or the same list if all are selected."""
+    """Return the values at the indexes `members`, or `values` itself if all are selected."""
     return values if len(members) == len(values) else [values[index] for index in members]

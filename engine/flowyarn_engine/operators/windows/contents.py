@@ -1,8 +1,9 @@
 """The per-key contents of a window: how records are added and results are computed.
 
-Session windows, count windows and windows with arbitrary triggers store the contents as a single
-value. Aligned windows, which end for all keys at once, store the contents in tables. They add
-records in batches, so that only the user function is called for each record.
+Session windows, count windows and windows with arbitrary triggers store the contents of each key
+and window as a single value. Aligned windows, which end for all keys at once, store the contents in
+state tables that map each key to its value. Aligned windows add records in batches, so that the
+only call per record is to the user function.
 """
 
 from __future__ import annotations
@@ -24,12 +25,13 @@ Tables = Sequence[StateTable]
 
 
 class Contents(ABC):
-    """The representation of the per-key window contents of an operator.
+    """Defines how a window stores each key's data: as records or as an aggregate.
 
     Attributes:
-        state: The kind of state, as in `StateTable.kind`.
-        form: The descriptive name of that kind, as used in table types.
-        tables: The number of tables that an aligned window needs for the contents.
+        state: The kind of state, such as "list" or "reducing". See `StateTable.kind`.
+        form: A descriptive name for that kind, such as "records" or "reduced". It is part of the
+            type recorded for the state tables.
+        tables: The number of state tables that a tumbling or sliding window needs for the contents.
     """
 
     state: ClassVar[str]
@@ -47,7 +49,7 @@ class Contents(ABC):
         return None
 
     def learn(self, records: TypeInformation | None) -> None:  # noqa: B027
-        """Record the type of an input batch, if it is known."""
+        """Note the record type of an input batch, if known, to derive the result type."""
 
     @abstractmethod
     def first(self, row: Any) -> Any:
@@ -83,7 +85,7 @@ class Contents(ABC):
         """Add records to the per-key contents of a window."""
 
     def add_all(self, tables: Tables, keys: Sequence[Any], rows: Sequence[Any]) -> None:
-        """Add records to the tables of a window."""
+        """Add records to a window's state tables, which hold its contents by key."""
         self.add_to(tables[0].writable(keys), keys, rows)
 
     def results(self, tables: Tables, keys: Sequence[Any]) -> list[Any]:
@@ -150,7 +152,10 @@ class Reduced(Contents):
     def add_by(
         self, entries: dict[Any, Any], key_of: Callable[[Any], Any], rows: list[Any]
     ) -> None:
-        """Add records like `add_to`, but compute keys inline and validate only new keys."""
+        """Add records like `add_to`, but compute each key with `key_of` in the same loop.
+
+        A key is validated only if it is not yet in `entries`.
+        """
         get, reduce = entries.get, self._reduce
         for row in rows:
             key = key_of(row)
@@ -212,9 +217,11 @@ class Accumulated(Contents):
 
 
 class Fields(Contents):
-    """Window contents for built-in field aggregates: the first record and each aggregate's state.
+    """Window contents for built-in field aggregates such as `sum` and `min`.
 
-    In aligned windows, each of these parts has its own table. As a single value, they form a list.
+    The contents of a key are the first record that arrived for the key, and the state of each
+    aggregate. Aligned (tumbling and sliding) windows store each of these values in a separate state
+    table. Other windows store them together in a list.
     """
 
     state, form = "aggregating", "accumulated"

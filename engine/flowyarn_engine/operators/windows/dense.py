@@ -1,8 +1,9 @@
-"""Array-based contents of aligned windows, for vectorized built-in aggregates.
+"""Array-based contents of tumbling and sliding windows, for vectorized aggregates.
 
-Adding records and emitting results creates no Python objects for known keys (see
-`aggregates.arrays`). Windows that use the same `DenseKeys` share their key IDs. `tables` converts
-the contents to the dicts that `contents.Fields` works on.
+Only built-in aggregates are supported. Each key has a key ID, an integer that indexes the arrays.
+Windows that use the same `DenseKeys` share their key IDs. For keys that already have an ID, adding
+records and emitting results creates no Python objects (see `aggregates.arrays`).
+`DenseWindow.tables` converts the contents to the dicts that `contents.Fields` works on.
 """
 
 from __future__ import annotations
@@ -29,13 +30,14 @@ from flowyarn_engine.operators.aggregates.results import AggregateResults
 
 _ALL: Final = slice(None)
 
-#: Key IDs are reassigned when they outnumber the keys of recently ended windows by this factor. The
-#: factor also limits the growth of `min_by` and `max_by` candidates before they are merged.
+#: Key IDs (the array indexes of keys) are reassigned when they outnumber the keys of recently ended
+#: windows by this factor. The factor also limits how far the list of candidate records for `min_by`
+#: and `max_by` grows before it is reduced to one record per key.
 _STALE_FACTOR: Final = 4
 
 
 class DenseKeys:
-    """Integer key IDs that several windows share.
+    """Assigns each key a consecutive integer ID, which several windows use as an array index.
 
     Args:
         schema: The Arrow schema of the records.
@@ -50,11 +52,11 @@ class DenseKeys:
 
     @property
     def values(self) -> list[Any]:
-        """The keys, indexed by key ID."""
+        """The list of keys, in which each key's position is its integer ID."""
         return self._index.values if self.columns else [0]
 
     def number(self, records: pa.RecordBatch, key_ids: KeyIds | None = None) -> Array | None:
-        """Return the key ID of each record, or None if the columns are not supported."""
+        """Return the integer ID of each record's key, or None for unsupported columns."""
         if records.schema != self.schema:
             return None
         if not self.columns:
@@ -62,7 +64,11 @@ class DenseKeys:
         return self._index.number([records.column(index) for index in self.columns], key_ids)
 
     def stale(self, used: int) -> bool:
-        """Return whether most IDs are stale, given the key count `used` of an ended window."""
+        """Return whether most integer key IDs belong to keys that are no longer in use.
+
+        Args:
+            used: The number of keys in a window that has just ended.
+        """
         self._largest = max(used, self._largest // 2)
         return len(self.values) > _STALE_FACTOR * self._largest
 
@@ -72,12 +78,18 @@ class _BestRecords:
 
     def __init__(self, aggregate: MinMaxBy) -> None:
         self._aggregate = aggregate
-        #: Candidates from one or more batches, as (key IDs, values, records). A key may occur in
-        #: several parts.
+        #: The candidate records for `min_by` or `max_by`. Each list item covers one or more batches
+        #: and holds (integer key IDs, compared values, records). A key may occur in several items.
         self._parts: list[tuple[Array, Array, pa.RecordBatch]] = []
 
     def add(self, numbers: Array, values: Array, take: Callable[[Array], pa.RecordBatch]) -> None:
-        """Add records by key ID and value. `take` returns the records at the given positions."""
+        """Add candidate records for `min_by` or `max_by`.
+
+        Args:
+            numbers: The integer ID of each record's key.
+            values: The value by which each record is compared.
+            take: Returns the records at the given positions.
+        """
         best = self._best(numbers, values)
         self._parts.append((numbers[best], values[best], take(best)))
         part_sizes = [len(numbers) for numbers, _, _ in self._parts]
@@ -85,7 +97,10 @@ class _BestRecords:
             self._merge()
 
     def _best(self, numbers: Array, values: Array) -> Array:
-        """Return the position of each key's best record, ordered by key ID."""
+        """Return the position of each key's minimum or maximum record.
+
+        `numbers` holds the integer ID of each record's key. The result is ordered by that ID.
+        """
         least, position = self._aggregate.least, np.arange(len(numbers))
         by_position = position if least == self._aggregate.first else -position
         order = np.lexsort((by_position, values, numbers))[:: 1 if least else -1]
@@ -101,7 +116,7 @@ class _BestRecords:
         self._parts = [(numbers[best], values[best], record.take(pa.array(best)))]
 
     def lookup(self, numbers: Array) -> tuple[Array, pa.RecordBatch]:
-        """Return the best values and records for the given key IDs."""
+        """Return the minimum or maximum value and its record for each key ID in `numbers`."""
         if len(self._parts) > 1:
             self._merge()
         (key_ids, values, records) = self._parts[0]
@@ -116,10 +131,10 @@ class _BestRecords:
 
 
 class DenseWindow:
-    """The contents of one window, stored in arrays.
+    """The contents of one window, stored in arrays with one element per key.
 
     Args:
-        keys: The key IDs that the window uses.
+        keys: The mapping from keys to their array indexes (key IDs).
         fields: The aggregates to compute.
         values: The input column of each aggregate, or None for a count.
     """
@@ -135,7 +150,8 @@ class DenseWindow:
             for index, aggregate in enumerate(fields.aggregates)
             if isinstance(aggregate, MinMaxBy)
         }
-        #: The window's key IDs in order of first occurrence, and the first record of each key.
+        #: `_order` holds the integer IDs of the window's keys, in order of first occurrence.
+        #: `_firsts` holds the first record that arrived for each of these keys.
         self._order: list[Array] = []
         self._firsts: list[pa.RecordBatch] = []
 
@@ -149,12 +165,15 @@ class DenseWindow:
         numbers: Array,
         values: Sequence[Array | None],
     ) -> bool:
-        """Add records and return True, or return False if `AggregateArrays.fits` rejects them.
+        """Add records to the window's aggregates, and return whether they were added.
+
+        Return False if the column types do not match the aggregate arrays, or if the integer total
+        of an average could overflow (see `AggregateArrays.fits`).
 
         Args:
             columns: The columns of the batch.
             positions: The positions of the records in the batch, or None for all records.
-            numbers: The key IDs of the records.
+            numbers: The integer ID of each record's key.
             values: The input column of each aggregate, or None for a count.
         """
         self._arrays.make_room(len(self.keys.values))
@@ -193,13 +212,13 @@ class DenseWindow:
     # ---------------------------------------------------------------------------------- results
 
     def _first_records(self) -> pa.RecordBatch:
-        """Return the first record of each key, in arrival order."""
+        """Return the first record that the window received for each key, in arrival order."""
         if len(self._firsts) > 1:
             self._firsts = pa.Table.from_batches(self._firsts).combine_chunks().to_batches()
         return self._firsts[0]
 
     def _in_order(self) -> Array:
-        """Return the key IDs in order of first occurrence."""
+        """Return the integer IDs of the window's keys, in order of first occurrence."""
         if len(self._order) > 1:
             self._order = [np.concatenate(self._order)]
         return self._order[0]
@@ -214,7 +233,10 @@ class DenseWindow:
         return self._fields.columns(keys, firsts, self._arrays.results(order))
 
     def tables(self, part: slice = _ALL) -> list[dict[Any, Any]]:
-        """Return the contents as dicts by key: the first records, then each aggregate's states.
+        """Convert the window's arrays to dicts by key, one dict per state table.
+
+        The first dict holds the first record that arrived for each key. Each further dict holds the
+        states of one aggregate.
 
         Args:
             part: The slice of keys to include, in order of first occurrence.
@@ -233,14 +255,17 @@ class DenseWindow:
 
 
 class DenseWindows:
-    """Manager of array-based windows, used while records arrive in supported columns.
+    """Creates and fills windows that store their aggregates in arrays.
+
+    These windows are used as long as records arrive in columnar batches of supported types.
 
     Args:
         fields: The aggregates to compute.
         key_fields: The fields that form the key. Empty for non-keyed windows.
 
     Attributes:
-        keys: The key IDs for new windows, or None until they are needed.
+        keys: The mapping from keys to array indexes that new windows use, or None until it is
+            needed.
     """
 
     def __init__(self, fields: AggregateResults, key_fields: tuple[int | str, ...]) -> None:
@@ -264,7 +289,7 @@ class DenseWindows:
         return field_columns(self._fields.aggregates, columns)
 
     def number(self, batch: RecordBatch) -> Array | None:
-        """Return the key ID of each record, or None if the columns are not supported."""
+        """Return the integer ID of each record's key, or None for unsupported columns."""
         columns = batch.columns()
         if self.keys is None:
             self.keys = DenseKeys(columns.schema, column_indices(columns.schema, self._key_fields))
@@ -291,10 +316,14 @@ class DenseWindows:
         return window.add(columns, positions, numbers[chosen], parts)
 
     def discard(self, window: object) -> None:
-        """Handle the end of a window by resetting the key IDs if most are stale."""
+        """Handle the end of a window by resetting the key-to-index mapping if it is stale.
+
+        The mapping is stale if most of its keys did not occur in recently ended windows.
+        """
         keys = self.keys
         if not isinstance(window, DenseWindow) or keys is None or window.keys is not keys:
             return
         if keys.stale(len(window)):
-            # Existing dense windows take rows from now on, and new windows use new key IDs.
+            # Discard the mapping from keys to array indexes. Existing array-based windows fall back
+            # to row-based processing, and new windows use a new mapping.
             self.keys = None

@@ -1,8 +1,9 @@
 """Window implementation for arbitrary assigners, triggers and evictors.
 
-The API objects make the decisions, and this module stores their state. State is scoped by key and
-window, or by key and state window for merging windows. Each window has its trigger's timers. Unless
-it never expires, it also has a cleanup timer at its end plus the allowed lateness.
+The assigner, trigger and evictor make the decisions, and this module stores their state. State is
+scoped by key and window. A merging window instead uses its state window, the namespace that it
+inherits from one of the windows merged into it. Each window has its trigger's timers. A window that
+can expire also has a cleanup timer at its end plus the allowed lateness.
 """
 
 from __future__ import annotations
@@ -72,7 +73,8 @@ class GeneralWindows(Windows):
 
     def open(self) -> None:
         self._table = contents_table(self._operator)
-        #: The contents of the window at the cursor: one value, or a list of records.
+        #: Accesses the contents of the current key and window, which `_cursor` selects. `_cell`
+        #: accesses a single aggregated value, and `_records` accesses a list of records.
         self._cell = Cell(self._table, self._cursor)
         self._records: MergingListState | None = None
         if self._evictor is not None or self._contents.are_records:
@@ -82,7 +84,8 @@ class GeneralWindows(Windows):
             self._sets: Any = self._backend.get_state(descriptor)
 
     def put(self, restored: Restored) -> None:
-        # Treat restored contents as if the default trigger had seen all earlier records.
+        # The window was restored from a fast path's state layout. Set up its state and timers as if
+        # the default trigger had seen all earlier records.
         key, window, contents, due = restored
         self._backend.key, self._cursor.key = key, (key, window)
         if self._records is None:
@@ -139,7 +142,7 @@ class GeneralWindows(Windows):
             late.append((row, time))
 
     def _add_to_window(self, row: Any, time: int) -> None:
-        """Add a record to the window at the cursor."""
+        """Add a record to the contents of the current key and window (`_cursor.key`)."""
         if self._records is not None:
             self._records.add(row if self._evictor is None else TimestampedValue(row, time))
             return
@@ -149,7 +152,11 @@ class GeneralWindows(Windows):
         )
 
     def _merged(self, window: Any) -> tuple[Any, Any]:
-        """Merge a new window with overlapping windows. Return the result and its state window."""
+        """Merge a new window with the windows that overlap it.
+
+        Returns:
+            The merged window and its state window, the namespace that stores its contents.
+        """
         state_windows = self._state_windows()
         merged = merge_into(state_windows, window, self._assigner, self._on_merge)
         state_window = state_windows[merged]
@@ -159,7 +166,7 @@ class GeneralWindows(Windows):
         return merged, state_window
 
     def _state_windows(self) -> dict[Any, Any]:
-        """Return the current key's mapping from merging windows to their state windows."""
+        """Return the current key's merging windows, each mapped to its state namespace."""
         return dict(self._sets.value() or {})
 
     def _on_merge(
@@ -170,8 +177,9 @@ class GeneralWindows(Windows):
         context.window, context.merged = result, list(merged)
         now = self._timers.watermark if event_time else context.get_current_processing_time()
         ends = map(self._cleanup_time, context.merged)
-        # An expired result is an error only if one of the merged windows has not expired. All of
-        # them can have expired, because processing time may have advanced since the record arrived.
+        # Merging into an expired window is an error only if at least one input window has not
+        # expired. All input windows may legitimately have expired, because processing time may have
+        # advanced since the record arrived.
         if self._cleanup_time(result) <= now < max(ends):
             raise ProgramError(
                 f"{type(self._assigner).__name__} merged windows into an expired window: {result}",

@@ -1,7 +1,8 @@
 """Window joins of two keyed streams: join and coGroup.
 
-Records of both inputs are tagged with their input index and added to the same windows. These use
-the same implementations as any other stream: aligned, session or general.
+Records of both inputs are tagged with their input index and added to the same windows. The windows
+use the same implementations as for a single stream: the fast paths for tumbling, sliding and
+session windows, or the general implementation.
 """
 
 from __future__ import annotations

@@ -45,13 +45,13 @@ class Windows(ABC):
         operator: The owning operator, which is still being set up.
 
     Attributes:
-        form: The name of the first state table, which identifies the state layout. See
-            `restored.py`.
+        form: Identifies the state layout, which is the way this implementation stores windows in
+            keyed state. The value is the name of the layout's first state table. See `restored.py`.
         restorable_forms: The other state layouts from which windows can be restored.
         prefers_batches: Whether adding a batch with mixed keys is much cheaper than adding its
             records one at a time.
         releases_records: Whether each window fires once, expires immediately and shares no records
-            with other windows.
+            with other windows. The window function can then receive the records without a copy.
     """
 
     form: str
@@ -72,7 +72,10 @@ class Windows(ABC):
 
     @abstractmethod
     def put(self, restored: Restored) -> None:
-        """Add a window that was restored from another state layout. Called after `open`."""
+        """Add a restored window that another `Windows` implementation had stored.
+
+        Called after `open`.
+        """
 
     def add_batch(self, batch: RecordBatch) -> bool:
         """Add a whole batch through a fast path. Return False if `add` must be used instead."""
@@ -85,11 +88,14 @@ class Windows(ABC):
         """Add one or more records and emit the results of the windows that they fire."""
 
     def ends_at(self, watermark: int) -> bool:
-        """Return whether the watermark ends any window that has no timer."""
+        """Return whether the watermark ends a window that fires without a per-key timer."""
         return False
 
     def end(self, watermark: int, out: Chunk) -> Iterator[RecordBatch]:
-        """End the windows that have no timer, after the watermark's timers have fired."""
+        """Fire and expire the windows that the watermark ends and that use no per-key timers.
+
+        Called after the timers that are due at this watermark have fired.
+        """
         return iter(())
 
     def fire(self, queue: TimerQueue, time_ms: int, out: Chunk) -> Iterator[RecordBatch]:
@@ -97,11 +103,14 @@ class Windows(ABC):
         return iter(())
 
     def next_ms(self) -> int | None:
-        """Return the processing time at which the next window without a timer ends, or None."""
+        """Return the processing time at which the next window ends, or None.
+
+        Only windows that fire without per-key timers are considered.
+        """
         return None
 
     def snapshot(self) -> Iterator[Piece]:
-        """Snapshot the state that is currently outside the backend's tables."""
+        """Snapshot the window contents that are held outside the keyed state backend."""
         return iter(())
 
 
@@ -131,8 +140,8 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         self._joins = joins
         self.handles_watermarks = not joins
         self.takes_columns = make_windows.prefers_batches and isinstance(spec.aggregation, tuple)
-        # In BATCH mode, the input need not be sorted by key if the windows store one value per key
-        # and handle many keys at once cheaply.
+        # In BATCH mode, the input is normally sorted by key. Skip the sort if the windows store
+        # only one aggregated value per key and can process batches with mixed keys cheaply.
         self.keeps_keys = make_windows.prefers_batches and spec.aggregation is not None
 
     def setup(self, context: OperatorContext, output: Output) -> None:
@@ -159,8 +168,9 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         self.windows = self._make_windows(self)
 
     def sees_order(self) -> bool:
-        # Vectorized built-in aggregates do not depend on record order, unless a function receives
-        # the first record of each window.
+        # Vectorized built-in aggregates do not depend on record order. The exception is an
+        # aggregate followed by a window function, which receives the first record that arrived in
+        # each window.
         return not self.takes_columns or self.spec.function is not None
 
     def has_timers(self) -> bool:
@@ -174,7 +184,8 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
             self.windows.put(restored)
 
     def state_pieces(self) -> Iterator[Piece]:
-        # Take the snapshot of the windows now. It is written later, in pieces.
+        # Capture the window contents now. They are serialized later, in chunks, as the returned
+        # iterator is consumed.
         window_pieces = self.windows.snapshot()
         return chain(super().state_pieces(), window_pieces)
 
@@ -225,7 +236,11 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
 
     @property
     def passed_ms(self) -> int:
-        """The time up to which windows have ended for newly arriving records."""
+        """The time that decides whether a new record is late.
+
+        This is the watermark in event time. In processing time, it is `NO_TIMESTAMP`, because no
+        record is late.
+        """
         return self.timers.watermark if self.event_time else NO_TIMESTAMP
 
     def emit_late(self, late: list[tuple[Any, int]], out: Chunk) -> Iterator[RecordBatch]:
@@ -279,7 +294,10 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         return self._call_each(zip(keys, elements, repeat(time)), backend, call, out)
 
     def own_elements(self, elements: list[Any]) -> list[Any]:
-        """Copy the elements if the function may mutate them, since the window may fire again."""
+        """Return the window's elements, copied if the window function may mutate them.
+
+        The stored elements must stay unchanged, because the window may fire again.
+        """
         return elements if self.only_reads else defensive_copies(elements)
 
     def clear(self, window: Any, keys: Iterable[Any]) -> None:
@@ -326,7 +344,10 @@ def _unused(value: Any, context: Any) -> None:
 def _window_call(
     spec: WindowSpec, process_context: Any
 ) -> Callable[[Any, Any, list[Any]], Iterable[Any] | None]:
-    """Adapt the user function to `(key, window, elements)`. The default returns the elements."""
+    """Wrap the user's window function in a callable that takes `(key, window, elements)`.
+
+    If there is no window function, the callable returns the elements unchanged.
+    """
     function = spec.function
     if function is None:
         return lambda key, window, elements: elements

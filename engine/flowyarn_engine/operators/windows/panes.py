@@ -1,8 +1,9 @@
 """Pane-based sliding windows, which add each record once regardless of window overlap.
 
-A pane is one slide long and stores an accumulator per key in a dict. A window is the merge of its
-panes. Adjacent panes are merged pairwise into a binary tree of blocks. A window uses the largest
-blocks that fit, most of which were already computed for the previous window.
+A pane is a time slice that is one slide long. It stores an accumulator per key in a dict. A
+window's contents are computed by merging its panes. Adjacent panes are merged pairwise into a
+binary tree, whose cached nodes are called blocks. A window is assembled from the largest blocks
+that fit within it. Most of these blocks were already computed for the previous window.
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ from flowyarn.records.values import all_immutable, defensive_copy
 
 _ALL: Final = slice(None)
 
-#: Key -> accumulator, for a pane or a range of panes.
+#: Maps each key to its accumulator, for one pane (a slide-long time slice) or a range of panes.
 Accumulators = dict[Any, Any]
 
 
 class Panes:
-    """The panes of an operator.
+    """The panes of an operator: slide-long time slices that its sliding windows share.
 
     Args:
         size: The number of panes per window.
@@ -30,13 +31,17 @@ class Panes:
     def __init__(self, size: int, merge: Callable[[Any, Any], Any]) -> None:
         self.size = size
         self._merge = merge
-        #: (level, number) -> accumulators of a block. Blocks of level 0 are panes; block `n` of a
-        #: higher level is made of blocks `2n` and `2n + 1` of the level below.
+        #: A binary tree of partial aggregates, as (level, number) -> accumulators. Nodes of level 0
+        #: are single panes. Node `n` of a higher level is the merge of nodes `2n` and `2n + 1` of
+        #: the level below.
         self._blocks: dict[tuple[int, int], Accumulators] = {}
         self._frozen: Panes | None = None
 
     def writable(self, pane: int) -> Accumulators:
-        """Return a pane's accumulators for immediate modification, invalidating cached blocks."""
+        """Return a pane's accumulators, which the caller must modify immediately.
+
+        The cached merge results that include this pane are invalidated.
+        """
         self._frozen = None
         for level in range(1, self.size.bit_length() + 1):
             self._blocks.pop((level, pane >> level), None)
@@ -98,7 +103,10 @@ class Panes:
 
 
 class PanedWindow:
-    """A window whose contents are stored in panes, analogous to `DenseWindow` for arrays."""
+    """A sliding window whose contents are stored in panes (shared time slices).
+
+    It offers the same snapshot and conversion methods as the array-based `DenseWindow`.
+    """
 
     def __init__(self, panes: Panes, first: int) -> None:
         self._panes = panes
@@ -112,7 +120,10 @@ class PanedWindow:
         return len(self._merged())
 
     def _merged(self) -> Mapping[Any, Any]:
-        """Return the cached merged contents. The window must no longer change."""
+        """Merge the window's panes and cache the result.
+
+        Call this only once the panes no longer change, because the cache is never invalidated.
+        """
         if self._entries is None:
             self._entries = self._panes.window(self._first)
         return self._entries
@@ -122,7 +133,10 @@ class PanedWindow:
         return PanedWindow(self._panes.frozen(), self._first)
 
     def tables(self, part: slice = _ALL) -> Sequence[dict[Any, Any]]:
-        """Return the contents as a single dict by key. See `DenseWindow.tables`."""
+        """Return a one-element sequence with a dict that maps each key to its accumulator.
+
+        `part` selects a slice of the keys, as in `DenseWindow.tables`.
+        """
         entries = self._panes.window(self._first) if part is _ALL else self._merged()
         chosen = dict(islice(entries.items(), part.start, part.stop))
         if not all_immutable(chosen.values()):

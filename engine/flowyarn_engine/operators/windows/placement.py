@@ -1,4 +1,7 @@
-"""Side-effect-free assignment of a batch's records to aligned windows by timestamp."""
+"""Computes which tumbling or sliding windows each record of a batch belongs to.
+
+The computation uses only the timestamps and has no side effects.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,8 @@ if TYPE_CHECKING:
 #: The minimum number of records for which NumPy is faster than a loop.
 _NUMPY_ROWS_MIN: Final = 64
 
-#: A columnar batch is filtered once per window, so rows are faster above this many windows.
+#: The maximum number of windows that a batch may span for vectorized window assignment. The batch
+#: is scanned once per window, so row-by-row assignment is faster for more windows.
 _WINDOWS_MAX: Final = 64
 
 #: Timestamps (ms) with a larger absolute value may overflow 64 bits in additions.
@@ -25,7 +29,7 @@ Placed = Iterable[tuple[int, Sequence[int]]]
 
 
 class Placement:
-    """Assignment to windows of `size_ms` that start every `slide_ms`, in milliseconds."""
+    """Assigns timestamps to windows that are `size_ms` long and start every `slide_ms`."""
 
     def __init__(self, size_ms: int, slide_ms: int, offset_ms: int) -> None:
         self._size = size_ms
@@ -33,7 +37,12 @@ class Placement:
         self._offset = offset_ms
 
     def of_rows(self, times: array[int]) -> tuple[Sequence[int] | Array, Placed]:
-        """Return the start of each timestamp's newest window, and the positions per window."""
+        """Assign a batch's timestamps to windows.
+
+        Returns:
+            The start of the newest window that contains each timestamp, and pairs of a window's
+            start and the positions of its timestamps in `times`.
+        """
         placed = self.of_columns(times) if len(times) >= _NUMPY_ROWS_MIN else None
         if placed is not None:
             newest, windows = placed
@@ -50,7 +59,10 @@ class Placement:
         return starts, sorted(members.items())
 
     def of_panes(self) -> Placement:
-        """Return the placement for panes, which extend from one window start to the next."""
+        """Return a `Placement` that assigns timestamps to panes instead of windows.
+
+        A pane is the time slice from one window start to the next.
+        """
         return Placement(self._slide, self._slide, self._offset)
 
     def number(self, start: int) -> int:
@@ -66,9 +78,11 @@ class Placement:
         return start if first != NO_TIMESTAMP and max(stamps) < start + self._size else None
 
     def of_columns(self, stamps: array[int]) -> tuple[Array, Iterator[tuple[int, Any]]] | None:
-        """Like `of_rows`, but return positions as an array, or as a slice for all records.
+        """Assign a batch's timestamps to windows like `of_rows`, but with NumPy.
 
-        Return None if there are too many windows, or if a timestamp is missing or out of range.
+        The positions of each window's records are an array, or a slice if the window contains all
+        records. Return None if the batch spans too many windows, or if a timestamp is missing or
+        out of range.
         """
         import numpy as np
 

@@ -1,7 +1,9 @@
-"""Window state layouts (forms) and migration between them on restore.
+"""The state layouts of the window implementations, and migration between them.
 
-A program may change its window trigger before it restores from a savepoint. The restored windows
-are then moved, one at a time, from their tables to the tables of the new layout.
+Each window implementation has its own layout of state tables, which the code calls a form. A
+program that changes its window trigger before it restores from a savepoint may get a different
+implementation. The restored windows are then moved, one at a time, to the state tables of the new
+layout.
 """
 
 from __future__ import annotations
@@ -22,20 +24,21 @@ if TYPE_CHECKING:
     from flowyarn_engine.operators.windows.operator import WindowOperator
     from flowyarn_engine.state.table import StateTable
 
-#: The state names of general windows: the table of contents by key and window, and the state that
-#: holds the merged windows of each key.
+#: The state names that `GeneralWindows` uses. `BY_WINDOW` stores the contents by key and window.
+#: `MERGING_SET` stores the merged windows of each key.
 BY_WINDOW: Final = "window/window-contents"
 MERGING_SET: Final = "merging-window-set"
 
-#: The state names of the other layouts. Pending and fired aligned windows use the window start as
-#: their namespace. Sessions are stored by key, and count windows as (record count, contents) by
-#: key.
+#: The state names that the fast paths use. `OPEN` and `FIRED` store the pending and the fired
+#: tumbling or sliding windows, with the window start as the namespace. `SESSIONS` stores sessions
+#: by key. `COUNTED` stores count windows as (record count, contents) by key.
 OPEN: Final = "_windows"
 FIRED: Final = "_fired-windows"
 SESSIONS: Final = "_sessions"
 COUNTED: Final = "_counted"
 
-#: The first table of each layout -> the tables to check for windows restored in that layout.
+#: Maps the name of each window state layout to its state tables. If any of these tables has entries
+#: after a restore, the snapshot contains windows in that layout.
 _FORMS: Final = {
     BY_WINDOW: (BY_WINDOW,),
     OPEN: (f"{OPEN}/0", f"{FIRED}/0"),
@@ -43,7 +46,7 @@ _FORMS: Final = {
     COUNTED: (COUNTED,),
 }
 
-#: The number of keys to read from a table at a time.
+#: The number of keys to read from a state table at a time.
 _KEYS_AT_ONCE: Final = 1024
 
 _HINT: Final = (
@@ -66,7 +69,9 @@ class Restored(NamedTuple):
 
 
 def restored_windows(operator: WindowOperator) -> Iterator[Restored]:
-    """Remove and yield the restored windows whose layout differs from the operator's.
+    """Remove and yield the restored windows that another window implementation stored.
+
+    The caller adds them to the operator's current implementation.
 
     Raises:
         StateError: If the restored windows are incompatible with the program.
@@ -79,12 +84,12 @@ def restored_windows(operator: WindowOperator) -> Iterator[Restored]:
             raise _incompatible_windows_error(operator)
         for queue in (operator.window_timers.event, operator.window_timers.processing):
             for _ in queue.due(MAX_WATERMARK):
-                pass  # each layout registers its own timers, so drop the restored timers
+                pass  # drop restored timers; the new implementation registers its own
         yield from _EXTRACTORS[form](operator)
 
 
 def contents_table(operator: WindowOperator) -> StateTable:
-    """Return the `BY_WINDOW` table.
+    """Return the state table that stores window contents by key and window.
 
     Raises:
         StateError: If the restored contents have a different state kind or type.
@@ -98,11 +103,14 @@ def contents_table(operator: WindowOperator) -> StateTable:
 
 
 def type_of_tables(operator: WindowOperator, saved: str = "", *more: str) -> str:
-    """Return the type of the state tables of a fast-path layout. See `state.types`.
+    """Return the type description to record for the state tables of a window fast path.
+
+    The description is checked against the restored one to detect incompatible program changes. See
+    `state.types`.
 
     Args:
-        saved: The type of the restored table, or an empty string if unknown.
-        more: Further properties that must not change across a restore.
+        saved: The type description of the restored table, or an empty string if unknown.
+        more: Further properties that must not change across a restore, such as the window size.
 
     Raises:
         StateError: If the restored windows are incompatible with the program.
@@ -132,14 +140,15 @@ def _incompatible_windows_error(operator: WindowOperator) -> StateError:
 
 
 def _by_window(operator: WindowOperator) -> Iterator[Restored]:
-    """Remove and yield the windows stored in the general layout."""
+    """Remove and yield the restored windows that `GeneralWindows` stored."""
     backend, table = operator.keyed_backend(), contents_table(operator)
     merges = isinstance(operator.spec.assigner, MergingWindowAssigner)
     sets = backend.table(MERGING_SET, "value", by_namespace=False) if merges else None
     watermark = operator.context.task.restored_watermark if operator.event_time else None
     for (key, window), contents in table.items():
         if operator.contents.are_records and isinstance(contents[0], TimestampedValue):
-            # The savepoint's windows had an evictor, so records are stored with their timestamps.
+            # The savepoint was taken with an evictor, which stores each record with its timestamp.
+            # The current windows cannot use that format.
             raise _incompatible_windows_error(operator)
         if sets is not None:
             merged = sets.get(key).items()

@@ -136,7 +136,7 @@ class SessionWindows(Windows):
             yield from self._operator.emit_late(late, out)
 
     def _end_of(self, row: Any, time: int) -> int:
-        """Return the end of a record's window for a dynamic gap."""
+        """Return the end of a record's session window when the session gap is dynamic."""
         operator = self._operator
         [window] = operator.spec.assigner.assign_windows(row, time, operator.assigner_context)
         end: int = window.end
@@ -194,7 +194,8 @@ class SessionWindows(Windows):
         table, lateness_ms = self._table, self._lateness_ms
         for time, key, _ in queue.due(time_ms):
             sessions = table.get(key) or []
-            # Sessions that begin later have timers of their own.
+            # Check only the sessions that started by this timer's time. Later sessions have their
+            # own timers.
             started_count = bisect_right(sessions, time, key=_START)
             retained = []
             for session in sessions[:started_count]:

@@ -1,8 +1,9 @@
-"""Event-time windows for queries, with one keyed state table per window.
+"""Event-time windows for SQL and Table API queries, with one state table per window.
 
-A window ends for all keys at the same time, so no timers are needed. Records are added to the
-window's table in bulk. When the watermark passes the end of the window, all results are emitted and
-the table is deleted. Late records are dropped.
+A state table holds the window's state for every key. A window ends for all keys at the same time,
+so no timers are needed. Records are added to the window's state table in bulk. When the watermark
+passes the end of the window, all results are emitted and the state table is deleted. Late records
+are dropped.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ class WindowTablesOperator(FunctionOperator[WindowTablesSpec]):
     def __init__(self, spec: WindowTablesSpec) -> None:
         super().__init__(spec)
         self._watermark = NO_TIMESTAMP
-        #: The end of each window that has a table -> the window's maximum timestamp (ms).
+        #: Maps the end of each open window to the window's maximum timestamp in milliseconds.
         self._last_ms: dict[int, int] = {}
 
     def open(self) -> None:

@@ -1,4 +1,7 @@
-"""Storage for aligned windows, each with the contents of all keys. See `aligned.py`."""
+"""Storage for tumbling and sliding windows, which end for all keys at the same time.
+
+One window object holds the contents of all keys. See `aligned.py`.
+"""
 
 from __future__ import annotations
 
@@ -17,19 +20,19 @@ if TYPE_CHECKING:
 
 
 class AlignedTables:
-    """The aligned windows of an operator.
+    """The open and fired tumbling or sliding windows of an operator.
 
     Args:
-        backend: The state backend that stores the windows' tables.
+        backend: The state backend that stores the windows' state tables.
         size_ms: The window size.
-        count: The number of tables per window.
-        type_text: The type of the tables. See `restored.type_of_tables`.
+        count: The number of state tables per window.
+        type_text: The type description of the state tables. See `restored.type_of_tables`.
 
     Attributes:
         open: The windows that have yet to fire, by start time.
         fired: The fired windows that are retained for late records, by start time. A window is in
-            both dicts only if it was restored from several subtasks, and each key is then in only
-            one of the two.
+            both `open` and `fired` only if it was restored from several subtasks. Each key is then
+            in only one of the two.
     """
 
     def __init__(
@@ -50,7 +53,11 @@ class AlignedTables:
         return windows[start]
 
     def reopen(self, start: int, keys: Iterable[Any]) -> None:
-        """Move keys of a fired window back to `open`, because a restore resets the watermark."""
+        """Move the contents of `keys` from a fired window back to the open window.
+
+        A restore resets the watermark, so a window that has already fired can receive records that
+        are not late.
+        """
         tables = zip(self.fired[start].tables, self.window(start).tables, strict=True)
         for fired, window in tables:
             for key in dict.fromkeys(keys):
@@ -73,12 +80,15 @@ class AlignedTables:
 
 
 class AlignedWindow:
-    """A window for all keys, stored in state tables or initially in arrays or panes.
+    """One time window with the contents of all keys.
+
+    The contents are stored in state tables. They may initially be held in a faster form instead: in
+    arrays (`DenseWindow`) or in shared time slices (`PanedWindow`).
 
     Attributes:
-        name: The base name of the tables, `OPEN` or `FIRED`.
+        name: The base name of the state tables, `OPEN` or `FIRED`.
         window: The time window.
-        dense: The contents while they are stored in arrays or panes, otherwise None.
+        dense: The `DenseWindow` or `PanedWindow` that holds the contents, otherwise None.
     """
 
     __slots__ = ("_tables", "_windows", "dense", "name", "window")
@@ -95,14 +105,18 @@ class AlignedWindow:
 
     @property
     def tables(self) -> list[StateTable]:
-        """The state tables. Accessing them permanently moves dense contents into the tables."""
+        """The state tables that hold the window's contents by key.
+
+        The first access permanently moves any contents held in arrays or panes (`dense`) into these
+        tables.
+        """
         if not self._tables:
             backend, start = self._windows.backend, self.window.start
             self._tables = [backend.namespace(name, start) for name in self._names(self.name)]
             for table in self._tables:
                 table.type = table.type or self._windows.type
             dense, self.dense = self.dense, None
-            if dense:  # a dense window is empty if its first records could not be stored in arrays
+            if dense:  # may be empty if the arrays rejected the window's first records
                 for table, entries in zip(self._tables, dense.tables(), strict=True):
                     table.put_all(entries)
         return self._tables

@@ -1,8 +1,8 @@
 """The `rocksdb` backend, which stores keyed state on disk so that it can exceed memory.
 
-It has its own tables (see `rocks.rows`), list and map states, and timer queues. Operators use it
-through the same interface as the hashmap backend, and either backend can restore a snapshot of the
-other.
+The backend has its own implementations of state tables (the per-key storage of a state, see
+`rocks.rows`), list state, map state and timer queues. Operators use it through the same interface
+as the hashmap backend. Either backend can restore a snapshot taken by the other.
 """
 
 from __future__ import annotations
@@ -38,8 +38,9 @@ from flowyarn_engine.state.values import Keep
 #: memory. The caches use this memory in addition to RocksDB's.
 _OBJECTS_RATIO: Final = 0.25
 
-#: The number of tables assumed to share the cache memory, since a window operator has several. Each
-#: table gets one such share, regardless of the actual number of tables.
+#: Each state table (the storage of one state) gets the object cache memory divided by this number,
+#: regardless of how many tables exist. The divisor allows for a window operator, which has several
+#: tables.
 _TABLES_MIN: Final = 4
 
 
@@ -69,14 +70,15 @@ class RocksDBStateBackend(KeyedStateBackend):
         self._store = RocksStore(configuration, work_dir)
         self._cache_bytes = int(memory_bytes(configuration) * _OBJECTS_RATIO) // _TABLES_MIN
         self._live: dict[int, RocksRows] = {}
-        #: Available table numbers: the numbers of dropped tables, and the first number never used.
+        #: Each state table has a number that prefixes its RocksDB keys. `_free` holds the numbers
+        #: of dropped tables for reuse. `_unused` is the lowest number that has never been assigned.
         self._free: list[int] = []
         self._unused = 0
 
     def new_table(
         self, name: str, kind: str, by_namespace: bool = False, with_ttl: bool = False
     ) -> RocksRows:
-        """Create an empty table without registering it for lookup through `table`."""
+        """Create an empty state table that is not registered, so `table()` does not find it."""
         if self._free:
             number = self._free.pop()
         else:
@@ -124,12 +126,16 @@ class RocksDBStateBackend(KeyedStateBackend):
         self._free.append(table.number)
 
     def new_timer_queue(self) -> RocksTimerQueue:
-        """Create a timer queue without registering it for lookup through `timer_queue`."""
+        """Create a timer queue that is not registered, so `timer_queue()` does not find it."""
         used_numbers = [queue.number for queue in self._queues.values()]
         return RocksTimerQueue(self._store, _unused_queue(used_numbers))
 
     def snapshot(self, as_files: bool = False) -> Iterator[Piece]:
-        """Take a snapshot of all tables and timers, as serialized entries or database files."""
+        """Take a snapshot of all keyed state and timers.
+
+        The snapshot consists of serialized entries by default. With `as_files`, it consists of the
+        RocksDB files and the serialized in-memory timers.
+        """
         for table in self._live.values():
             table.write_back()
         if not as_files:
@@ -149,7 +155,11 @@ class RocksDBStateBackend(KeyedStateBackend):
         return database_piece(database, files, self._store.rows_estimated, self._key_groups)
 
     def restore(self, piece: Piece) -> None:
-        """Restore a piece. An empty backend adopts the files of a database piece directly."""
+        """Restore one piece of a snapshot: either serialized entries or a RocksDB database.
+
+        If this backend is still empty, it opens the files of a database directly instead of copying
+        the rows.
+        """
         if piece.files is None:
             super().restore(piece)
         elif self._live or any(self._queues.values()):
@@ -158,7 +168,10 @@ class RocksDBStateBackend(KeyedStateBackend):
             self._adopt_database(piece, piece.files)
 
     def _adopt_database(self, piece: Piece, files: PieceFiles) -> None:
-        """Open the database files directly and drop the key groups of other subtasks."""
+        """Use a snapshot's RocksDB files as this backend's database.
+
+        The key groups that belong to other subtasks are deleted from the database.
+        """
         database = database_of(piece)
         self._store.restore_from(database.manifest, files)
         first, last = self._key_groups
@@ -184,7 +197,7 @@ class RocksDBStateBackend(KeyedStateBackend):
             queue.adopt_stored(self._is_own if foreign else None)
 
     def _add(self, piece: Piece) -> None:
-        """Import the contents of another database, copying its rows unchanged."""
+        """Merge a snapshot's RocksDB database into this backend, copying its rows unchanged."""
         database = database_of(piece)
         view = view_of(piece, str(self._store.directory))
         first, last = self._key_groups
@@ -209,5 +222,5 @@ class RocksDBStateBackend(KeyedStateBackend):
 
 
 def _unused_queue(used_numbers: Collection[int]) -> int:
-    """Return the lowest unused timer queue number."""
+    """Return the lowest number that is available as a timer queue's RocksDB key prefix."""
     return next(number for number in count(NUMBERS_MAX + 1) if number not in used_numbers)

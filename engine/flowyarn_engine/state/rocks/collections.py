@@ -1,9 +1,12 @@
-"""List state and map state in RocksDB, with one row per map entry or list piece.
+"""List state and map state in RocksDB, split into several rows per key.
 
-A list piece is a run of consecutive values. A map entry can therefore be read and written on its
-own, and appending to a list needs no read. For recently used keys, a `CachedCollection` holds the
-parts that were read or changed. As in the `table` module, `entries` holds the collections that may
-be dirty, and they move to `_clean` when they are written back.
+A map has one row (RocksDB key-value pair) per entry, so an entry can be read and written on its
+own. A list has one row per *piece*, which is a run of consecutive elements, so appending needs no
+read. Map entries and list pieces are both called *parts*.
+
+For each recently used key, a `CachedCollection` holds the parts that were read or changed. The
+cache has two generations, as in the `table` module. `entries` holds the collections that may be
+dirty. They move to `_clean` when they are written back to RocksDB.
 
 Maps are iterated in the order of their encoded keys (integers ascending), regardless of which
 entries are cached.
@@ -34,11 +37,12 @@ _MISSING: Final = object()
 #: iteration reads it from RocksDB instead.
 CACHED_MAP_ENTRIES_MAX: Final = 1024
 
-#: The number of list values at which a row is full. A bulk append can exceed it.
+#: List state is split across RocksDB rows. Once a row holds this many elements, the next append
+#: starts a new row. A single bulk append can exceed the limit.
 PIECE_VALUES_MAX: Final = 256
 
-#: A list is compacted on read if it has more pieces than this and more than twice as many as it
-#: needs.
+#: The threshold for compacting a fragmented list state on read. The list must span more RocksDB
+#: rows than this, and more than twice as many rows as its elements need.
 _PIECES_MIN: Final = 8
 
 _pack_int = struct.Struct(">Q").pack
@@ -46,7 +50,10 @@ _INT_BIAS: Final = 1 << 63
 
 
 def encode_part(part: Any) -> bytes:
-    """Encode a map key or a piece number. The encoding preserves the order of integers."""
+    """Encode a map key, or the sequence number of a list's row, as a RocksDB key suffix.
+
+    The encoding preserves the order of integers.
+    """
     if type(part) is int and -_INT_BIAS <= part < _INT_BIAS:
         return b"i" + _pack_int(part + _INT_BIAS)
     encoded = encode_key(part)
@@ -56,7 +63,10 @@ def encode_part(part: Any) -> bytes:
 
 
 class CachedCollection:
-    """The cached portion of one key's list or map.
+    """The in-memory cache of one key's list state or map state, which may be incomplete.
+
+    The state is cached in parts that each correspond to one RocksDB row. A part is a map entry or a
+    list piece (a numbered run of consecutive elements).
 
     Attributes:
         parts: Values by map key, or list pieces by number. `DELETED` marks an absent part.
@@ -76,17 +86,20 @@ class CachedCollection:
         self.size = 0
 
     def set(self, part: Any, value: Any) -> None:
-        """Set a part and mark it dirty. The value `DELETED` deletes the part."""
+        """Cache a map entry or a run of list elements under `part`, and mark it dirty.
+
+        The value `DELETED` deletes it.
+        """
         self.parts[part] = value
         self.changed[part] = None
 
     def alive(self) -> dict[Any, Any]:
-        """Return the cached parts that are not deleted."""
+        """Return the cached map entries, or runs of list elements, that are not deleted."""
         return {part: value for part, value in self.parts.items() if value is not DELETED}
 
 
 class RocksCollections(RocksRows):
-    """The table of one list state or map state."""
+    """The RocksDB storage of one list state or map state, for all keys."""
 
     __slots__ = ("_size",)
 
@@ -95,7 +108,11 @@ class RocksCollections(RocksRows):
         self._size = 0
 
     def cached(self, key: Any) -> CachedCollection:
-        """Return a key's cached collection. Make any changes before requesting another key's."""
+        """Return the cache object for a key's list or map, creating it if needed.
+
+        Finish changing the object before calling this method for another key. That call may flush
+        the cache to RocksDB, and later changes to the object could be lost.
+        """
         if self._size >= self._limit:
             self.write_back()
         collection: CachedCollection | None = self.entries.get(key)
@@ -127,7 +144,10 @@ class RocksCollections(RocksRows):
     def complete(
         self, key: Any, collection: CachedCollection, parts_max: float = float("inf")
     ) -> bool:
-        """Load a key's whole collection, or return False if it has over `parts_max` parts."""
+        """Load a key's entire list or map from RocksDB into `collection` and return True.
+
+        Return False instead if loading it would read more than `parts_max` rows.
+        """
         if collection.complete:
             return True
         values: dict[Any, Any] = {}
@@ -153,7 +173,11 @@ class RocksCollections(RocksRows):
         return [(part, alive[part]) for part in sorted(alive, key=encode_part)]
 
     def parts(self, key: Any) -> Iterator[tuple[Any, Any]]:
-        """Yield the parts of a key's collection that are stored in RocksDB, in order."""
+        """Yield the RocksDB rows of a key's list or map in order, ignoring the cache.
+
+        A map yields (map key, value) pairs. A list yields (sequence number, list of elements)
+        pairs.
+        """
         for _, data in self._store.rows(self._row_key(key)):
             stream = io.BytesIO(data)
             value = pickling.load(stream)
@@ -239,8 +263,8 @@ class RocksCollections(RocksRows):
                     batch.put(start + encode_part(part), data)
             collection.changed = {}
         size = max(self._size, 1)
-        # Evict a collection that takes a quarter of the cache or more. If it filled the cache by
-        # itself, every change would trigger another write.
+        # Evict any list or map that takes up a quarter of the cache or more. Otherwise, it could
+        # fill the cache by itself, and every change would trigger another write to RocksDB.
         self._clean = {
             key: collection
             for key, collection in entries.items()
@@ -325,7 +349,7 @@ class RocksMapState(MapState[Any, Any]):
 
 
 class RocksListState(MergingListState):
-    """List state in RocksDB. A list must fit in memory to be read, but not to be appended to."""
+    """List state in RocksDB. Reading loads the whole list into memory; appending does not."""
 
     def __init__(
         self, table: RocksCollections, cursor: Cursor | KeyedStateBackend, keep: Keep

@@ -1,4 +1,4 @@
-"""Temporary database directories that are cleaned up however their process exits.
+"""Temporary RocksDB directories that are cleaned up even if their process is killed.
 
 A process holds a file lock in each directory that it uses, and the operating system releases the
 lock when the process exits. Directories left by a killed process are removed by the next process
@@ -52,7 +52,7 @@ def _create_locked_directory(base: str) -> tuple[Path, int]:
         try:
             lock = _acquire_lock(path, os.O_CREAT)
         except BlockingIOError:
-            continue  # `remove_stale_directories` in another process is deleting it
+            continue  # another process took the new directory for stale and is deleting it
         if (path / _LOCK).exists():
             return path, lock
         os.close(lock)

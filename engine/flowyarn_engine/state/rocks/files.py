@@ -1,8 +1,10 @@
-"""Native snapshots: one snapshot piece that holds a database's files instead of its entries.
+"""Native RocksDB snapshots, which consist of database files instead of pickled entries.
 
-SST files are immutable, so checkpoints share them through `Piece.files`. `Piece.data` holds the
-small metadata that differs in every snapshot: the list of states and the manifest. Readers that do
-not restore the files directly can extract the entries from them.
+The whole database is represented by one `Piece`, the unit of an operator's snapshot. `Piece.files`
+holds the SST files, which are immutable and can therefore be shared between checkpoints.
+`Piece.data` holds the small metadata that differs in every snapshot: the list of states and
+RocksDB's manifest files. A reader that does not open the files as its own database can extract the
+state entries from them instead.
 """
 
 from __future__ import annotations
@@ -23,8 +25,9 @@ from flowyarn_engine.state.rocks.timers import timers_in
 from flowyarn_engine.state.snapshot import DATABASE, Piece, StateInfo
 from flowyarn_engine.state.table import PIECE_ENTRIES
 
-#: The format version of RocksDB snapshots. It is incremented when older versions can no longer read
-#: the rows or their metadata. Since version 2, table numbers may be 8 bytes long.
+#: The format version of RocksDB snapshots. Increment it when older flowyarn releases can no longer
+#: read the rows or their metadata. Since version 2, the number that identifies a state in its
+#: RocksDB keys may be 8 bytes long.
 FORMAT_VERSION: Final = 2
 
 _pack_group = struct.Struct(">H").pack
@@ -32,13 +35,14 @@ _pack_group = struct.Struct(">H").pack
 
 @dataclass(frozen=True)
 class Database:
-    """The metadata of a database snapshot.
+    """The metadata of a native RocksDB snapshot.
 
     Attributes:
-        manifest: The contents of the manifest files, by file name.
-        tables: For each state table, the number that prefixes its row keys, its
-            `RocksRows.last_piece` counter, and its state's metadata.
-        timers: For each timer queue, the number that prefixes its row keys and its name.
+        manifest: The contents of RocksDB's `CURRENT` and `MANIFEST-*` files, by file name.
+        tables: One tuple per state table (the storage of one state). It holds the number that
+            prefixes the table's RocksDB keys, the highest sequence number of its list rows
+            (`RocksRows.last_piece`), and the state's metadata.
+        timers: For each timer queue, the number that prefixes its RocksDB keys, and its name.
     """
 
     manifest: dict[str, bytes]
@@ -49,7 +53,10 @@ class Database:
 def database_piece(
     database: Database, files: LinkedFiles, entries: int, key_groups: tuple[int, int]
 ) -> Piece:
-    """Create the snapshot piece of a database. `entries` is the estimated entry count."""
+    """Package a RocksDB database's metadata and files as one `Piece` of a snapshot.
+
+    `entries` is the estimated number of entries in the database.
+    """
     metadata = {"format": FORMAT_VERSION, **asdict(database)}
     info = StateInfo(DATABASE, content=DATABASE, key_groups=key_groups)
     return Piece(info, entries, pickle.dumps(metadata, 5), files)
@@ -79,7 +86,7 @@ def _state(key_groups: Any, **state: Any) -> StateInfo:
 
 
 def view_of(piece: Piece, directory: str | None = None) -> StoreView:
-    """Fetch the files of a piece into a new directory and return a view of their rows.
+    """Fetch a snapshot's RocksDB files into a new directory and open them read-only.
 
     Args:
         directory: The parent of the new directory, or None for the system's temporary directory.
@@ -89,17 +96,21 @@ def view_of(piece: Piece, directory: str | None = None) -> StoreView:
 
 
 def rows_of(view: StoreView, table: int, groups: range) -> Iterator[tuple[bytes, bytes]]:
-    """Iterate over the rows of a table that belong to the key groups in `groups`."""
+    """Iterate over the RocksDB rows of one state that belong to the key groups in `groups`.
+
+    `table` is the number that prefixes the state's RocksDB keys.
+    """
     start = table_prefix(table)
     return chain.from_iterable(view.rows(start + _pack_group(group)) for group in groups)
 
 
 def entries_in(piece: Piece, groups: range, directory: str | None = None) -> Iterator[Piece]:
-    """Yield the contents of a database piece as pieces in savepoint format.
+    """Convert a native RocksDB snapshot to batches of pickled entries, as in a savepoint.
 
     Args:
         groups: The key groups whose entries to include. Timers are not filtered by key group.
-        directory: The parent directory for the fetched files, as in `view_of`.
+        directory: The parent directory for the fetched RocksDB files, or None for the system's
+            temporary directory.
     """
     first, last = piece.state.key_groups
     overlap = range(max(first, groups.start), min(last + 1, groups.stop))

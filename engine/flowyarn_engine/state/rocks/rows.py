@@ -1,13 +1,16 @@
-"""The row format and the base class of the state tables in the RocksDB backend.
+"""The RocksDB row format, and the base class of the RocksDB backend's state tables.
 
-A row key consists of the table number, the key group, the length of the key's canonical encoding,
-that encoding, and the namespace. The rows of a key group are therefore contiguous, and so are the
-rows of each key. A row value contains the pickled value, followed by the pickled key if the key
-cannot be decoded from the row key.
+A state table stores one state for all keys and is identified by a number. A row is a RocksDB
+key-value pair.
 
-A list is split into pieces of consecutive elements and has one row per piece. A map has one row per
-entry. The piece number or map key is appended to the row key. It is also pickled in the row value,
-between the value and the key.
+A row key consists of the table number, the key group, the length of the encoded state key, the
+state key in its canonical encoding, and the namespace. The rows of a key group are therefore
+contiguous, and so are the rows of each state key. A row value contains the pickled value. If the
+state key cannot be decoded from the row key, the pickled state key follows the value.
+
+A list is split into numbered pieces of consecutive elements and has one row per piece. A map has
+one row per entry. The piece number or map key is appended to the row key. It is also pickled in the
+row value, after the value and before the state key.
 """
 
 from __future__ import annotations
@@ -29,33 +32,40 @@ from flowyarn_engine.state.table import PIECE_ENTRIES, Part, StateTable
 if TYPE_CHECKING:
     import rocksdict
 
-#: Bounds for the number of cached entries. The limit starts low until the entry size is known. It
-#: is capped so that flushing the cache at a checkpoint barrier takes about 30 ms.
+#: The number of entries that a state caches in memory is limited. The limit starts at
+#: `_ENTRIES_MIN`, because the entry size is not yet known. It never exceeds `_ENTRIES_MAX`, so that
+#: flushing the cache at a checkpoint barrier takes about 30 ms.
 _ENTRIES_MIN: Final = 256
 _ENTRIES_MAX: Final = 16_384
 
-#: Estimated memory per cached entry: a fixed overhead in bytes plus a multiple of its pickled size.
+#: The memory of a cached entry is estimated as `_ENTRY_BYTES` of fixed overhead plus
+#: `_BYTES_PER_PICKLED_BYTE` times its pickled size.
 _ENTRY_BYTES: Final = 300
 _BYTES_PER_PICKLED_BYTE: Final = 3
 
-#: The collection type of each kind of state whose values span several rows.
+#: The kinds of state that use several RocksDB rows per key, and the Python type that holds a key's
+#: value.
 COLLECTIONS: Final[dict[str, Any]] = {"list": list, "map": dict}
 
 #: The first bytes of every pickle that `pickling` writes.
 _PICKLE: Final = b"\x80\x05"
 
-#: The highest two-byte table number. Higher two-byte numbers are reserved for timers.
+#: Every RocksDB key starts with a number that identifies its state table or timer queue. This is
+#: the highest two-byte number for a state table. Higher two-byte numbers are reserved for timer
+#: queues.
 NUMBERS_MAX: Final = 0xFF00
 
-#: Each window may have its own table, so two-byte numbers can run out. Numbers from this value up
-#: take 8 bytes, and their first two bytes never match a two-byte number.
+#: The first 8-byte number for a state table (the number prefixes the table's RocksDB keys). Each
+#: window may have its own table, so two-byte numbers can run out. All 8-byte numbers start with
+#: 0xFFFF, so they never collide with a two-byte number in use.
 _WIDE: Final = 0xFFFF << 48
 
 _pack_narrow = struct.Struct(">HHI").pack
 _pack_wide = struct.Struct(">QHI").pack
 
-#: Sizes of the header between the table number and the entry's key: the key group alone, and the
-#: key group plus the key length.
+#: In a RocksDB key, a header follows the number of the state table. `_GROUP_BYTES` is the size of
+#: the header's key group field. `_HEAD_BYTES` is the size of the whole header: the key group and
+#: the length of the encoded state key.
 _GROUP_BYTES: Final = 2
 _HEAD_BYTES: Final = 6
 
@@ -67,7 +77,9 @@ _ADD_BATCH_ROWS: Final = 1024
 
 
 class RocksRows(StateTable):
-    """Base class of RocksDB state tables, with row keys, writes, TTL cleanup and snapshots.
+    """Base class of state tables that store one keyed state as rows in RocksDB.
+
+    It implements the encoding of row keys, writes, TTL cleanup and snapshots.
 
     Args:
         store: The database that stores the rows.
@@ -151,7 +163,11 @@ class RocksRows(StateTable):
         self._store.delete_between(start + _pack_group(last + 1), after_prefix(start))
 
     def add_rows(self, rows: Iterator[tuple[bytes, bytes]], number: int) -> None:
-        """Copy rows from another table of the same state. `number` identifies the source table."""
+        """Copy RocksDB rows of the same state from another database into this state table.
+
+        `number` is the source table's number. It prefixes the keys in `rows` and is replaced with
+        this table's number.
+        """
         start, skipped = self._prefix(), len(table_prefix(number))
         while chunk := list(islice(rows, _ADD_BATCH_ROWS)):
             batch = self._store.new_batch()
@@ -165,7 +181,11 @@ class RocksRows(StateTable):
         return table_prefix(self.number)
 
     def _row_key(self, key: Any) -> bytes:
-        """Return an entry's row key, or the common prefix if the entry has several rows."""
+        """Return the RocksDB key for a state key.
+
+        List and map state have several rows per state key. For them, the result is the common
+        prefix of those rows' keys.
+        """
         record_key, namespace = key if self.by_namespace else (key, None)
         encoded = encode_key(record_key)
         group = key_group_of_encoded(encoded, self._max_parallelism)
@@ -176,7 +196,10 @@ class RocksRows(StateTable):
         return start + _pack_length(len(encoded)) + encoded
 
     def _write(self, batch: rocksdict.WriteBatch, entries: int) -> None:
-        """Write a batch for `entries` cached entries and adapt the cache limit to their size."""
+        """Write a batch to RocksDB and adapt the cache's entry limit to the average entry size.
+
+        `entries` is the number of cached entries that the batch was built from.
+        """
         entry_bytes = batch.size_in_bytes() // entries
         self._store.write(batch)
         room = self._cache_bytes // (_ENTRY_BYTES + entry_bytes * _BYTES_PER_PICKLED_BYTE)
@@ -185,20 +208,26 @@ class RocksRows(StateTable):
             self._sweep(2 * entries)
 
     def _key_data(self, key: Any) -> bytes:
-        """Return the pickled key, or empty bytes if it can be decoded from the row key."""
+        """Return the pickled state key to append to a RocksDB value.
+
+        The result is empty if the state key can be decoded from the RocksDB key instead.
+        """
         return b"" if type(key) in DECODABLE_KEYS else self._dumps(key)
 
     def _dumps(self, value: Any) -> bytes:
         return pickling.dumps(value, f"a value of state {self.name!r}")
 
     def _sweep(self, rows_max: int) -> None:
-        """Check the next `rows_max` rows and delete the expired rows. Calls cycle through the
-        table.
+        """Run one step of TTL cleanup: check up to `rows_max` rows and delete the expired ones.
+
+        Each call resumes where the previous call stopped. After this state's last row, cleanup
+        restarts at its first row.
         """
         ttl = self.ttl
         assert ttl is not None, "sweeping requires a state TTL"
         now_ms = ttl.now_ms()
-        # A row holds one entry of a map, but several values of a list.
+        # A RocksDB row of list state holds several timestamped values. A row of map state holds
+        # only one, so its TTL is checked like value state.
         kind = "list" if self.kind == "list" else "value"
         batch = self._store.new_batch()
         row, seen = b"", 0
@@ -225,19 +254,25 @@ class RocksRows(StateTable):
 
 
 def table_prefix(number: int) -> bytes:
-    """Return the prefix of a table's row keys."""
+    """Return the prefix of all RocksDB keys of the state table with this number."""
     return number.to_bytes(2 if number < _WIDE else 8, "big")
 
 
 def number_after(number: int) -> int:
-    """Return the table number that follows `number`."""
+    """Return the next number to assign to a state table as its RocksDB key prefix.
+
+    After the last two-byte number, numbering continues in the 8-byte range.
+    """
     return _WIDE if number == NUMBERS_MAX else number + 1
 
 
 def entries_of(
     rows: Iterable[tuple[bytes, bytes]], table: int, kind: str, by_namespace: bool
 ) -> Iterator[tuple[Any, Any]]:
-    """Decode rows of the table numbered `table` into (key, value) entries."""
+    """Decode the RocksDB rows of one state into (state key, value) pairs.
+
+    `table` is the number that prefixes the state's RocksDB keys.
+    """
     start = len(table_prefix(table)) + _HEAD_BYTES
     collection_type = COLLECTIONS.get(kind)
     if collection_type is None:
@@ -263,19 +298,27 @@ def entries_of(
 
 
 def _key_of(encoded: bytes, rest: io.BytesIO, by_namespace: bool) -> Any:
-    """Return an entry's key from the rest of the row value if present, or from the row key."""
+    """Return the state key of a RocksDB row.
+
+    `rest` is the unread remainder of the row's value. If it contains a pickled key, that key is
+    returned. Otherwise, the key is decoded from `encoded`, which is taken from the RocksDB key.
+    """
     data = rest.read()
     if not data:
         return decode_key(encoded)
     key = pickling.loads(data)
     if by_namespace:
         return normalize_key(key[0]), key[1]
-    # An unpickled NaN is a new object that does not equal the NaN used as the state key.
+    # Unpickling a NaN creates a new object that equals no other NaN. Normalize the key so that it
+    # matches the NaN object used for state lookups.
     return normalize_key(key)
 
 
 def _entry_prefix(start: int, by_namespace: bool, row: tuple[bytes, bytes]) -> bytes:
-    """Return the key prefix shared by all rows of an entry. Its encoded key begins at `start`."""
+    """Return the RocksDB key prefix shared by all rows of the same list or map as `row`.
+
+    `start` is the offset of the encoded state key within the RocksDB key.
+    """
     key = row[0]
     end = start + int.from_bytes(key[start - _HEAD_BYTES + _GROUP_BYTES : start], "big")
     if by_namespace:

@@ -4,8 +4,9 @@ All databases in a slot share one block cache and one write buffer budget, so a 
 applies regardless of the number of operators. The write-ahead log is disabled because state is
 always restored from a checkpoint after a failure, never from this directory.
 
-In rocksdict, iterators of a `Snapshot` see later writes, although its `get` does not. Consistent
-views therefore use a `Checkpoint`, which is a set of hard links to the files, opened read-only.
+Point-in-time reads cannot use a `Snapshot` of the rocksdict library, because its iterators see
+later writes (although its `get` does not). They use a RocksDB `Checkpoint` instead, which is a set
+of hard links to the database files that is opened read-only.
 """
 
 from __future__ import annotations
@@ -34,7 +35,8 @@ from flowyarn_engine.state.snapshot import PieceFiles
 if TYPE_CHECKING:
     import rocksdict
 
-#: The write buffer size is capped because a snapshot waits for the buffer to be flushed.
+#: The upper and lower bound for the size of a RocksDB write buffer (memtable). The upper bound
+#: exists because a snapshot has to wait until the buffer is flushed.
 _WRITE_BUFFER_BYTES_MAX: Final = 32 << 20
 _WRITE_BUFFER_BYTES_MIN: Final = 1 << 20
 
@@ -64,7 +66,8 @@ _OUTDATED_PERCENT_MAX: Final = 100
 #: The name of the database subdirectory in the store's directory.
 _DATABASE: Final = "db"
 
-#: SST files are immutable. The `CURRENT` and `MANIFEST-...` files record which SST files are live.
+#: `_TABLE` is the suffix of RocksDB's immutable SST files. `_MANIFEST` holds the name prefixes of
+#: the files that record which SST files are live.
 _TABLE: Final = ".sst"
 _MANIFEST: Final = ("CURRENT", "MANIFEST-")
 
@@ -78,7 +81,10 @@ def memory_bytes(configuration: Mapping[str, str]) -> int:
 
 
 class SharedMemory:
-    """The block cache and write buffer manager shared by a process's databases of equal budget."""
+    """A RocksDB block cache and write buffer manager that several databases share.
+
+    All databases in a process that have the same memory settings use the same instance.
+    """
 
     _instances: weakref.WeakValueDictionary[tuple[int, float], SharedMemory] = (
         weakref.WeakValueDictionary()
@@ -110,7 +116,7 @@ class LinkedFiles:
     """Hard links to the SST files of a snapshot, deleted when this object is garbage collected.
 
     Attributes:
-        paths: The local path of each file, by its globally unique name.
+        paths: Maps each file's globally unique name, which checkpoints use, to its local path.
     """
 
     def __init__(self, directory: Path, paths: Mapping[str, str]) -> None:
@@ -132,9 +138,9 @@ class LinkedFiles:
 
 
 class StoreView:
-    """A point-in-time view of the rows that may be read from another thread.
+    """A read-only, point-in-time copy of a RocksDB database that another thread may read.
 
-    Its files are deleted when the view is garbage collected.
+    The copy's files are deleted when this object is garbage collected.
     """
 
     _directory: DatabaseDirectory | None = None
@@ -149,11 +155,11 @@ class StoreView:
     def restored(
         cls, manifest: Mapping[str, bytes], files: PieceFiles, directory: str | None = None
     ) -> StoreView:
-        """Fetch a database's files into a new directory and open a view of them.
+        """Fetch a snapshot's RocksDB files into a new directory and open them read-only.
 
         Args:
-            manifest: The manifest files returned by `freeze`.
-            files: The SST files returned by `freeze`.
+            manifest: The contents of RocksDB's manifest files, as returned by `RocksStore.freeze`.
+            files: The SST files returned by `RocksStore.freeze`.
             directory: The parent of the new directory, or None for the system's temporary
                 directory.
         """
@@ -213,13 +219,14 @@ class RocksStore:
                 hint="set state.backend.rocksdb.localdir or io.tmp.dirs to a local directory",
             ) from error
         self._write_options = rocksdict.WriteOptions()
-        # `disable_wal` is an attribute; the package's stub declares a method.
+        # rocksdict's type stub wrongly declares the `disable_wal` attribute as a method.
         self._write_options.disable_wal = True  # type: ignore[assignment,method-assign]
         self._batch = rocksdict.WriteBatch
         self._views = 0
         self._view: weakref.ref[StoreView] | None = None
-        #: Maps the local names of restored files to their permanent names in checkpoints. The
-        #: permanent names of new files are prefixed with `_file_prefix`.
+        #: Checkpoints store each SST file under a globally unique name. `_names` maps the local
+        #: name of each restored file to that name, so the file keeps it in later checkpoints. A new
+        #: file's unique name is its local name prefixed with `_file_prefix`.
         self._names: dict[str, str] = {}
         self._file_prefix = os.urandom(8).hex()
 
@@ -264,10 +271,11 @@ class RocksStore:
             ) from error
 
     def delete_prefix(self, prefix: bytes) -> None:
-        """Delete all rows whose keys start with `prefix`. This is used to drop tables.
+        """Delete all rows whose keys start with `prefix`, in order to drop a whole state table.
 
-        Only large tables are deleted with a range tombstone. Range tombstones slow down reads, so
-        thousands of small windows that end in succession must not leave one each.
+        Many rows are deleted with one range tombstone, and few rows are deleted individually. Range
+        tombstones slow down reads. Each window may have its own table, so thousands of small
+        windows would otherwise leave thousands of range tombstones.
         """
         chunk = list(islice(self.rows(prefix), _DELETE_BATCH_ROWS))
         if len(chunk) == _DELETE_BATCH_ROWS:
@@ -285,7 +293,10 @@ class RocksStore:
         self.write(batch)
 
     def delete_rows(self, prefix: bytes) -> None:
-        """Delete the rows with a key prefix individually, which suits frequent small deletions."""
+        """Delete the rows whose keys start with `prefix` one by one, without a range tombstone.
+
+        This suits frequent small deletions.
+        """
         rows = self.rows(prefix)
         while chunk := list(islice(rows, _DELETE_BATCH_ROWS)):
             batch = self.new_batch()
@@ -306,7 +317,11 @@ class RocksStore:
         return view
 
     def freeze(self) -> tuple[dict[str, bytes], LinkedFiles]:
-        """Snapshot the database. Return the manifest contents and links to the SST files."""
+        """Snapshot the database as files.
+
+        Returns:
+            The contents of RocksDB's manifest files by file name, and hard links to the SST files.
+        """
         directory = self._link()
         manifest, paths = {}, {}
         for path in directory.iterdir():
@@ -339,10 +354,10 @@ class RocksStore:
 def _assemble_database(
     directory: Path, manifest: Mapping[str, bytes], files: PieceFiles
 ) -> dict[str, str]:
-    """Assemble a database in `directory` from its manifest and SST files.
+    """Assemble a RocksDB database in `directory` from a snapshot's manifest and SST files.
 
     Returns:
-        A mapping from the local name of each SST file to its permanent name.
+        A mapping from the local name of each SST file to its globally unique name in checkpoints.
     """
     directory.mkdir(exist_ok=True)
     for name, data in manifest.items():
@@ -366,8 +381,8 @@ def _directory(settings: Configuration) -> str | None:
         directories += re.findall(r"(?:file:)?[^:]+", part.strip())
     if not directories:
         return None
-    # Offset by the process ID so that slots with the same number of databases do not all start with
-    # the first directory.
+    # Start the round-robin at an offset based on the process ID. Otherwise, slots with the same
+    # number of databases would all start with the first directory.
     return local_path(directories[(os.getpid() + next(_numbers)) % len(directories)])
 
 
@@ -384,8 +399,8 @@ def _database_options(memory: SharedMemory) -> rocksdict.Options:
     settings.set_memtable_whole_key_filtering(True)
     settings.set_max_background_jobs(2)
     settings.set_max_open_files(_OPEN_FILES_MAX)
-    # By default, RocksDB starts 16 threads per database to open files, but there are few or no
-    # files.
+    # By default, RocksDB starts 16 threads per database to open its files. One thread is enough,
+    # because a database has few or no files when it is opened.
     settings.set_max_file_opening_threads(1)
     settings.set_compression_type(DBCompressionType.lz4())
     settings.set_keep_log_file_num(1)
@@ -395,8 +410,8 @@ def _database_options(memory: SharedMemory) -> rocksdict.Options:
     table.set_block_size(_BLOCK_BYTES)
     table.set_bloom_filter(_BLOOM_BITS, False)
     table.set_cache_index_and_filter_blocks(True)
-    # Partition the filters. The filter of a whole file would not fit in a small cache and would be
-    # read again for every lookup.
+    # Partition the Bloom filters. An unpartitioned filter for a whole SST file would not fit in a
+    # small block cache, so every lookup would read it from disk again.
     table.set_index_type(BlockBasedIndexType.two_level_index_search())
     table.set_partition_filters(True)
     table.set_metadata_block_size(_BLOCK_BYTES)

@@ -1,10 +1,12 @@
-"""A RocksDB state table with a write-back cache of Python objects.
+"""A state table (the per-key storage of one state) in RocksDB, with a write-back cache.
 
-`entries` holds the values that may differ from RocksDB. This includes mutable values that were only
-read, because the caller may have mutated them. `_clean` holds the values that match RocksDB. When
-`entries` is full, it is written in one batch and replaces `_clean`, whose entries are evicted.
-Accessing a hot key therefore costs a dict lookup, and a table never caches more than two
-generations.
+The cache holds Python objects in two dicts. `entries` holds the dirty values, which may differ from
+RocksDB. This includes mutable values that were only read, because the caller may have mutated them.
+`_clean` holds the values that match RocksDB.
+
+When `entries` is full, it is written to RocksDB in one batch and becomes the new `_clean`. The
+previous contents of `_clean` are evicted. Accessing a hot key therefore costs a dict lookup, and
+the cache never holds more than these two generations of values.
 """
 
 from __future__ import annotations
@@ -21,14 +23,14 @@ _MISSING: Final = object()
 
 
 class RocksTable(RocksRows):
-    """A state table with one row per entry."""
+    """The RocksDB storage of a state that has a single value, and thus one row, per key."""
 
     __slots__ = ("_row_keys",)
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        #: Encoded keys of the rows read since the last write, cached because most of these rows are
-        #: written next.
+        #: The encoded RocksDB key of each state key that was read since the last flush. Most of
+        #: these keys are written next, so caching avoids encoding them twice.
         self._row_keys: dict[Any, bytes] = {}
 
     # ------------------------------------------------------------------------------- entries
@@ -76,7 +78,10 @@ class RocksTable(RocksRows):
         self.put(key, DELETED)
 
     def writable(self, keys: Iterable[Any]) -> dict[Any, Any]:
-        """Return a dict for reading and writing these keys directly, valid until the next batch."""
+        """Return a dict in which the caller can read and write the state of `keys` directly.
+
+        The dict is valid until the operator starts its next batch of records.
+        """
         if len(self.entries) >= self._limit:
             self.write_back()
         entries, clean = self.entries, self._clean

@@ -1,7 +1,8 @@
-"""Timer queues of the RocksDB backend, which spill later timers to disk if there are many.
+"""Timer queues of the RocksDB backend, which spill to disk if there are many timers.
 
-Row keys sort by timestamp first, so rows are in firing order. Spilled timers with equal timestamps
-fire in the order of their encoded keys.
+A queue with too many timers in memory spills those that fire last. The RocksDB keys of spilled
+timers sort by timestamp first, so the timers are stored in firing order. Spilled timers with equal
+timestamps fire in the order of their encoded keys.
 """
 
 from __future__ import annotations
@@ -32,24 +33,26 @@ _TIME: Final = slice(2, 10)
 
 
 class RocksTimerQueue(TimerQueue):
-    """The timer queue of one time domain.
+    """A queue of either event-time or processing-time timers that can spill to RocksDB.
 
     Args:
         store: The database that stores spilled timers.
-        number: The number that prefixes the queue's row keys. No table uses this number.
+        number: The number that prefixes the queue's RocksDB keys. It differs from the prefixes of
+            all keyed states in the database.
     """
 
     def __init__(self, store: RocksStore, number: int) -> None:
         super().__init__()
         self._store = store
         self.number = number
-        #: The number of timers that can be added before the in-memory timers are counted again.
+        #: The number of timers that can still be added before the queue checks whether it must
+        #: spill to disk.
         self._room = IN_MEMORY_TIMERS_MAX
         #: A lower bound for the row keys of spilled timers. Empty if no timers are spilled.
         self._first = b""
 
     def adopt_stored(self, owns_key: Callable[[Any], bool] | None) -> None:
-        """Adopt the timers that are already in the store.
+        """Take over the spilled timers that a restored RocksDB database already contains.
 
         Args:
             owns_key: A predicate that returns whether a key belongs to this subtask. Timers of
@@ -107,7 +110,8 @@ class RocksTimerQueue(TimerQueue):
     def next_ms(self) -> int | None:
         """Return the timestamp of the next timer, or None if there are no timers.
 
-        The result is too early if the first timer on disk was deleted.
+        If the earliest timer on disk was deleted, the result may be earlier than the actual next
+        timer.
         """
         in_memory_ms = super().next_ms()
         if not self._first:
@@ -124,7 +128,8 @@ class RocksTimerQueue(TimerQueue):
             for timer in super().due(limit_ms):
                 yield timer
                 if self._stored_until(limit_ms - 1):
-                    # Timers registered by the callbacks caused a spill to disk.
+                    # A timer callback registered new timers, which spilled due timers to disk.
+                    # Fetch those first to keep the firing order.
                     break
             if not self._stored_until(time_ms):
                 return
@@ -156,7 +161,8 @@ class RocksTimerQueue(TimerQueue):
     def of_key(self, key: Any) -> list[tuple[int, Any]]:
         """Return a key's timers as (timestamp, namespace) pairs.
 
-        Only the next `FETCHED_MAX` timers on disk are searched.
+        The result may be incomplete, because only the earliest `FETCHED_MAX` of the queue's timers
+        on disk are searched.
         """
         rows = islice(self._store.rows(self._prefix(), self._first), FETCHED_MAX)
         stored = [(_time_of(row), *pickling.loads(data)) for row, data in rows if self._first]
@@ -179,7 +185,10 @@ class RocksTimerQueue(TimerQueue):
 
 
 def timers_in(view: StoreView, number: int) -> Iterator[Part]:
-    """Yield the spilled timers of queue `number` as serialized snapshot parts."""
+    """Yield a queue's timers that were spilled to RocksDB, as pickled batches for a snapshot.
+
+    `number` is the prefix of the queue's RocksDB keys.
+    """
     rows = view.rows(number.to_bytes(2, "big"))
     while chunk := list(islice(rows, PIECE_ENTRIES)):
         timers = [(_time_of(row), *pickling.loads(data)) for row, data in chunk]

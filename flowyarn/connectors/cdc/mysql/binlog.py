@@ -127,7 +127,7 @@ def read_query(event: bytes, event_type: int = QUERY) -> tuple[str, str]:
 
 
 def _decompress(data: bytes) -> bytes:
-    """Decompress MariaDB data, skipping the width byte and the size that precede it."""
+    """Decompress MariaDB's zlib data, skipping the header that holds the uncompressed size."""
     return zlib.decompress(data[1 + (data[0] & 7) :])
 
 

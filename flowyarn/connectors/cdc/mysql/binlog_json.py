@@ -28,11 +28,12 @@ _OPAQUE: Final = 15
 _LITERALS: Final = {0: "null", 1: "true", 2: "false"}
 #: Maps each integer type to its `struct` format.
 _NUMBERS: Final = {5: "<h", 6: "<H", 7: "<i", 8: "<I", 9: "<q", 10: "<Q"}
-#: Types whose values are inlined instead of stored at an offset. The first set applies to small
-#: containers, and the second to large containers.
+#: Type codes of JSON values that are stored inline in an array or object, not at an offset. The
+#: first set applies to small containers (2-byte offsets), and the second to large containers
+#: (4-byte offsets).
 _INLINED: Final = (frozenset({_LITERAL, 5, 6}), frozenset({_LITERAL, 5, 6, 7, 8}))
-#: MySQL writes a number without an exponent if its decimal point is at most this far from the first
-#: digit.
+#: MySQL switches to scientific notation if the decimal point is more than this many places away
+#: from a number's first digit.
 _PLAIN_DIGITS_MAX: Final = 15
 
 
@@ -77,7 +78,7 @@ def _container(data: bytes, type_code: int, begin: int) -> Iterator[str]:
         return int.from_bytes(data[at : at + size], "little")
 
     count = number(begin)
-    keys = begin + 2 * width  # the keys follow the count and the size in bytes
+    keys = begin + 2 * width  # skip the header: element count and byte size
     values = keys + count * (width + 2) if is_object else keys
     yield "{" if is_object else "["
     for index in range(count):
@@ -127,7 +128,7 @@ def double_text(value: float) -> str:
 
 
 def _opaque(type_code: int, data: bytes) -> str:
-    """Format a value of a MySQL type that JSON lacks, as created by CAST."""
+    """Format an opaque JSON value: a non-JSON MySQL type, such as DATE, embedded by CAST."""
     if type_code in _OPAQUE_FORMATTERS:
         return _OPAQUE_FORMATTERS[type_code](data)
     return f'"base64:type{type_code}:{base64.b64encode(data).decode()}"'

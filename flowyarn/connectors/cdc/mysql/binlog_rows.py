@@ -36,7 +36,8 @@ from flowyarn.connectors.cdc.mysql.values import (
     timestamp_type,
 )
 
-#: Reads the rows between two offsets in an event.
+#: A function that decodes the rows of a binlog event. Its arguments are the event's bytes and the
+#: start and end offsets of the rows.
 RowReader = Callable[[bytes, int, int], list[Values]]
 
 #: Maps each column type to the `struct` format of its values.
@@ -189,7 +190,7 @@ def _fixed_type(make: Callable[..., tuple[int, Any]]) -> Callable[[LoggedColumn]
 
 
 def _bit(column: LoggedColumn) -> _Layout:
-    """Return the layout of a BIT column, whose metadata is (extra bits, whole bytes)."""
+    """Return the binary layout of a BIT(n) column, whose metadata is (n % 8, n // 8)."""
     return _Layout(f"{column.detail[1] + bool(column.detail[0])}s")
 
 
@@ -209,7 +210,11 @@ def _set(column: LoggedColumn) -> _Layout:
 
 
 def _string(column: LoggedColumn) -> _Layout:
-    """Return the layout of CHAR or BINARY, whose type byte holds two bits of the length."""
+    """Return the binary layout of a CHAR or BINARY column.
+
+    The column's maximum length has ten bits. The binlog stores the upper two, inverted, in the
+    first metadata byte, together with the type code.
+    """
     first, length = column.detail
     length |= (first & 0x30 ^ 0x30) << 4
     codec = _text_codec(column)

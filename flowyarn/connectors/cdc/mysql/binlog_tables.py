@@ -8,7 +8,8 @@ from typing import Final, NamedTuple
 
 from flowyarn.connectors.cdc.mysql.binlog import length_encoded
 
-#: The column type codes (`enum_field_types`) that are referenced by name.
+#: The MySQL column type codes (`enum_field_types`) that have a named constant. Other codes appear
+#: as numeric literals.
 FLOAT: Final = 4
 VARCHAR: Final = 15
 BIT: Final = 16
@@ -63,16 +64,16 @@ class TableMap(NamedTuple):
 
 
 def read_table_name(definition: bytes) -> tuple[str, str]:
-    """Return the database name and table name from the result of `table_definition`."""
+    """Return the database name and table name from the body of a `TABLE_MAP` event."""
     schema, at = _read_short_string(definition, 2)
     return schema, _read_short_string(definition, at)[0]
 
 
 def read_table(definition: bytes, charsets: Mapping[int, str]) -> TableMap:
-    """Parse a table definition.
+    """Parse the table description in a `TABLE_MAP` event.
 
     Args:
-        definition: The result of `table_definition`.
+        definition: The event's body, as returned by `table_definition`.
         charsets: Maps the server's collation IDs to character set names.
     """
     schema, at = _read_short_string(definition, 2)
@@ -129,7 +130,10 @@ def _described(
     optional_fields: Mapping[int, bytes],
     charsets: Mapping[int, str],
 ) -> Iterator[LoggedColumn]:
-    """Yield the columns, completed with the optional metadata."""
+    """Yield the columns with their names, signedness, character sets and ENUM/SET values.
+
+    These come from the optional metadata of the `TABLE_MAP` event.
+    """
     names = _read_strings(optional_fields[_COLUMN_NAMES], "utf8mb4")
     signs = int.from_bytes(optional_fields.get(_SIGNS, b""), "big")
     sign_bit = 8 * len(optional_fields.get(_SIGNS, b""))
@@ -256,7 +260,10 @@ def decoded(data: bytes, charset: str) -> str:
 
 
 def _decode_as_latin1(error: UnicodeError) -> tuple[str, int]:
-    """Decode undefined bytes as Latin-1, as MySQL's latin1 (otherwise cp1252) does."""
+    """Decode bytes that a codec does not define as Latin-1 (a codec error handler).
+
+    MySQL's latin1 is cp1252, except that it decodes the bytes undefined in cp1252 as Latin-1.
+    """
     assert isinstance(error, UnicodeDecodeError)
     return error.object[error.start : error.end].decode("latin_1"), error.end
 

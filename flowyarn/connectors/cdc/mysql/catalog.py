@@ -60,7 +60,10 @@ class Column(NamedTuple):
     collation: str
 
     def logged(self, event: binlog_tables.LoggedColumn) -> binlog_tables.LoggedColumn | None:
-        """Return the binlog column with its missing metadata added, or None if the types differ."""
+        """Complete a binlog column description with this column's name and other metadata.
+
+        Return None if the column type in the binlog differs from the type in `information_schema`.
+        """
         if event.type_code != _TYPE_CODES.get(self.data_type, _GEOMETRY):
             return None
         words = re.findall("'((?:[^']|'')*)'", self.declaration)
@@ -94,7 +97,7 @@ class Catalog:
 
     @cached_property
     def server_id(self) -> str:
-        """The ID that distinguishes this server from servers with other binlogs."""
+        """The server's unique ID, which identifies the binlog that a position belongs to."""
         variable = "server_id" if self.is_mariadb else "server_uuid"
         return str(value(self.connection, f"SELECT @@{variable}"))
 

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 _COM_QUERY: Final = 3
 _COM_BINLOG_DUMP: Final = 18
 _COM_BINLOG_DUMP_GTID: Final = 30
-#: Flags of the binlog dump commands: stop at the end of the binlog, and start from a GTID set.
+#: Flags of the binlog dump commands. `_NON_BLOCK` stops the stream at the end of the binlog.
+#: `_THROUGH_GTID` starts the stream from a GTID set.
 _NON_BLOCK: Final = 1
 _THROUGH_GTID: Final = 4
 
@@ -57,8 +58,8 @@ class BinlogStream:
             file overrides this value.
 
     Attributes:
-        has_ended: Whether a stream requested with `ends` has reached the end of the binlog. See
-            `until_end`.
+        has_ended: Whether the stream has reached the end of the binlog. This applies to streams
+            started with `ends=True`, which do not wait for new events. See `until_end`.
     """
 
     def __init__(self, connection: Connection[Any], has_checksums: bool) -> None:
@@ -126,7 +127,10 @@ class BinlogStream:
         return None
 
     def until_end(self) -> Iterator[bytes]:
-        """Yield all remaining events of a stream that was requested with `ends`."""
+        """Yield all events up to the current end of the binlog.
+
+        The stream must have been started with `ends=True`.
+        """
         while not self.has_ended:
             event = self.read()
             if event is not None:

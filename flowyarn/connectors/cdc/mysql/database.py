@@ -29,8 +29,8 @@ from flowyarn.connectors.cdc.mysql.transactions import Position
 from flowyarn.connectors.cdc.selection import Selection
 from flowyarn.errors import InputLostError
 
-#: The minimum number of rows per chunk if `scan.incremental.snapshot.chunk.size` is not set. This
-#: is Flink CDC's default chunk size.
+#: The minimum number of rows per snapshot chunk (key range) if
+#: `scan.incremental.snapshot.chunk.size` is not set. This is Flink CDC's default chunk size.
 CHUNK_ROWS: Final = 8096
 #: The approximate maximum number of chunks per table if no chunk size is configured.
 _CHUNKS_MAX: Final = 1000

@@ -20,7 +20,8 @@ class GtidSet:
     """
 
     def __init__(self, text: str = "") -> None:
-        #: Maps each source to its ascending transaction ranges, stored as [first, last + 1].
+        #: Maps each source server's UUID to its ascending ranges of transaction numbers. Each range
+        #: is stored as [first, last + 1].
         self._ranges: dict[str, list[list[int]]] = {}
         for part in filter(None, "".join(text.split()).split(",")):
             source, *ranges = part.split(":")

@@ -21,7 +21,8 @@ logger = logging.getLogger(__name__)
 
 #: The time that `fetch` waits for new events, in seconds.
 _WAIT_S: Final = 0.1
-#: The minimum interval between position updates that carry no changes, in seconds.
+#: The minimum interval in seconds between `fetch` results that only report a new binlog position,
+#: without changes.
 _IDLE_INTERVAL_S: Final = 1.0
 #: The maximum number of events per `fetch` call, including events of other tables.
 _EVENTS_MAX: Final = 10_000
@@ -110,7 +111,10 @@ class MySqlLog(Log):
         return False
 
     def _should_report(self, position: Position) -> bool:
-        """Return whether to report a position without changes, to keep checkpoints current."""
+        """Return whether `fetch` should report a new binlog position although it has no changes.
+
+        Periodic reports keep the checkpointed position current while the captured tables are idle.
+        """
         now_s = time.monotonic()
         if position == self._reported_position or now_s < self._idle_s + _IDLE_INTERVAL_S:
             return False
@@ -139,7 +143,9 @@ class MySqlLog(Log):
 
 
 def _resolve_start_position(server: Server, catalog: Catalog, position: Position) -> Position:
-    """Return the position to resume from on this server, which may be a different server.
+    """Return the binlog position to resume from on the connected server.
+
+    If `position` was recorded on a different server, it is translated to a GTID-only position.
 
     Raises:
         InputLostError: If the server does not have the position.
@@ -151,7 +157,8 @@ def _resolve_start_position(server: Server, catalog: Catalog, position: Position
             return position
         if not gtids or (position.file and position.server == catalog.server_id):
             raise _lost(server, position, "the server has purged the changes or reset its binlog")
-        # Without this check the server would send its whole log.
+        # Check that the server has all transactions read so far. If any are missing, MariaDB would
+        # send its entire binlog.
         if not MariaDbGtids(gtids) <= MariaDbGtids(value(connection, "SELECT @@gtid_binlog_pos")):
             raise _lost(
                 server, position, "the server is missing transactions that were already read"

@@ -9,7 +9,8 @@ from flowyarn.connectors.cdc.mysql.gtids import GtidSet
 from flowyarn.connectors.cdc.mysql.server import Server, query, value
 from flowyarn.connectors.cdc.mysql.transactions import Position
 
-#: The heartbeat interval of an idle server, in seconds.
+#: The interval in seconds at which the server sends heartbeats while it has no binlog events to
+#: send.
 HEARTBEAT_S: Final = 10
 #: The capability level with which a client announces GTID support to MariaDB.
 _MARIADB_CAPABILITY: Final = 4

@@ -17,10 +17,10 @@ _KEY_CHARACTERS_MAX: Final = 3072
 
 
 class Order:
-    """A lookup of the ranges that keys fall into, in the server's sort order.
+    """A helper that finds the key range containing each key, in the MySQL server's sort order.
 
     Args:
-        catalog: The catalog of the server to query.
+        catalog: The `Catalog` whose connection is used to query the server.
     """
 
     def __init__(self, catalog: Catalog) -> None:
@@ -30,7 +30,10 @@ class Order:
         self._collations: dict[str, list[tuple[str, str] | None]] = {}
 
     def ranks(self, table: Table, bounds: Sequence[Key], keys: Sequence[Key]) -> list[int]:
-        """Return the number of bounds that are less than each key. See `Log.ranks`."""
+        """Return, for each key, the index of the key range that contains it.
+
+        The index is the number of range bounds that are less than the key. See `Log.ranks`.
+        """
         if not bounds or not keys:
             return [0] * len(keys)
         collations = self._collations.get(table.path)
@@ -57,7 +60,8 @@ class Order:
         declared, order = [], []
         for index, collation in enumerate(collations):
             name = f"c{index}"
-            # Without a collation, it is enough to send each value's rank among the compared values.
+            # A non-character column can be sorted in Python. Send each value's position in the
+            # sorted order to the server instead of the value itself.
             if collation is None:
                 value_ranks = {
                     cell: value_rank for value_rank, cell in enumerate(sorted(set(columns[index])))
@@ -69,7 +73,7 @@ class Order:
                 declared.append(f"{name} VARCHAR({_KEY_CHARACTERS_MAX}) PATH '$[{index + 1}]'")
                 order.append("CONVERT({} USING {}) COLLATE {}".format(name, *collation))
         is_bound = [0] * len(keys) + [1] * len(bounds)
-        # A key that equals a bound belongs to the range that ends there.
+        # Upper bounds are inclusive, so sort a key before a bound that equals it.
         rows = query(
             self._catalog.connection,
             f"SELECT number, SUM(is_bound) OVER (ORDER BY {', '.join(order)}, is_bound "
@@ -84,8 +88,8 @@ class Order:
         return ranks
 
 
-#: The supported key types. Python either sorts their values as the server does, or they are
-#: character types, which are sorted on the server.
+#: The column types that are supported in a table's key. Character types are sorted on the server.
+#: Python sorts all other listed types in the same order as the server.
 KEY_TYPES: Final = frozenset(
     [
         "tinyint",

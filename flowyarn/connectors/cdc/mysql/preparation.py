@@ -142,9 +142,10 @@ class Preparation:
         return log_end(self._server, catalog)
 
     def _at(self, catalog: Catalog, file: str, offset: int) -> Position:
-        """Return the position at a file offset, with the preceding GTIDs where needed.
+        """Return the `Position` for a binlog file and offset, with the GTIDs that precede it.
 
-        At the start of a MySQL file, the GTIDs are left empty because the file's header lists them.
+        At the start of a MySQL binlog file, the GTIDs are left empty because the file's header
+        lists them.
         """
         if file not in catalog.log_files():
             raise ConfigurationError(

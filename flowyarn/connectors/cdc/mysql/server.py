@@ -20,8 +20,9 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: Session settings. Value formatting must not depend on the server's defaults, and the server must
-#: not disconnect the reader of a slow job.
+#: The statement that initializes each session. It makes value formatting independent of the
+#: server's defaults. It also raises the timeouts, so that the server does not disconnect a
+#: backpressured reader.
 _SESSION: Final = (
     "SET time_zone = '+00:00', sql_mode = '', net_write_timeout = 86400, wait_timeout = 86400"
 )
@@ -32,7 +33,8 @@ _NON_RETRYABLE_ERRORS: Final = frozenset(
 )
 _TLS_ERROR: Final = 2026
 
-#: Whether connections are encrypted: if the server supports it, always, or never.
+#: The TLS mode. "preferred" encrypts if the server supports TLS, "required" always encrypts, and
+#: "disabled" never does.
 Tls = Literal["preferred", "required", "disabled"]
 
 
@@ -117,8 +119,8 @@ class Server:
 
         if self.tls == "disabled":
             return connect(ssl_disabled=True)
-        # PyMySQL's default context loads all system certificates, which takes longer than the rest
-        # of the connection setup.
+        # Create a minimal SSL context. PyMySQL's default context loads all system certificates,
+        # which takes longer than the rest of the connection setup.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

@@ -4,10 +4,11 @@ MariaDB reports the exact binlog offset of a snapshot, but MySQL does not. MySQL
 transaction before it becomes visible. The delay is usually microseconds, but can be seconds if the
 commit waits for a slow replica.
 
-On MySQL, this module therefore reads the transactions between two positions. Everything before the
-first position was visible when the snapshot was taken. The second position is the end of the binlog
-just after that. The changes in between are compared with the snapshot
-(`SnapshotMarker.corrections`), and all of these transactions count as included in it.
+On MySQL, this module therefore reads the binlog between two positions. All transactions before the
+first position were visible when the snapshot was taken. The second position is the end of the
+binlog just after the snapshot was taken. The changes in between are compared with the snapshot's
+rows, and any that the snapshot missed are recorded in `SnapshotMarker.corrections`. All
+transactions before the second position then count as included in the snapshot.
 """
 
 from __future__ import annotations
@@ -29,10 +30,11 @@ from flowyarn.connectors.cdc.mysql.transactions import Position, TransactionRead
 
 #: The assumed maximum delay between logging a commit and its visibility, in seconds. Without GTIDs,
 #: the server cannot report which commits are visible.
+#: The wait for semi-synchronous replicas is added to this delay.
 _COMMIT_MAX_S: Final = 2.0
-#: The maximum number of cached positions.
+#: The maximum number of binlog positions in a `BinlogOffsetCache`.
 _CACHE_ENTRIES_MAX: Final = 100
-#: The maximum number of keys per query.
+#: The maximum number of row keys in the IN list of one SELECT query.
 _KEYS_MAX: Final = 1000
 
 
@@ -42,10 +44,11 @@ class _CacheEntry(NamedTuple):
 
 
 class BinlogOffsetCache:
-    """A cache of a server's binlog positions, which saves later chunks a search of the binlog.
+    """A cache of recent end positions of a server's binlog.
 
-    Without GTIDs, a position is usable only when it is old enough for all earlier transactions to
-    be visible.
+    Each table snapshot needs a binlog position before which all transactions are visible. A cached
+    position saves later snapshots a search of the binlog. Without GTIDs, a position is usable only
+    when it is old enough for all earlier transactions to be visible.
     """
 
     def __init__(self) -> None:
@@ -56,7 +59,11 @@ class BinlogOffsetCache:
         self._entries.append(_CacheEntry(time.monotonic(), position))
 
     def visible(self, catalog: Catalog) -> Position:
-        """Return the latest position before which a new snapshot sees all commits. May block."""
+        """Return the latest binlog position known to be preceded only by visible commits.
+
+        A snapshot that starts now includes all of those commits. Without GTIDs, this call may sleep
+        until a cached position is old enough.
+        """
         server = catalog.server_id
         entries = [entry for entry in self._entries if entry.position.server == server]
         if catalog.has_gtids:
@@ -77,12 +84,15 @@ class BinlogOffsetCache:
         )
 
 
-#: Returns this process's offset cache for a server.
+#: Returns the `BinlogOffsetCache` of a server. Each process has one cache per server.
 offset_cache_for = cache(lambda server: BinlogOffsetCache())
 
 
 def _replica_timeout_s(catalog: Catalog) -> float:
-    """Return the maximum time that a logged commit waits for replicas, in seconds."""
+    """Return the semi-synchronous replication timeout in seconds, or 0 if it is disabled.
+
+    This is the maximum time that a commit waits for replicas after it is written to the binlog.
+    """
     settings = dict(query(catalog.connection, "SHOW VARIABLES LIKE 'rpl_semi_sync_%'"))
     for name in ("source", "master"):
         if settings.get(f"rpl_semi_sync_{name}_enabled") == "ON":
@@ -129,7 +139,8 @@ def _read_until(
                 return changes, position
     finally:
         stream.close()
-    # The range was empty, or contained only transactions that are already in the reader's GTID set.
+    # The stream ended before the reader reached `end`. Either there were no transactions to read,
+    # or all of them were already in the reader's GTID set.
     return changes, reader.position._replace(server=end_offset.server, file=end[0], offset=end[1])
 
 
@@ -179,7 +190,12 @@ def _corrections(
     high: Key | None,
     latest: dict[Key, Values | None],
 ) -> list[tuple[Values | None, Values | None]]:
-    """Return (snapshot row, latest row) for each key in the range whose rows differ."""
+    """Return the changes that the open snapshot missed in the range low < key <= high.
+
+    `latest` holds the newest version of each changed row according to the binlog. The result has a
+    (snapshot row, latest row) pair for each key where the two differ. None means that the row does
+    not exist.
+    """
     bounds = [bound for bound in (low, high) if bound is not None]
     changed_keys = list(latest)
     ranks = Order(catalog).ranks(table, bounds, changed_keys)

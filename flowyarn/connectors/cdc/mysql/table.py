@@ -69,7 +69,8 @@ class MySqlCdc(CdcTable):
     )
     startup_modes = MySqlDatabase.startup_modes
     fulfilled = {**FULFILLED, **_FULFILLED}
-    #: A MySQL database corresponds to a schema in other systems.
+    #: Maps METADATA FROM keys to internal names. "database_name" maps to "schema_name" because a
+    #: MySQL database corresponds to a schema in other systems.
     metadata_names = {
         "database_name": "schema_name",
         "table_name": "table_name",
@@ -130,7 +131,8 @@ class MySqlCdc(CdcTable):
     def adjustments(self, table: TableDescriptor) -> Adjustments:
         """Return the value converters for TIMESTAMP and ARRAY columns, by column name.
 
-        An instant becomes a local time, and a MySQL SET becomes a list.
+        For a TIMESTAMP column, UTC instants are converted to local time. For an ARRAY column, MySQL
+        SET values are split into lists.
         """
         zone = table.options.get(_TIME_ZONE) or TableConfig(Configuration()).get_local_timezone()
         try:

@@ -64,7 +64,7 @@ def select_rows(
 def _expression(column: Column) -> str:
     """Return the SQL expression that selects a column with full precision.
 
-    MySQL prints only six digits of a FLOAT.
+    A FLOAT column is converted to DOUBLE, because MySQL returns only six digits of a FLOAT.
     """
     name = quoted(column.name)
     return f"{name} + 0e0" if column.data_type == "float" else name

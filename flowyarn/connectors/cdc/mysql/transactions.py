@@ -1,6 +1,6 @@
-"""Conversion of binlog events to changes and positions.
+"""Conversion of MySQL binlog events to row changes and resumable read positions.
 
-The only I/O is the lookup of a table's columns when the binlog does not describe them.
+This module does no I/O, except to query a table's columns when the binlog does not describe them.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class Position(NamedTuple):
 
 
 class Describer(Protocol):
-    """A provider of table metadata that may be missing from the binlog."""
+    """A provider of a table's column definitions, for when the binlog omits them."""
 
     def columns(self, schema: str, table: str) -> Sequence[Column]:
         """Return the current columns of a table, as `Catalog.columns` does."""
@@ -95,8 +95,8 @@ class TransactionReader:
         self._describer = describer
         self._ignores_truncate = ignores_truncate
         self._gtids = MariaDbGtids(position.gtids) if is_mariadb else GtidSet(position.gtids)
-        #: The position after the last completely read transaction. If reading started from GTIDs,
-        #: the file and offset are unknown until the first transaction.
+        #: The binlog position after the last completely read transaction. If reading started from
+        #: GTIDs, the position's file and offset are unknown until the first transaction is read.
         self._position = position
         self._file = position.file
         self._begins_by_gtids = not position.file or position.server != server
@@ -106,7 +106,8 @@ class TransactionReader:
         self._is_open = False
         self._count = 0
         self._skipped = position.emitted_count
-        #: Table ID in the current file -> the table's reader, or None if the table is not captured.
+        #: Maps each table ID in the current binlog file to the decoder of that table's row events,
+        #: or to None if the table is not captured.
         self._readers: dict[bytes, _TableReader | None] = {}
         self._definitions: dict[bytes, _TableReader | None] = {}
 
@@ -144,7 +145,11 @@ class TransactionReader:
     def _take(
         self, event: bytes, event_type: int, header: binlog.Header, changes: list[Change]
     ) -> None:
-        """Process an event at the binlog position in `header`."""
+        """Process one binlog event according to its type.
+
+        `header` specifies the binlog position. For an event inside a compressed transaction, it is
+        the header of the enclosing event.
+        """
         if event_type == binlog.TABLE_MAP:
             self._take_table(event)
         elif event_type in binlog.ROWS:
@@ -164,8 +169,8 @@ class TransactionReader:
         elif self._commit is None and not self._begins_by_gtids:
             if event_type == binlog.PREVIOUS_GTIDS and isinstance(self._gtids, GtidSet):
                 self._gtids = self._gtids or GtidSet.decoded(event[binlog.HEADER_BYTES :])
-            # Also advance past events between transactions, because such an event may be the last
-            # one in the binlog.
+            # This event is outside any transaction. Advance the read position past it anyway,
+            # because it may be the last event in the binlog.
             if header.end > self._position.offset:
                 self._position = self._position._replace(offset=header.end, emitted_count=0)
 
@@ -204,7 +209,8 @@ class TransactionReader:
         if self._gtid is not None:
             self._gtids.add(*self._gtid)
             self._gtids_changed = True
-        # The end offset of an event at 4 GB overflows 32 bits. A new file follows such an event.
+        # An event's end offset has 32 bits and wraps around at 4 GB. Ignore a wrapped offset, so
+        # that the read position does not move backward. A new binlog file follows such an event.
         if header.end > self._position.offset:
             self._position = self._position._replace(offset=header.end, emitted_count=0)
         self._commit = self._gtid = None
@@ -238,7 +244,8 @@ class TransactionReader:
             if schema != table.schema and table.schema not in names:
                 continue
             name = rf"(?<![\w$]){re.escape(table.name)}(?![\w$])"
-            # Online schema change tools replace a table with a copy: RENAME a TO b, copy TO a.
+            # Online schema change tools swap in a copy of a table: RENAME a TO b, copy TO a. Allow
+            # such a statement, because the captured table still exists afterward.
             is_replaced = re.search(rf"\bto\s+(?:\S+\.)?`?{name}", names, re.IGNORECASE)
             if re.search(name, names) and not is_replaced:
                 raise InputLostError(

@@ -1,8 +1,8 @@
-"""Decoding of MySQL values from their binary form in the binlog and their text form in queries.
+"""Decoding of MySQL values from the binlog (binary) and from query results (text).
 
-Both forms decode to the same value (`Values` in `cdc/database.py`). There are three special cases.
-A date with a zero part ('0000-00-00') becomes NULL, a SET becomes a comma-separated string, and a
-TIME that is not a time of day is rejected.
+Both forms decode to the same Python value (see `Values` in `cdc/database.py`). There are three
+special cases. A date with a zero part ('0000-00-00') becomes NULL, a SET becomes a comma-separated
+string, and a TIME that is not a time of day is rejected.
 """
 
 from __future__ import annotations
@@ -16,7 +16,8 @@ import numpy as np
 
 from flowyarn.errors import InputError
 
-#: Number of decimal digits -> their size in bytes.
+#: The number of bytes in which a MySQL DECIMAL stores a group of 0 to 9 digits, indexed by the
+#: number of digits.
 _DIGITS_BYTES: Final = (0, 1, 1, 2, 2, 3, 3, 4, 4, 4)
 #: MySQL's decimals have 65 digits at most.
 _scaled: Final = Context(prec=65).scaleb
@@ -65,7 +66,10 @@ def decimal_type(precision: int, scale: int) -> FixedType:
 
 
 def _fraction(digits: int) -> tuple[int, int]:
-    """Return the byte size of fractional seconds and their multiplier to microseconds."""
+    """Return the storage size and the unit of fractional seconds with `digits` digits.
+
+    The size is in bytes. Multiplying the stored number by the unit yields microseconds.
+    """
     size = (digits + 1) // 2
     return size, 10 ** (6 - size * 2)
 

@@ -1,9 +1,9 @@
 """The PostgreSQL implementation of the `Database` interface in `cdc/database.py`.
 
-For each chunk (key range) that is copied, a `SnapshotMarker` records the transaction snapshot
-(`txid_current_snapshot`), which identifies the visible transactions exactly. An LSN would be
-inexact because a transaction is written to the WAL before it becomes visible. The delay can be
-seconds if a replica has to confirm the commit.
+Tables are first copied in chunks (key ranges). For each chunk, a `SnapshotMarker` records the
+transaction snapshot (`txid_current_snapshot`), which identifies exactly the transactions that the
+copy includes. An LSN would be inexact because a transaction is written to the WAL before it becomes
+visible to queries. That delay can be seconds if a replica has to confirm the commit.
 """
 
 from __future__ import annotations
@@ -37,11 +37,13 @@ if TYPE_CHECKING:
 
 #: The time budget of one call to `split_into_chunks`, in seconds.
 _SPLIT_BUDGET_S: Final = 1.0
-#: The approximate maximum number of chunks per table if no chunk size is configured. The source
-#: retains a `SnapshotMarker` for each chunk until the WAL reader has passed the chunk's snapshot.
+#: The approximate maximum number of chunks (key ranges) per table if no chunk size is configured.
+#: The limit bounds the source's state: for each chunk, the source retains a record of the
+#: transactions that its copy includes (`SnapshotMarker`) until the WAL reader has passed those
+#: transactions.
 _CHUNKS_MAX: Final = 1000
-#: The assumed row size in bytes, used to estimate a table's row count from its size on disk in case
-#: its statistics are missing or too low.
+#: The assumed row size in bytes. A table's size on disk is divided by this value to estimate its
+#: row count, in case the table's statistics are missing or too low.
 _ROW_BYTES_MAX: Final = 200
 #: The size of a WAL page. Each page begins with a header.
 _PAGE_BYTES: Final = 8192
@@ -66,18 +68,18 @@ class TransactionSnapshot(NamedTuple):
 
 @dataclass(frozen=True)
 class PostgresDatabase(Database):
-    """The captured tables of a PostgreSQL database.
+    """CDC access to the captured tables of a PostgreSQL database.
 
     Attributes:
         slot: The replication slot and the publication to read from.
-        chunk_rows: The number of rows per chunk. None chooses a size that results in at most about
-            1000 chunks.
+        chunk_rows: The number of rows per chunk (a key range of the initial table snapshot). None
+            chooses a size that results in at most about 1000 chunks.
         fetch_rows: The number of rows per fetch.
         ignores_truncate: Whether to ignore TRUNCATE.
         ends_with_job: Whether to drop the slot when the job is canceled and its last checkpoint is
             not retained.
         source_id: The ID of the source that uses the database. See `for_source`.
-        released: Set by `release`, to stop a `prepare` call that is still waiting.
+        released: An event that `release` sets to abort a `prepare` call that is still waiting.
     """
 
     startup_modes = (
@@ -159,8 +161,8 @@ class PostgresDatabase(Database):
 
     def has_seen(self, snapshot_marker: SnapshotMarker, commit: Commit) -> bool:
         low, high, running, _ = snapshot_marker.seen
-        # The WAL has only the lower 32 bits of a transaction ID. Use the full ID closest to the
-        # snapshot.
+        # The WAL has only the lower 32 bits of a transaction ID. Reconstruct the 64-bit ID by
+        # choosing the candidate closest to the snapshot's upper bound, `high`.
         xid = high + ((commit.order - high + 0x80000000) & 0xFFFFFFFF) - 0x80000000
         return bool(xid < low or (xid < high and xid not in running))
 
@@ -173,12 +175,15 @@ def _current_snapshot(connection: Connection[Any]) -> TransactionSnapshot:
     row = connection.execute("SELECT txid_current_snapshot()::text").fetchone()
     assert row is not None
     low, high, running = row[0].split(":")
-    # Visible transactions may not be flushed yet, so use the WAL insert position.
+    # Get an LSN that follows the commits of all transactions visible in the snapshot. Those commits
+    # may not be flushed yet, so use the WAL insert position instead of the flush position.
     row = connection.execute("SELECT pg_current_wal_insert_lsn() - '0/0'::pg_lsn").fetchone()
     assert row is not None
     lsn = int(row[0])
     if lsn % _PAGE_BYTES <= _HEADER_MAX_BYTES:
-        # The WAL of an idle server ends before the header of the next page.
+        # At the start of a WAL page, the insert position points past the page header, but the WAL
+        # of an idle server ends before that header. Round down so that the WAL reader can reach
+        # this LSN.
         lsn -= lsn % _PAGE_BYTES
     return TransactionSnapshot(
         int(low), int(high), frozenset(map(int, filter(None, running.split(",")))), lsn
@@ -186,7 +191,10 @@ def _current_snapshot(connection: Connection[Any]) -> TransactionSnapshot:
 
 
 def _chunk_rows(connection: Connection[Any], table: Table) -> int:
-    """Return a chunk size in rows that limits the chunk count, based on table statistics."""
+    """Return the number of rows per snapshot chunk (key range) for a table.
+
+    The size is based on the table's statistics and limits the table to about `_CHUNKS_MAX` chunks.
+    """
     row = connection.execute(
         "SELECT greatest(reltuples, pg_relation_size(oid) / %s) FROM pg_class "
         "WHERE oid = (quote_ident(%s) || '.' || quote_ident(%s))::regclass",
@@ -196,8 +204,8 @@ def _chunk_rows(connection: Connection[Any], table: Table) -> int:
     return max(CHUNK_ROWS, int(row[0]) // _CHUNKS_MAX)
 
 
-#: The minimum number of rows per chunk if no chunk size is configured. Equals Flink CDC's default
-#: for `scan.incremental.snapshot.chunk.size`.
+#: The minimum number of rows per snapshot chunk (key range) if no chunk size is configured. Equals
+#: Flink CDC's default for `scan.incremental.snapshot.chunk.size`.
 CHUNK_ROWS: Final = 8096
 
 

@@ -36,12 +36,13 @@ _WAIT_S: Final = 0.1
 #: The interval between status updates to the server, in seconds. The server disconnects readers
 #: that are silent for a minute (`wal_sender_timeout`).
 _STATUS_INTERVAL_S: Final = 1.0
-#: The minimum interval between position updates without changes, in seconds.
+#: The minimum interval, in seconds, at which `fetch` reports a new WAL position while the captured
+#: tables have no changes.
 _IDLE_INTERVAL_S: Final = 1.0
 #: The interval between checks that all tables are still published, in seconds.
 _PUBLICATION_INTERVAL_S: Final = 30.0
-#: The maximum wait for a dead reader's slot to become free, in seconds. The server disconnects an
-#: unresponsive client after a minute.
+#: The maximum time to wait for a replication slot that another connection is using, in seconds.
+#: That connection may belong to a dead reader, which the server disconnects after a minute.
 SLOT_BUSY_TIMEOUT_S: Final = 90.0
 #: The maximum number of messages per `fetch`, including those of tables that are not captured.
 _MESSAGES_MAX: Final = 10_000
@@ -100,7 +101,8 @@ class PostgresLog(Log):
         #: The current transaction, and the number of its changes so far.
         self._commit: Commit | None = None
         self._count = 0
-        #: The number of changes of the first transaction that were emitted before the restore.
+        #: The number of changes to skip when reading resumes in the middle of a transaction. These
+        #: changes were already emitted before the job was restored.
         self._skipped = 0
         self._status_s = self._idle_s = 0.0
         self._emitted_position = position
@@ -163,7 +165,7 @@ class PostgresLog(Log):
                     if not exists(connection, captured_table)
                 ]
         except FlowyarnError as error:
-            # Reading the WAL does not depend on this check.
+            # Only log the failure of the publication check, because the WAL can still be read.
             self._outage.warn("Cannot list the tables of the publication reason=%s", error)
             return
         for names, table in self._tables.items():
@@ -184,7 +186,10 @@ class PostgresLog(Log):
         self._published = published_tables
 
     def _should_emit_position(self) -> bool:
-        """Return whether to emit a position without changes, so that the server can free WAL."""
+        """Return whether to report the current WAL position although no captured row changed.
+
+        Reporting the position lets the server free older WAL while the captured tables are idle.
+        """
         now_s = time.monotonic()
         if self._position == self._emitted_position or now_s < self._idle_s + _IDLE_INTERVAL_S:
             return False
@@ -192,7 +197,7 @@ class PostgresLog(Log):
         return True
 
     def _take(self, message: bytes, changes: list[Change]) -> None:
-        """Process a message. Append a row change to `changes`."""
+        """Process a replication message. If it contains a row change, append that to `changes`."""
         first = message[0]
         if first in (pgoutput.INSERT, pgoutput.UPDATE, pgoutput.DELETE):
             self._take_change(message, changes)

@@ -1,4 +1,4 @@
-"""Comparison of keys in the server's sort order, which depends on the server's collations."""
+"""Comparison of table keys in PostgreSQL's sort order, which depends on its collations."""
 
 from __future__ import annotations
 
@@ -61,7 +61,10 @@ def qualified_name(table: Table) -> str:
 
 
 class Order:
-    """Locates keys among chunk boundaries. Holds a connection until it is closed."""
+    """Finds the snapshot chunk (key range) that contains a key, in the server's sort order.
+
+    Holds a database connection until `close` is called.
+    """
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -69,7 +72,11 @@ class Order:
         self._columns: dict[str, list[_Column]] = {}
 
     def ranks(self, table: Table, bounds: Sequence[Key], keys: Sequence[Key]) -> list[int]:
-        """Return the number of bounds below each key, as `Log.ranks` does."""
+        """Return, for each key, the number of `bounds` that are less than the key.
+
+        The bounds split the table into key ranges, so the result is the index of each key's range.
+        See `Log.ranks`.
+        """
         columns = self._columns.get(table.path)
         if columns is None:
             columns = self._columns[table.path] = self._key_columns(table)
@@ -102,7 +109,8 @@ class Order:
                 for name, column in zip(names, columns, strict=True)
             ]
         )
-        # A key that equals a bound belongs to the range that ends there.
+        # A key that equals a bound belongs to the key range that ends at that bound. The query
+        # therefore sorts such a key before the bound.
         sql = f"""
 SELECT rank FROM (
     SELECT number, is_bound,

@@ -19,7 +19,8 @@ UPDATE: Final = ord("U")
 DELETE: Final = ord("D")
 TRUNCATE: Final = ord("T")
 
-#: Tags that precede an old row, which has either all columns or only the key.
+#: Tags that precede the old row in an UPDATE or DELETE message. After `_OLD_ROW`, the row has all
+#: columns. After `_OLD_KEY`, it has only the key columns.
 _OLD_ROW: Final = ord("O")
 _OLD_KEY: Final = ord("K")
 

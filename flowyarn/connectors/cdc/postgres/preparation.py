@@ -35,8 +35,8 @@ ORDER BY 1, 2
 _CHILDREN_SQL: Final = """
 SELECT inhrelid::regclass::text FROM pg_inherits WHERE inhparent = %s AND inhrelid <> ALL(%s::oid[])
 """
-#: Selects a table's generated columns on PostgreSQL 18 and later, where publishing the table
-#: without these columns makes its updates fail.
+#: Selects a table's generated columns, but only on PostgreSQL 18 and later. Those versions reject
+#: updates to a table whose publication omits its generated columns.
 _GENERATED_SQL: Final = """
 SELECT attname FROM pg_attribute a
 WHERE attrelid = (quote_ident(%s) || '.' || quote_ident(%s))::regclass AND NOT attisdropped
@@ -65,7 +65,8 @@ WHERE locktype = 'transactionid' AND mode = 'ExclusiveLock' AND granted
 """
 #: The time to wait for open transactions before logging a warning, in seconds.
 _OPEN_TRANSACTION_S: Final = 10.0
-#: The polling interval while waiting for transactions or the slot, in seconds.
+#: The polling interval, in seconds, while waiting for open transactions to end or for the
+#: replication slot to become free.
 _PAUSE_S: Final = 0.1
 
 
@@ -85,11 +86,13 @@ class _CatalogTable(NamedTuple):
 
 
 class Preparation:
-    """Validates the tables, and creates the publication and the slot.
+    """The setup of PostgreSQL CDC: validates tables, creates the publication and the slot.
 
     Args:
-        source_id: The owner to record for a new slot.
-        released: Set when the job has ended, to abort the preparation with `InputError`.
+        source_id: The ID of the CDC source, which is recorded as the owner of a new replication
+            slot.
+        released: An event that is set when the job has ended. The setup then aborts with
+            `InputError`.
     """
 
     def __init__(
@@ -118,7 +121,9 @@ class Preparation:
                 owner = self._source_id
                 self._create_slot(connection, tables)
             lsn = int(self._slot_column(connection, "confirmed_flush_lsn - '0/0'::pg_lsn"))
-            # All snapshots from now on must see what was committed before the slot's position.
+            # Wait until all transactions committed before the slot's position are visible to
+            # queries. The slot does not send their changes, so the table snapshots must include
+            # them.
             self._await_old_transactions(connection)
         stream = ReplicationStream(self._server.conninfo)
         try:
@@ -257,7 +262,10 @@ class Preparation:
             self._create(connection, f"ALTER PUBLICATION {quoted(name)} ADD TABLE {names}")
 
     def _create(self, connection: Connection[Any], sql: str) -> None:
-        """Execute a publication or slot statement, and explain any missing privileges."""
+        """Execute a statement that sets up the publication or the replication slot.
+
+        If the user lacks a privilege, raise `ConfigurationError` with a hint.
+        """
         from psycopg.errors import InsufficientPrivilege
 
         try:
@@ -287,7 +295,8 @@ class Preparation:
         """Record this job as the owner, and create the publication and the slot."""
         slot = self._slot
         if self._slot_column(connection, "slot_name") is not None:
-            # An attempt of this job may have failed before its first checkpoint.
+            # The slot already exists. This job may have created it and then failed before its first
+            # checkpoint. Replace the slot only if this job owns it or `replaces_existing` is set.
             if not (slot.replaces_existing or slot.is_owned_by(connection, self._source_id)):
                 raise ConfigurationError(
                     f"replication slot {slot.name} already exists, and this job did not create it",
@@ -301,7 +310,8 @@ class Preparation:
         self._pause(0)
         slot.record_owner(connection, self._source_id)
         self._publish(connection, tables)
-        # Creating the slot also waits for open transactions, but would not log a warning.
+        # Creating the slot would block silently until open transactions end. Wait for them here
+        # first, so that a long wait is logged as a warning.
         self._await_old_transactions(connection)
         self._create(
             connection, f"SELECT pg_create_logical_replication_slot('{slot.name}', 'pgoutput')"
@@ -342,9 +352,10 @@ class Preparation:
             raise InputError("the job ended while its replication slot was being prepared")
 
     def _await_old_transactions(self, connection: Connection[Any]) -> None:
-        """Wait for the running transactions that are older than the newest completed one.
+        """Wait until every transaction older than the newest completed one has ended.
 
-        Age is determined by transaction ID, so read-only transactions are not awaited.
+        Age is determined by transaction ID. Read-only transactions have no ID, so they are not
+        awaited.
         """
         newest = _value(connection, "SELECT txid_snapshot_xmax(txid_current_snapshot())")
         retry_until_s = time.monotonic() + _OPEN_TRANSACTION_S
@@ -359,7 +370,12 @@ class Preparation:
 
 
 def _table_list(connection: Connection[Any], tables: Sequence[Table]) -> str:
-    """Return the table list for a publication. Raise if publishing would break writes."""
+    """Return the SQL list of tables for CREATE PUBLICATION or ALTER PUBLICATION.
+
+    Raises:
+        ConfigurationError: If a table has a generated column on PostgreSQL 18 or later. Publishing
+            that table would make its updates and deletes fail.
+    """
     for table in tables:
         if column := connection.execute(_GENERATED_SQL, (table.schema, table.name)).fetchone():
             raise ConfigurationError(

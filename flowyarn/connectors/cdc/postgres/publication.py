@@ -26,7 +26,8 @@ class Published(NamedTuple):
 def published(connection: Connection[Any], publication: str) -> dict[tuple[str, str], Published]:
     """Return the tables of a publication, keyed by schema and name."""
     rows = connection.execute(
-        # Row filters were added in PostgreSQL 15.
+        # The `rowfilter` column was added in PostgreSQL 15. Read it through `to_jsonb`, so that the
+        # query also works on older servers.
         "SELECT schemaname, tablename, to_regclass(format('%%I.%%I', schemaname, tablename))::oid, "
         "to_jsonb(p)->>'rowfilter' FROM pg_publication_tables p WHERE pubname = %s",
         (publication,),

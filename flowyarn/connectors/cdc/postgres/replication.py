@@ -103,7 +103,10 @@ class ReplicationStream:
         return True
 
     def confirm(self, lsn: int) -> None:
-        """Send a keepalive status update that confirms the WAL before `lsn` (0 if unknown)."""
+        """Report to the server that the WAL before `lsn` is no longer needed.
+
+        The status update also serves as a keepalive. Pass 0 if no such position is known yet.
+        """
         now_us = (SystemClock().now_ms() - _EPOCH_MS) * 1000
         self._conn.put_copy_data(_STATUS.pack(b"r", lsn, lsn, lsn, now_us, 0))
         self._conn.flush()

@@ -121,7 +121,10 @@ class Server:
 
 
 class ValueContext:
-    """A psycopg adaptation context that loads values as `cdc/database.py` specifies."""
+    """A psycopg adaptation context that converts column values to Python types.
+
+    The module docstring of `cdc/database.py` lists the types that the CDC source expects.
+    """
 
     connection = None
 

@@ -1,9 +1,9 @@
-"""Replication slots, and the record of which job has created them.
+"""PostgreSQL replication slots, and tracking of which job created each slot.
 
-PostgreSQL stores no owner for a slot. The record is therefore a comment on the publication
-`flowyarn_<slot name>`, written before the slot is created. If the job cannot create that
-publication, the record is the name of a physical slot, which retains no WAL. An advisory lock
-serializes the jobs that create or drop the same slot.
+PostgreSQL stores no owner for a slot. Before a job creates a slot, it therefore records itself as
+the owner in a comment on the publication `flowyarn_<slot name>`. If the job cannot create that
+publication, it encodes the owner in the name of an extra physical slot, which retains no WAL. An
+advisory lock serializes the jobs that create or drop the same slot.
 """
 
 from __future__ import annotations
@@ -25,9 +25,11 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: Placeholder owner, used when an option requests dropping a slot that the job did not create.
+#: A special owner for `Slot.release` that drops the replication slot regardless of which job
+#: created it. Used for the option `debezium.slot.drop.on.stop`.
 ON_REQUEST: Final = "on request"
-#: Prefix of the comment on a publication that flowyarn created. The owner follows the prefix.
+#: Prefix of the SQL comment on a publication that flowyarn created. The rest of the comment is the
+#: ID of the source that owns the replication slot.
 _COMMENT_PREFIX: Final = "Created by flowyarn for "
 #: The timeout in seconds for each of the two waits before a slot is dropped: connecting to the
 #: server, and waiting until the slot is unused.
@@ -66,7 +68,10 @@ class Slot(NamedTuple):
         return _own_publication(self.name)
 
     def try_lock(self, connection: Connection[Any]) -> bool:
-        """Try to exclude other jobs from the slot until the connection closes."""
+        """Try to acquire the slot's advisory lock, and return whether that succeeded.
+
+        The lock prevents other jobs from creating or dropping the slot until the connection closes.
+        """
         sql = "SELECT pg_try_advisory_lock(hashtext(%s))"
         return connection.execute(sql, (f"flowyarn slot {self.name}",)).fetchone() == (True,)
 
@@ -86,22 +91,24 @@ class Slot(NamedTuple):
         self._drop_markers(connection)
         try:
             with connection.transaction():
-                # A publication without its slot is a leftover, and may have other tables.
+                # The slot does not exist yet, so a publication that flowyarn created for it is left
+                # over from an earlier run. Drop that publication, because it may list other tables.
                 self._drop_own_publication(connection)
                 connection.execute(sql.SQL("CREATE PUBLICATION {}").format(name))
                 comment = sql.SQL("COMMENT ON PUBLICATION {} IS {}")
                 connection.execute(comment.format(name, _COMMENT_PREFIX + owner))
         except (errors.InsufficientPrivilege, errors.DuplicateObject):
-            # If the user lacks the REPLICATION privilege, the error is reported later, when the
-            # logical slot is created.
+            # The publication cannot be created, so record the owner in the name of a physical slot
+            # instead. If the user lacks the REPLICATION privilege, that error is reported later,
+            # when the logical slot is created.
             with suppress(errors.InsufficientPrivilege):
                 create = "SELECT pg_create_physical_replication_slot(%s)"
                 connection.execute(create, (self._marker(owner),))
 
     def _commented_owner(self, connection: Connection[Any]) -> str | None:
-        """Return the owner named in the publication's comment.
+        """Return the slot's owner, as recorded in the SQL comment on `own_publication`.
 
-        Return None if flowyarn has not created the publication.
+        Return None if flowyarn has not created that publication.
         """
         row = connection.execute(
             "SELECT obj_description(oid, 'pg_publication') FROM pg_publication WHERE pubname = %s",
@@ -130,7 +137,8 @@ class Slot(NamedTuple):
     def release(self, server: Server, owner: str) -> None:
         """Drop the slot and the publication created for it, if they belong to `owner`.
 
-        The owner `ON_REQUEST` drops them regardless of who created the slot. Failures are logged.
+        If `owner` is the special value `ON_REQUEST`, they are dropped regardless of who created the
+        slot. Failures are logged instead of raised.
         """
         try:
             with replace(
@@ -151,8 +159,10 @@ class Slot(NamedTuple):
 
         deadline_s = time.monotonic() + _RELEASE_MAX_S
         while True:
-            # The server may not have noticed that this job's reader is gone, and a canceled job may
-            # still be creating the slot. The application name is unique to this job's source.
+            # An active slot cannot be dropped, so terminate this source's own connections to it.
+            # The server may not have noticed that this job's reader is gone, or a canceled job may
+            # still be creating the slot. The application name is unique to this job's source, so
+            # other jobs are not affected.
             connection.execute(
                 "SELECT pg_terminate_backend(pid) FROM pg_replication_slots "
                 "JOIN pg_stat_activity ON pid = active_pid "
@@ -170,7 +180,7 @@ class Slot(NamedTuple):
                 raise InputError("another connection is using the slot")
             time.sleep(_PAUSE_S)
         if not may_drop():
-            return  # another job took the name just before the lock
+            return  # another job became the slot's owner before the lock was acquired
         connection.execute(
             "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots "
             "WHERE slot_name = %s AND database = current_database()",

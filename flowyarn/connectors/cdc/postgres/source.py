@@ -61,10 +61,13 @@ class PostgresSourceBuilder(CdcSourceBuilder):
         return self
 
     def replace_existing_slot(self, replace: bool = True) -> PostgresSourceBuilder:
-        """Let a fresh start drop an inactive slot of the same name, instead of failing.
+        """Let a job without restored state replace an inactive slot of the same name.
+
+        By default, the job fails if the replication slot exists and the job did not create it.
 
         Args:
-            replace: Whether to drop the slot. The job that used it can no longer be resumed.
+            replace: Whether to drop the existing slot. The job that used that slot can no longer be
+                resumed.
         """
         self._replaces_slot = replace
         return self
@@ -88,9 +91,12 @@ class PostgresSourceBuilder(CdcSourceBuilder):
     def lsn_commit_checkpoints_delay(self, checkpoints: int) -> PostgresSourceBuilder:
         """Set the number of checkpoints by which LSN commits are delayed.
 
+        Committing an LSN allows the server to discard the WAL before it. The delay retains the WAL
+        that is needed to restore older checkpoints.
+
         Args:
-            checkpoints: The number of completed checkpoints before the latest from which the job
-                can still be restored. Defaults to 3.
+            checkpoints: The number of completed checkpoints that remain restorable in addition to
+                the latest one. Defaults to 3.
         """
         self._confirmation_delay = checkpoints
         return self

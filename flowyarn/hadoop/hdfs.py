@@ -166,7 +166,8 @@ def set_permission(files: AbstractFileSystem, path: str, mode: int) -> None:
     """Set the permissions of a file or directory.
 
     Raises:
-        ClusterError: If the permissions cannot be set.
+        ClusterError: If the permissions cannot be set on HDFS.
+            OSError: If they cannot be set on a local file system.
     """
     client = getattr(files, "client", None)
     plain = files._strip_protocol(path)

@@ -53,6 +53,7 @@ logger = logging.getLogger(__name__)
 #: Maximum time that a request for a collect sink's results waits for new results, in seconds.
 COLLECT_WAIT_S = 0.5
 #: Default of the `maxExceptions` query parameter, which limits the exceptions in a response.
+#: It equals the default of `web.exception-history-size`.
 EXCEPTIONS_MAX = 16
 
 _LENGTH = struct.Struct(">I")

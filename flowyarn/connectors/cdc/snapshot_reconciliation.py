@@ -86,7 +86,10 @@ class PossiblyEmitted:
     now: Values | None
 
     def changes(self) -> Iterator[Change]:
-        """Yield changes that have no net effect but remove the old versions from sinks."""
+        """Yield changes that retract each old version of the row from sinks.
+
+        Each old version is emitted and then retracted, so the current row stays as it is.
+        """
         if self.now is None:
             for old in self.olds:
                 yield Change(self.table, None, old, self.commit)

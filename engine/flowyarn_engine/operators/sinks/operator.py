@@ -273,7 +273,7 @@ class SinkWriterOperator(Operator[SinkSpec]):
         return iter([items_piece(name, items) for name, items in pieces.items() if items])
 
     def _prepare(self, checkpoint_id: int) -> None:
-        """Store the writer's new committables under `checkpoint_id`, for use in snapshots."""
+        """Store new committables, and any that await a retry, under `checkpoint_id`."""
         if self._writer is not None and self._sink.two_phase:
             ready = [*self._ready, *self._writer.prepare_commit()]
             self._prepared.setdefault(checkpoint_id, []).extend(map(encode, ready))

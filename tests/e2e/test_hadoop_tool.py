@@ -254,6 +254,9 @@ def test_container_over_memory_limit_is_killed(user: User) -> None:
         user, f"/usr/bin/python3 -c '{eater}; import time; time.sleep(20)'", memory_mib=512
     )
     assert app["finalStatus"] == "FAILED"
+    # YARN may kill skein before it deletes its staging directory.
+    for directory in user.hadoop.staging(app["id"]):
+        user.hadoop.filesystem.rm(directory, recursive=True)
     # The diagnostics depend on which process exit is noticed first, so check the NodeManager logs.
     container = f"container{app['id'].removeprefix('application')}_"
     complaint = re.compile(rf"{container}\w+\].* beyond the 'PHYSICAL' memory limit")
@@ -345,7 +348,7 @@ def test_start_command_reports_missing_maven_when_jars_are_not_cached(tmp_path: 
     """The JAR cache is empty, and PATH contains Python but not mvn."""
     tools = tmp_path / "bin"
     tools.mkdir()
-    for name in ("env", "bash", "readlink", "dirname", "python3"):
+    for name in ("env", "bash", "readlink", "dirname", "python3", "cat", "cut", "sha256sum"):
         target = shutil.which(name, path="/usr/bin:/bin")
         assert target
         (tools / name).symlink_to(target)

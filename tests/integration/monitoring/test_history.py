@@ -87,7 +87,7 @@ def test_history_server_shows_archived_jobs_in_web_ui(
         browser.click(".tabs a", "Exceptions")
         assert "ValueError: 7 is not a price" in browser.find("pre.trace").text
         browser.click(".tabs a", "Checkpoints")
-        browser.see("This job takes no checkpoints by itself")
+        browser.see("Periodic checkpointing is disabled")
         browser.click(".tabs a", "Configuration")
         browser.find("dt", "Restart strategy")
         assert [one.text for one in browser.all("#nav a")] == ["Overview"]

@@ -81,7 +81,7 @@ def test_task_logs_appear_in_the_task_manager_log_and_in_the_flow_logs_command(
     (file,) = cluster.directory.glob("*-taskmanager-*.log")
     written: list[str] = []
     deadline = time.monotonic() + DEADLINE_S
-    while sum(" has ended: slot process " in line for line in written) < 2:  # the last lines
+    while sum(" terminated: slot process " in line for line in written) < 2:  # the last lines
         assert time.monotonic() < deadline, written[-5:]
         time.sleep(0.05)
         written = file.read_text().splitlines()
@@ -155,7 +155,7 @@ def test_flow_logs_command_in_follow_mode_prints_new_lines_until_the_cluster_sto
         def read() -> None:
             for line in out:
                 lines.append(line.rstrip("\n"))
-                if "slot process" in line and "has ended" in line:
+                if "terminated: slot process" in line:
                     shown.set()
 
         reader = threading.Thread(target=read)

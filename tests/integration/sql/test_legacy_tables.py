@@ -86,7 +86,7 @@ def test_csv_table_source_applies_parsing_options(
 def test_csv_table_source_reports_line_with_too_few_columns(tmp_path: Path) -> None:
     (tmp_path / "in").write_text("1,a,b\n2\n3,c\n")
     source = CsvTableSource(tmp_path / "in", ["n", "s"], [INT, STRING])
-    with pytest.raises(FlowyarnError, match="line 2 .* is not a record"):
+    with pytest.raises(FlowyarnError, match="line 2 .* does not match the declared columns"):
         rows(tables_at(1).from_table_source(source))
 
 

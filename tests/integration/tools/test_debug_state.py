@@ -115,7 +115,7 @@ def test_failed_job_stores_its_source_code_with_its_checkpoints_for_later_debugg
         assert process.wait(DEADLINE_S) == 1
     program.unlink()
     told = flow("debug", "--replay", "gone", said="p self.balance.value()\nq\n")
-    assert re.search(r"since \S+/chk-\d+", told) and "(Pdb) 5\n" in told
+    assert re.search(r"Replaying from \S+/chk-\d+", told) and "(Pdb) 5\n" in told
 
     shutil.rmtree(str(find_local("gone")))
     (directory,) = (tmp_path / "kept").iterdir()

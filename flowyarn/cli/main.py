@@ -7,29 +7,13 @@ from __future__ import annotations
 
 import difflib
 import errno
+import importlib
 import os
 import sys
 from collections.abc import Sequence
 
 import click
 
-from flowyarn.cli.apply import apply
-from flowyarn.cli.cancel import cancel
-from flowyarn.cli.cluster import cluster
-from flowyarn.cli.debug import debug
-from flowyarn.cli.history_server import history_server
-from flowyarn.cli.info import info
-from flowyarn.cli.list_jobs import list_jobs
-from flowyarn.cli.logs import logs
-from flowyarn.cli.metrics import metrics
-from flowyarn.cli.profile import profile
-from flowyarn.cli.rehearse import rehearse
-from flowyarn.cli.run import run
-from flowyarn.cli.run_application import run_application
-from flowyarn.cli.savepoints import checkpoint, rescale, savepoint, stop
-from flowyarn.cli.sql import sql
-from flowyarn.cli.sql_gateway import sql_gateway
-from flowyarn.cli.web import web
 from flowyarn.errors import FlowyarnError, UsageError
 from flowyarn.system.standard_streams import open_missing_streams, print_to_stderr
 from flowyarn.version import __version__
@@ -37,9 +21,47 @@ from flowyarn.version import __version__
 EXIT_USAGE = 2
 EXIT_INTERRUPTED = 130
 
+#: The module in `flowyarn.cli` and the attribute that define each subcommand.
+COMMANDS = {
+    "apply": "apply:apply",
+    "cancel": "cancel:cancel",
+    "checkpoint": "savepoints:checkpoint",
+    "cluster": "cluster:cluster",
+    "debug": "debug:debug",
+    "history-server": "history_server:history_server",
+    "info": "info:info",
+    "list": "list_jobs:list_jobs",
+    "logs": "logs:logs",
+    "metrics": "metrics:metrics",
+    "profile": "profile:profile",
+    "rehearse": "rehearse:rehearse",
+    "rescale": "savepoints:rescale",
+    "run": "run:run",
+    "run-application": "run_application:run_application",
+    "savepoint": "savepoints:savepoint",
+    "sql": "sql:sql",
+    "sql-gateway": "sql_gateway:sql_gateway",
+    "stop": "savepoints:stop",
+    "web": "web:web",
+}
+
 
 class FlowGroup(click.Group):
-    """A command group that suggests the closest match for a misspelled command."""
+    """A command group that imports subcommands on demand, which shortens their startup."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        """Return the names of all subcommands."""
+        return sorted(COMMANDS)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Import and return a subcommand, or return None if the name is unknown."""
+        if cmd_name not in COMMANDS:
+            return None
+        module, _, attribute = COMMANDS[cmd_name].partition(":")
+        command: click.Command = getattr(
+            importlib.import_module(f"flowyarn.cli.{module}"), attribute
+        )
+        return command
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -47,7 +69,7 @@ class FlowGroup(click.Group):
         """Resolve a subcommand, or raise a `UsageError` that suggests the closest match."""
         name = args[0]
         if self.get_command(ctx, name) is None and not name.startswith("-"):
-            commands = sorted(self.commands)
+            commands = self.list_commands(ctx)
             near = difflib.get_close_matches(name, commands, n=1)
             raise UsageError(
                 f"unknown command {name!r}",
@@ -74,14 +96,6 @@ def cli(ctx: click.Context) -> int:
         click.echo(ctx.get_help())
         return EXIT_USAGE
     return 0
-
-
-for _command in (
-    *(run, run_application, apply, list_jobs, info, cancel, logs, profile, debug, rehearse),
-    *(savepoint, stop, checkpoint, rescale, sql, sql_gateway, web, cluster, history_server),
-    metrics,
-):
-    cli.add_command(_command)
 
 
 def flow(arguments: Sequence[str] | None = None) -> int:

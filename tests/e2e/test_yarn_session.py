@@ -193,7 +193,7 @@ def test_flow_list_runs_without_a_jvm_and_uses_little_cpu_time(alice: User, sess
         done = alice.flow("list", "-yid", session, environ=no_tools)
         assert done.returncode == 0, done.stderr
 
-    imports = "import asyncio, click, json, ssl, urllib3"
+    imports = "import asyncio, click, json, ssl, urllib.request"
     plain_s = processor_time(lambda: subprocess.run([sys.executable, "-c", imports], check=True))
     assert processor_time(listed) < 3 * plain_s
 

@@ -7,7 +7,7 @@ import click
 import pytest
 
 from flowyarn.cli.kubernetes_session import kubernetes_session
-from flowyarn.cli.main import cli, flow
+from flowyarn.cli.main import COMMANDS, cli, flow
 from flowyarn.cli.options import configuration_options
 from flowyarn.cli.yarn_session import yarn_session
 from flowyarn.config.file import find_config_dir
@@ -55,11 +55,12 @@ def test_version_option_prints_version(capsys):
         assert captured_output(capsys)[0] == f"Version: {__version__}\n"
 
 
-@pytest.mark.parametrize("name", sorted(cli.commands))
+@pytest.mark.parametrize("name", sorted(COMMANDS))
 def test_every_command_and_every_option_has_help(name, capsys):
     assert flow([name, "--help"]) == 0
     assert captured_output(capsys)[0].startswith(f"Usage: flow {name} ")
-    command = cli.commands[name]
+    command = cli.get_command(click.Context(cli), name)
+    assert command.name == name
     assert command.help
     for option in command.params:
         if option.param_type_name == "option" and not option.hidden:

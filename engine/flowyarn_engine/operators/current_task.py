@@ -3,14 +3,25 @@
 from __future__ import annotations
 
 import threading
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
+from weakref import WeakValueDictionary
 
 if TYPE_CHECKING:
     from flowyarn_engine.operators.operator import TaskInfo
 
-#: Maps each thread ID to that thread's attributes of the thread-local `current`, so that other
-#: threads can read them. The entry of a terminated thread remains until a new thread reuses the ID.
-_by_thread: Final[dict[int, dict[str, Any]]] = {}
+
+class _Attributes:
+    """A weakly referenceable view of one thread's attributes of `current`."""
+
+    def __init__(self, local: threading.local) -> None:
+        self.values = vars(local)
+
+
+#: Lets other threads read a thread's attributes of `current`, by thread ID. An entry disappears
+#: with its thread, because the operating system reuses thread IDs.
+_by_thread: Final[WeakValueDictionary[int, _Attributes]] = WeakValueDictionary()
+#: Holds the only strong reference to each thread's entry in `_by_thread`.
+_owner: Final = threading.local()
 
 
 class _Current(threading.local):
@@ -18,7 +29,7 @@ class _Current(threading.local):
     job: str = ""
 
     def __init__(self) -> None:
-        _by_thread[threading.get_ident()] = vars(self)
+        _by_thread[threading.get_ident()] = _owner.attributes = _Attributes(self)
 
 
 #: Thread-local state. `task` is the task that runs on this thread. `job` is a tag that identifies
@@ -28,5 +39,6 @@ current: Final = _Current()
 
 def task_of(thread_id: int) -> TaskInfo | None:
     """Return the task that a thread is currently running, or None."""
-    task: TaskInfo | None = _by_thread.get(thread_id, {}).get("task")
+    attributes = _by_thread.get(thread_id)
+    task: TaskInfo | None = attributes.values.get("task") if attributes else None
     return task

@@ -12,7 +12,7 @@ import pytest
 from deadline import DEADLINE_S
 
 from flowyarn.records import batch
-from flowyarn_engine.operators.current_task import current
+from flowyarn_engine.operators.current_task import current, task_of
 from flowyarn_engine.operators.operator import TaskInfo
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.diagnostics import profiler
@@ -111,6 +111,12 @@ def test_idle_threads_without_task_are_omitted() -> None:
     leave.set()
     thread.join()
     assert "idle" not in {one.thread for one in profile.to_message("").stacks}
+
+
+def test_thread_does_not_inherit_the_task_of_a_terminated_thread_with_the_same_id() -> None:
+    with working(wait_here):
+        [thread_id] = [ident for ident in sys._current_frames() if task_of(ident) is TASK]
+    assert task_of(thread_id) is None
 
 
 def test_profiler_limits_the_depth_and_number_of_recorded_stacks(

@@ -9,7 +9,7 @@ from urllib.parse import parse_qsl, unquote
 
 from flowyarn.errors import ConfigurationError
 
-#: Maps the database type in a URL to the driver that `flowyarn[jdbc]` installs.
+#: Maps the database type in a URL to the driver that the `jdbc` extra installs.
 DRIVERS: Final = {
     "mysql": "mysql+pymysql",
     "mariadb": "mariadb+pymysql",
@@ -59,7 +59,8 @@ def _mysql_ssl(value: str) -> dict[str, Any]:
         "PREFERRED": {},
         "REQUIRED": {"ssl": {"check_hostname": False, "verify_mode": "none"}},
         "VERIFY_CA": {"ssl_verify_cert": True},
-        "VERIFY_IDENTITY": {"ssl_verify_cert": True, "ssl_verify_identity": True},
+        # PyMySQL checks the host name only if `ca` is set. An empty path selects the system's CAs.
+        "VERIFY_IDENTITY": {"ssl": {"ca": "", "check_hostname": True, "verify_mode": "required"}},
     }
     return arguments_by_mode[mode]
 

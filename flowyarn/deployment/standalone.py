@@ -28,7 +28,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import Final
 
-from flowyarn.config.file import find_config_dir
+from flowyarn.config import options
+from flowyarn.config.file import find_config_dir, load_configuration
 from flowyarn.errors import ClusterError
 from flowyarn.system.run_directory import installation_directory
 from flowyarn.system.user import user_name
@@ -130,7 +131,7 @@ class Daemons:
         directory.mkdir(
             parents=True, exist_ok=True
         )  # $FLOW_PID_DIR may name a directory that does not exist yet
-        logs = _log_directory()
+        logs = _log_directory(properties)
         logs.mkdir(mode=0o700, parents=True, exist_ok=True)
         pids, host = self.pids(), socket.gethostname()
         if pids:
@@ -277,8 +278,10 @@ def _on_host(
     if (directory := find_config_dir(None)) is not None:
         variables.append(f"FLOW_CONF_DIR={directory}")
     command = ["env", *variables, *flow, "cluster", name, action, *_as_options(properties)]
-    options = shlex.split(os.environ.get("FLOW_SSH_OPTS", ""))
-    result = subprocess.run(["ssh", "-n", *options, host, "--", shlex.join(command)], check=False)
+    ssh_options = shlex.split(os.environ.get("FLOW_SSH_OPTS", ""))
+    result = subprocess.run(
+        ["ssh", "-n", *ssh_options, host, "--", shlex.join(command)], check=False
+    )
     if result.returncode:
         raise ClusterError(
             f"{name} on {host}: {action} failed",
@@ -294,9 +297,11 @@ def _ident() -> str:
     return os.environ.get("FLOW_IDENT_STRING") or user_name()
 
 
-def _log_directory() -> Path:
-    if log_directory := os.environ.get("FLOW_LOG_DIR"):
-        return Path(log_directory)
+def _log_directory(properties: Mapping[str, str]) -> Path:
+    # The daemon logs the configuration's warnings.
+    configuration = load_configuration(None, properties, warn=lambda warning: None)
+    if log_directory := os.environ.get("FLOW_LOG_DIR") or configuration.get(options.LOG_DIR):
+        return Path(log_directory).absolute()
     home = os.environ.get("FLOW_HOME")
     return Path(home, "log") if home else Path.home() / ".flowyarn" / "log"
 

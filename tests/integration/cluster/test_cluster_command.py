@@ -78,6 +78,11 @@ def test_cluster_starts_reports_status_and_stops(flow: Flow) -> None:
     assert "no cluster is running on this machine" in flow("cluster", "status", code=1)
 
 
+def test_daemon_writes_its_log_to_the_configured_directory(flow: Flow) -> None:
+    flow("cluster", "jobmanager", "start", "-D", f"env.log.dir={flow.directory}/logs")
+    assert {path.suffix for path in (flow.directory / "logs").iterdir()} >= {".log", ".out"}
+
+
 def test_cluster_start_uses_ssh_for_remote_hosts(flow: Flow) -> None:
     (flow.directory / "ssh").write_text(SSH)
     (flow.directory / "ssh").chmod(0o700)

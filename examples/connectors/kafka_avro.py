@@ -6,7 +6,7 @@ Java and Maven):
     scripts/services start kafka
     scripts/services start registry
 
-Install the Python dependencies with `pip install 'flowyarn[kafka,schema-registry]'`.
+Install the dependencies with `pip install '.[kafka,schema-registry]'` in the checkout.
 """
 
 import argparse

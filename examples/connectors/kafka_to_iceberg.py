@@ -4,7 +4,7 @@ Requires a Kafka broker. To start a local broker (requires Java and Maven):
 
     scripts/services start kafka
 
-Install the Python dependencies with `pip install 'flowyarn[kafka,iceberg]' duckdb`.
+Install the dependencies with `pip install '.[kafka,iceberg]' duckdb` in the checkout.
 
 This example stores the catalog in an SQLite file. On a Hadoop cluster, use `'catalog-type' =
 'hive'`. Without `scan.bounded.mode`, the job runs indefinitely.

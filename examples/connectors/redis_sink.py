@@ -1,6 +1,6 @@
 """Store the latest temperature of each sensor in a Redis hash.
 
-Requires Redis and its client (`pip install 'flowyarn[redis]'`). To start a local test server:
+Requires Redis and the `redis` extra. To start a local test server:
 
     scripts/services start redis
     eval "$(scripts/services env redis)"      # sets REDIS_PASSWORD

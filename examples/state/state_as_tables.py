@@ -3,7 +3,7 @@
 A job takes over the customer points of a legacy system from a Parquet file. The file is converted
 to a *savepoint*, and the job starts from that savepoint as if it had counted the points itself.
 After the job is stopped, its final state is read as a table. These commands do the same on a
-cluster (see docs/guides/savepoints.md):
+cluster (see docs/datastream/state-processor-api.md):
 
     flow run -s SAVEPOINT job.py
     flow savepoint inspect SAVEPOINT --operator points --state total -o points.parquet

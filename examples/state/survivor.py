@@ -5,7 +5,7 @@ In another:         kill -9 <a process ID from the output>
 
 The job distributes consecutive numbers over five keys and counts them per key, so the correct count
 can be computed from each number. A lost or duplicated update would be printed as WRONG. The counts
-also stay correct if the job is stopped and resumed, or migrated (see docs/guides/savepoints.md).
+also stay correct if the job is stopped and resumed, or migrated with a savepoint.
 """
 
 import os

@@ -265,7 +265,7 @@ def check_interpreter(python: str) -> None:
         raise ProgramError(
             f"the interpreter {python} cannot import flowyarn",
             detail=done.stderr.strip().splitlines()[-1] if done.stderr.strip() else None,
-            hint=f"install it with: {python} -m pip install flowyarn",
+            hint=f"in the flowyarn checkout, run: {python} -m pip install .",
         )
 
 

@@ -11,6 +11,7 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Final
 
 from flowyarn.errors import ConfigurationError, InputError, OutputError, ServiceError
+from flowyarn.system.extras import install_hint
 
 #: The length of the message header: a zero byte and the schema ID.
 HEAD_BYTES: Final = 5
@@ -73,7 +74,7 @@ class SchemaRegistry:
             raise ConfigurationError(
                 "the schema registry client is not installed",
                 detail=str(error),
-                hint="pip install 'flowyarn[schema-registry]'",
+                hint=install_hint("schema-registry"),
             ) from error
         try:
             return SchemaRegistryClient(self._configs)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ClusterError, ClusterUnreachableError, ConfigurationError
+from flowyarn.system.extras import install_hint
 
 if TYPE_CHECKING:
     from kubernetes.client import ApiClient
@@ -75,7 +76,7 @@ class KubernetesApi:
             raise ConfigurationError(
                 "the Kubernetes client library is not installed",
                 detail=str(error),
-                hint="pip install 'flowyarn[kubernetes]'",
+                hint=install_hint("kubernetes"),
             ) from error
         settings = client.Configuration()
         file = configuration.get(options.KUBERNETES_CONFIG_FILE)

@@ -57,6 +57,6 @@ class Plugins:
                     f"{package} provides the plugin {name!r} for {self.group}, but it cannot be "
                     "loaded",
                     detail=f"{entry.value}: {error}",
-                    hint=f"pip install --upgrade {package}" if entry.dist is not None else None,
+                    hint=f"reinstall or upgrade {package}" if entry.dist is not None else None,
                 ) from error
         return None

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.common.types import Row, RowKind
 from flowyarn.errors import ConfigurationError
 from flowyarn.records.data_types import DataType, RowField, RowType
+from flowyarn.system.extras import install_hint
 from flowyarn.table.functions.type_inference import element_converter, type_of_values
 
 if TYPE_CHECKING:
@@ -39,7 +40,7 @@ def load_pandas() -> Any:
         import pandas
     except ModuleNotFoundError as error:
         raise ConfigurationError(
-            "DataFrame support requires the pandas package", hint="pip install 'flowyarn[pandas]'"
+            "DataFrame support requires the pandas package", hint=install_hint("pandas")
         ) from error
     return pandas
 

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Final
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ClusterUnreachableError, ConfigurationError
+from flowyarn.system.extras import install_hint
 
 if TYPE_CHECKING:
     from kazoo.client import KazooClient
@@ -81,7 +82,7 @@ def session(configuration: Configuration, logger: logging.Logger = _quiet) -> It
     except ImportError as error:
         raise ConfigurationError(
             "high-availability.type: zookeeper requires the kazoo package",
-            hint="install it: pip install 'flowyarn[zookeeper]'",
+            hint=install_hint("zookeeper"),
         ) from error
     timeout_s = configuration.get(options.HA_ZOOKEEPER_TIMEOUT).to_seconds()
     client = KazooClient(quorum, timeout_s, logger=logger)

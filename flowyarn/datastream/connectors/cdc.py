@@ -1,6 +1,6 @@
 """Change data capture (CDC) sources: `PostgresIncrementalSource` and `MySqlSource`.
 
-Requires `pip install 'flowyarn[cdc]'`. The class names follow Flink CDC's Java API, because Flink
+Requires the `cdc` extra. The class names follow Flink CDC's Java API, because Flink
 CDC has no Python API. In SQL, use `'connector' = 'postgres-cdc'` or `'mysql-cdc'`, which produce
 rows instead of strings.
 """

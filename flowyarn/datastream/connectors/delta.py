@@ -1,6 +1,6 @@
 """Delta Lake connector: `DeltaSource` and `DeltaSink`.
 
-Requires `pip install 'flowyarn[delta]'`. PyFlink has no equivalent module, so the class names
+Requires the `delta` extra. PyFlink has no equivalent module, so the class names
 follow Delta Lake's Java connector for Flink.
 """
 

@@ -1,6 +1,6 @@
 """Apache Iceberg connector: `IcebergSource` and `IcebergSink`.
 
-Requires `pip install 'flowyarn[iceberg]'`. PyFlink has no equivalent module, so the class names
+Requires the `iceberg` extra. PyFlink has no equivalent module, so the class names
 follow Iceberg's Java connector for Flink.
 """
 

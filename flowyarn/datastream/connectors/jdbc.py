@@ -1,6 +1,6 @@
 """Relational database connector: `JdbcSource` and `JdbcSink`.
 
-Requires `pip install 'flowyarn[jdbc]'`. The connector uses PyFlink's class names and accepts JDBC
+Requires the `jdbc` extra. The connector uses PyFlink's class names and accepts JDBC
 URLs, but it connects through SQLAlchemy rather than JDBC. SQLAlchemy and the drivers are loaded
 when a database is accessed, not when this module is imported.
 """

@@ -1,6 +1,6 @@
 """Apache Kafka connector: `KafkaSource` and `KafkaSink`.
 
-Requires `pip install 'flowyarn[kafka]'`. The Kafka client library is loaded when a cluster is
+Requires the `kafka` extra. The Kafka client library is loaded when a cluster is
 accessed, not when this module is imported.
 """
 

@@ -1,6 +1,6 @@
 """Avro formats for files and messages, compatible with PyFlink's Avro module.
 
-Requires fastavro (`pip install flowyarn[avro]`). A generic record is a dict. Avro files are written
+Requires the `avro` extra. A generic record is a dict. Avro files are written
 with the deflate codec. They are read block by block and are not divided into splits.
 """
 

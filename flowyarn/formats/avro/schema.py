@@ -10,6 +10,7 @@ from flowyarn.common.typeinfo import TypeInformation, Types
 from flowyarn.errors import ConfigurationError, TypeMismatchError
 from flowyarn.io.filesystems import open_input
 from flowyarn.records.conversion import all_fit
+from flowyarn.system.extras import install_hint
 from flowyarn.system.text import short
 
 
@@ -24,7 +25,7 @@ def fastavro_library() -> Any:
     except ImportError as error:
         raise ConfigurationError(
             "the Avro formats require the fastavro package",
-            hint="run pip install fastavro in the job's environment",
+            hint=install_hint("avro"),
         ) from error
     return fastavro
 

@@ -270,7 +270,7 @@ class ZygoteClient:
         return ClusterError(
             "the zygote process that forks slots has exited",
             detail=f"interpreter: {self.python}",
-            hint="install flowyarn's dependencies in this interpreter (`pip install flowyarn`); "
+            hint="install flowyarn in this interpreter, from a checkout or a wheel; "
             "see standard error for details",
         )
 

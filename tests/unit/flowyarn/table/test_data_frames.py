@@ -9,5 +9,5 @@ from flowyarn.table import EnvironmentSettings, TableEnvironment
 def test_to_pandas_without_pandas_raises_with_install_hint(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "pandas", None)
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
-    with pytest.raises(ConfigurationError, match=r"Hint: pip install 'flowyarn\[pandas\]'"):
+    with pytest.raises(ConfigurationError, match="pip install 'pandas"):
         tables.from_elements([(1,)], ["a"]).to_pandas()

@@ -11,13 +11,14 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import replace
 from decimal import Decimal
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
-from flowyarn.common.time import Instant
+from flowyarn.common.config_options import ConfigOption, OptionType
+from flowyarn.common.time import Duration, Instant
 from flowyarn.common.typeinfo import Types
 from flowyarn.common.types import Row
-from flowyarn.common.units import parse_duration
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.datastream import DataStream, StreamExecutionEnvironment
 from flowyarn.datastream.checkpointed import (
@@ -30,13 +31,85 @@ from flowyarn.datastream.state import ListStateDescriptor
 from flowyarn.errors import ConfigurationError
 from flowyarn.records.data_types import EXACT, DataType
 from flowyarn.system.clock import SystemClock
-from flowyarn.table.connectors.base import COMMON_OPTIONS, Connector
+from flowyarn.table.connectors.base import Connector
 from flowyarn.table.functions.type_rules import BYTES, STRING_TYPES, TIMESTAMPS
 from flowyarn.table.table_descriptor import TableDescriptor
 
-ROWS_PER_SECOND: Final = 10_000
+T = TypeVar("T")
+
 TEXT_LENGTH: Final = 100
 COLLECTION_LENGTH: Final = 3
+
+ROWS_PER_SECOND: ConfigOption[int] = ConfigOption(
+    "rows-per-second",
+    OptionType.INTEGER,
+    default=10_000,
+    minimum=1,
+    description="Number of rows that all subtasks together generate per second. Each subtask "
+    "generates at least one row per second.",
+)
+NUMBER_OF_ROWS: ConfigOption[int | None] = ConfigOption(
+    "number-of-rows",
+    OptionType.INTEGER,
+    minimum=1,
+    description="Total number of rows. If unset, the table is unbounded unless a column is a "
+    "sequence.",
+)
+KIND: ConfigOption[str] = ConfigOption(
+    "fields.#.kind",
+    OptionType.ENUM,
+    default="random",
+    choices=("random", "sequence"),
+    description="Generator of the column `#`. A `sequence` counts from `start` to `end`, and the "
+    "table ends with its shortest sequence.",
+)
+MIN: ConfigOption[str | None] = ConfigOption(
+    "fields.#.min",
+    description="Smallest value of a random numeric column, as a number of the column's type. The "
+    "default is the type's minimum for integers, -3.4e38 for FLOAT, -8.9e307 for DOUBLE and -1e9 "
+    "for DECIMAL.",
+)
+MAX: ConfigOption[str | None] = ConfigOption(
+    "fields.#.max",
+    description="Largest value of a random numeric column, as a number of the column's type. The "
+    "default is the type's maximum for integers, 3.4e38 for FLOAT, 8.9e307 for DOUBLE and 1e9 for "
+    "DECIMAL.",
+)
+MAX_PAST: ConfigOption[Duration] = ConfigOption(
+    "fields.#.max-past",
+    OptionType.DURATION,
+    default=Duration.of_millis(0),
+    description="Maximum time by which a random timestamp precedes the current time.",
+)
+LENGTH: ConfigOption[int | None] = ConfigOption(
+    "fields.#.length",
+    OptionType.INTEGER,
+    description="Length of a random string or binary value, or number of elements generated for a "
+    "collection. The default is the declared length up to 100, or 3 for a collection. For nested "
+    "values, `#` is `column.field`, `column.element`, `column.key` or `column.value`.",
+)
+VAR_LEN: ConfigOption[str] = ConfigOption(
+    "fields.#.var-len",
+    default="false",
+    description="With `true`, a string or binary value has a random length between 1 and `length`. "
+    "With any other value, the length is fixed.",
+)
+START: ConfigOption[int | None] = ConfigOption(
+    "fields.#.start",
+    OptionType.INTEGER,
+    description="First value of a sequence. Required if `kind` is `sequence`.",
+)
+END: ConfigOption[int | None] = ConfigOption(
+    "fields.#.end",
+    OptionType.INTEGER,
+    description="Last value of a sequence, inclusive. Required if `kind` is `sequence`.",
+)
+NULL_RATE: ConfigOption[float] = ConfigOption(
+    "fields.#.null-rate",
+    OptionType.FLOAT,
+    default=0.0,
+    description="Probability between 0 and 1 that a random value is NULL.",
+)
 
 #: Data type -> default minimum and maximum value.
 _RANGES: Final[dict[str, tuple[float, float]]] = {
@@ -49,9 +122,7 @@ _RANGES: Final[dict[str, tuple[float, float]]] = {
     "DECIMAL": (-1.0e9, 1.0e9),
 }
 _INTEGER_TYPES: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
-_FIELD_OPTIONS: Final = (
-    *("kind", "min", "max", "max-past", "length", "var-len", "start", "end", "null-rate"),
-)
+_FIELD_OPTIONS: Final = (KIND, MIN, MAX, MAX_PAST, LENGTH, VAR_LEN, START, END, NULL_RATE)
 #: Collection type -> option prefixes for its elements, keys and values.
 _COLLECTIONS: Final = {"ARRAY": ("element",), "MULTISET": ("element",), "MAP": ("key", "value")}
 
@@ -142,7 +213,7 @@ class DataGen(Connector):
 
     name = "datagen"
     side_effect_free = True
-    options = ("rows-per-second", "number-of-rows", "fields.")
+    options = (ROWS_PER_SECOND, NUMBER_OF_ROWS, *_FIELD_OPTIONS)
 
     def check(self, table: TableDescriptor) -> None:
         """Validate the table options."""
@@ -163,77 +234,88 @@ class DataGen(Connector):
         return stream
 
 
+class _FieldOptions:
+    """A reader of the `fields.#.*` options that tracks which of them no column has used."""
+
+    def __init__(self, table: TableDescriptor) -> None:
+        self._table = table
+        self.unused_keys = {key for key in table.options if key.startswith("fields.")}
+
+    def get(self, option: ConfigOption[T], field: str) -> T:
+        """Return the option's value for a column or nested field."""
+        key = option.key.replace("#", field)
+        self.unused_keys.discard(key)
+        return self._table.option(replace(option, key=key))
+
+
 def generator(descriptor: TableDescriptor) -> RowGenerator:
     """Create a row generator from the options of a table.
 
     Raises:
-        ConfigurationError: If an option is unknown, missing or invalid, or if a column type is not
-            supported.
-        ValueError: If a numeric field option, such as `min` or `length`, is not a number.
+        ConfigurationError: If a field option is missing or applies to no column, or if a column
+            type is not supported.
+        SqlError: If a value is invalid.
     """
-    options = {key: value for key, value in descriptor.options.items() if key not in COMMON_OPTIONS}
-    rate = _number(options, "rows-per-second", ROWS_PER_SECOND)
-    rows = [_number(options, "number-of-rows", None)]
+    options = _FieldOptions(descriptor)
+    rows = [descriptor.option(NUMBER_OF_ROWS)]
     columns = []
     for column in descriptor.schema.physical_fields:
-        make, ends = _column(column.data_type, f"fields.{column.name}", options)
+        make, ends = _column(column.data_type, column.name, options)
         columns.append(make)
         rows.append(ends)
-    if options:
+    if options.unused_keys:
+        names = [option.key.rpartition(".")[2] for option in _FIELD_OPTIONS]
         raise ConfigurationError(
-            f"unknown option for the datagen connector: {', '.join(sorted(options))}",
-            hint=f"field options have the form fields.NAME.<{'|'.join(_FIELD_OPTIONS)}>",
+            f"unknown option for the datagen connector: {', '.join(sorted(options.unused_keys))}",
+            hint=f"field options have the form fields.NAME.<{'|'.join(names)}>",
         )
-    row_limits = [row for row in rows if row is not None]
-    return RowGenerator(columns, rate, min(row_limits) if row_limits else None)
+    row_limit = min([row for row in rows if row is not None], default=None)
+    return RowGenerator(columns, descriptor.option(ROWS_PER_SECOND), row_limit)
 
 
-def _column(data_type: DataType, where: str, options: dict[str, str]) -> tuple[Make, int | None]:
-    """Return the value generator of a column and its row limit (None if unlimited).
-
-    Args:
-        data_type: The type of the column.
-        where: The prefix of the column's options, which are removed from `options`.
-    """
-    kind = options.pop(f"{where}.kind", "random")
-    if kind == "sequence":
-        start = int(_required(options, where, "start"))
-        end = int(_required(options, where, "end"))
+def _column(data_type: DataType, field: str, options: _FieldOptions) -> tuple[Make, int | None]:
+    """Return the value generator of a column and its row limit (None if unlimited)."""
+    if options.get(KIND, field) == "sequence":
+        start, end = options.get(START, field), options.get(END, field)
+        if start is None or end is None:
+            raise ConfigurationError(
+                f"a sequence needs fields.{field}.start and fields.{field}.end"
+            )
         is_text = data_type.name in ("CHAR", "VARCHAR")
         convert: Callable[[int], Any] = str if is_text else int
         return (lambda number: convert(start + number)), end - start + 1
-    if kind != "random":
-        raise ConfigurationError(f"{where}.kind must be random or sequence, got {kind}")
-    make = _random(data_type, where, options)
+    make = _random(data_type, field, options)
     return (lambda _: make()), None
 
 
-def _random(data_type: DataType, where: str, options: dict[str, str]) -> Callable[[], Any]:
-    null_rate = float(options.pop(f"{where}.null-rate", "0"))
-    make = _value(data_type, where, options)
+def _random(data_type: DataType, field: str, options: _FieldOptions) -> Callable[[], Any]:
+    null_rate = options.get(NULL_RATE, field)
+    make = _value(data_type, field, options)
     if not null_rate:
         return make
     return lambda: None if random.random() < null_rate else make()
 
 
-def _value(data_type: DataType, where: str, options: dict[str, str]) -> Callable[[], Any]:
+def _value(data_type: DataType, field: str, options: _FieldOptions) -> Callable[[], Any]:
     name, parameters = data_type.name, data_type.parameters
     if name in _RANGES:
-        low, high = (
-            options.pop(f"{where}.{end}", default)
-            for end, default in zip(("min", "max"), _RANGES[name], strict=True)
+        # The type and the default of the bounds depend on the column.
+        bound_type = OptionType.INTEGER if name in _INTEGER_TYPES else OptionType.FLOAT
+        lower, upper = (
+            options.get(_for_column(option, bound_type, default), field)
+            for option, default in zip((MIN, MAX), _RANGES[name], strict=True)
         )
         if name in _INTEGER_TYPES:
-            first, last = int(low), int(high)
-            return lambda: random.randint(first, last)
-        lower, upper = float(low), float(high)
+            return lambda: random.randint(lower, upper)
         if name == "DECIMAL":
             step = Decimal(1).scaleb(-parameters[1])
             return lambda: Decimal(random.uniform(lower, upper)).quantize(step, None, EXACT)
         return lambda: random.uniform(lower, upper)
     if name in (*STRING_TYPES, *BYTES):
-        length = int(options.pop(f"{where}.length", min(parameters[0], TEXT_LENGTH)))
-        varies = options.pop(f"{where}.var-len", "false").lower() == "true"
+        length = options.get(
+            _for_column(LENGTH, LENGTH.type, min(parameters[0], TEXT_LENGTH)), field
+        )
+        varies = options.get(VAR_LEN, field).lower() == "true"
 
         def size() -> int:
             return random.randint(1, length) if varies else length
@@ -243,14 +325,14 @@ def _value(data_type: DataType, where: str, options: dict[str, str]) -> Callable
         return lambda: f"{random.getrandbits(4 * length):0{length}x}"[: size()]
     if name == "ROW":
         makes = [
-            _random(parameter.data_type, f"{where}.{parameter.name}", options)
+            _random(parameter.data_type, f"{field}.{parameter.name}", options)
             for parameter in parameters
         ]
         return lambda: Row(*[make() for make in makes])
     if name in _COLLECTIONS:
-        count = int(options.pop(f"{where}.length", COLLECTION_LENGTH))
+        count = options.get(_for_column(LENGTH, LENGTH.type, COLLECTION_LENGTH), field)
         makes = [
-            _random(parameter, f"{where}.{part}", options)
+            _random(parameter, f"{field}.{part}", options)
             for parameter, part in zip(parameters, _COLLECTIONS[name], strict=True)
         ]
         if name == "ARRAY":
@@ -264,23 +346,11 @@ def _value(data_type: DataType, where: str, options: dict[str, str]) -> Callable
         raise ConfigurationError(f"the datagen connector does not support type {data_type}")
     past_ms = 0
     if name in TIMESTAMPS:
-        past_ms = parse_duration(options.pop(f"{where}.max-past", "0 ms")).to_millis()
+        past_ms = options.get(MAX_PAST, field).to_millis()
     clock, convert = SystemClock(), _TIME_CONVERTERS[name]
     return lambda: convert(clock.now_ms() - random.randint(0, past_ms))
 
 
-def _number(options: dict[str, str], key: str, default: Any) -> Any:
-    """Remove a positive integer option from `options` and return its value."""
-    text = options.pop(key, None)
-    if text is None:
-        return default
-    if not text.isdecimal() or int(text) == 0:
-        raise ConfigurationError(f"datagen option {key} must be a positive integer, got {text}")
-    return int(text)
-
-
-def _required(options: dict[str, str], where: str, name: str) -> str:
-    text = options.pop(f"{where}.{name}", None)
-    if text is None:
-        raise ConfigurationError(f"a sequence needs {where}.start and {where}.end")
-    return text
+def _for_column(option: ConfigOption[Any], type: OptionType, default: float) -> ConfigOption[Any]:
+    """Return a field option with the type and the default that a column's type determines."""
+    return replace(option, type=type, default=default)

@@ -2,11 +2,23 @@
 
 from __future__ import annotations
 
+from flowyarn.common.config_options import ConfigOption, OptionType
 from flowyarn.datastream import DataStream, DataStreamSink
-from flowyarn.errors import SqlError
 from flowyarn.io.discard import DiscardingSink
 from flowyarn.table.connectors.base import Connector, SinkChangelogMode
 from flowyarn.table.table_descriptor import TableDescriptor
+
+IDENTIFIER: ConfigOption[str | None] = ConfigOption(
+    "print-identifier",
+    description="Label at the start of each line, as in `label> +I[1]`. By default, lines have no "
+    "label.",
+)
+STANDARD_ERROR: ConfigOption[bool] = ConfigOption(
+    "standard-error",
+    OptionType.BOOLEAN,
+    default=False,
+    description="Whether to write to standard error instead of standard output.",
+)
 
 
 class Print(Connector):
@@ -14,18 +26,15 @@ class Print(Connector):
 
     name = "print"
     side_effect_free = True
-    options = ("print-identifier", "standard-error")
+    options = (IDENTIFIER, STANDARD_ERROR)
 
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
         """Accept all row kinds. Each change is printed as one line."""
         return SinkChangelogMode.CHANGES
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
-        to_error = table.options.get("standard-error", "false").lower()
-        if to_error not in ("true", "false"):
-            raise SqlError(f"standard-error must be true or false, got {to_error!r}")
-        identifier = table.options.get("print-identifier")
-        if to_error == "true":
+        identifier = table.option(IDENTIFIER)
+        if table.option(STANDARD_ERROR):
             return rows.print_to_err(identifier)
         return rows.print(identifier)
 

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 from enum import Enum
-from typing import Any
+from typing import Any, TypeVar
 
 from flowyarn.common.config_options import ConfigOption, format_value
+from flowyarn.table.connector_options import option_value
 from flowyarn.table.schema import Schema
 
 __all__ = ["FormatDescriptor", "TableDescriptor"]
+
+T = TypeVar("T")
 
 
 def format_prefix(option: str, name: str) -> str:
@@ -73,6 +76,17 @@ class TableDescriptor:
     def get_options(self) -> dict[str, str]:
         """Return all options, including the `connector` option."""
         return {"connector": self.connector, **self.options}
+
+    def option(self, option: ConfigOption[T]) -> T:
+        """Return the parsed value of a connector option, or its default if it is not set.
+
+        Args:
+            option: The option, as the connector declares it.
+
+        Raises:
+            SqlError: If the value does not match the option's type, choices or bounds.
+        """
+        return option_value(self.options, option)
 
     def format_of(self, option: str = "format") -> FormatDescriptor:
         """Return a descriptor of the format that an option selects, with the format's options.

@@ -4,34 +4,26 @@ from __future__ import annotations
 
 import importlib.util
 from collections.abc import Collection, Mapping
-from typing import Final
 
+from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.connectors.cdc.database import Database, Startup, StartupMode
+from flowyarn.connectors.cdc.options import (
+    CHUNK_KEY,
+    DATABASE_NAME,
+    HOSTNAME,
+    PASSWORD,
+    TABLE_NAME,
+    USERNAME,
+)
 from flowyarn.connectors.cdc.rows import METADATA, Adjustments, RowRecords
 from flowyarn.connectors.cdc.source import CdcSource
 from flowyarn.datastream import DataStream, StreamExecutionEnvironment
 from flowyarn.errors import ConfigurationError, SqlError
-from flowyarn.table.connectors.base import Connector, choice, milliseconds, number
+from flowyarn.system.extras import install_hint
+from flowyarn.table.connectors.base import Connector
 from flowyarn.table.formats.base import row_type
 from flowyarn.table.table_descriptor import TableDescriptor
-
-CHUNK_SIZE: Final = "scan.incremental.snapshot.chunk.size"
-CHUNK_KEY: Final = "scan.incremental.snapshot.chunk.key-column"
-FETCH_SIZE: Final = "scan.snapshot.fetch.size"
-STARTUP_MODE: Final = "scan.startup.mode"
-CONNECT_TIMEOUT: Final = "connect.timeout"
-CONNECT_RETRIES: Final = "connect.max-retries"
-
-#: Flink CDC options that are accepted but have no effect. Maps each option to its accepted values,
-#: which match the connector's fixed behavior. An empty collection accepts any value.
-FULFILLED: Final[Mapping[str, Collection[str]]] = {
-    "scan.incremental.snapshot.enabled": ("true",),
-    "scan.incremental.close-idle-reader.enabled": ("true",),
-    "scan.incremental.snapshot.backfill.skip": ("false",),
-    "heartbeat.interval": (),  # not needed: the log position advances even for idle tables
-    "heartbeat.interval.ms": (),
-}
 
 
 class CdcTable(Connector):
@@ -40,31 +32,20 @@ class CdcTable(Connector):
     Each subclass implements one kind of database.
 
     Attributes:
-        startup_modes: The startup modes that the database supports. The first is the default.
+        startup_mode: The `scan.startup.mode` option, with the modes that the database supports.
         package: The name of the Python package that provides the database driver.
-        fulfilled: The options that are accepted but have no effect. See `FULFILLED`.
         metadata_names: Maps the keys accepted by METADATA FROM to names in `METADATA`.
     """
 
-    options: Collection[str] = (
-        "hostname",
-        "port",
-        "username",
-        "password",
-        "database-name",
-        "table-name",
-        STARTUP_MODE,
-        CHUNK_SIZE,
-        CHUNK_KEY,
-        FETCH_SIZE,
-        CONNECT_TIMEOUT,
-        CONNECT_RETRIES,
-        *FULFILLED,
+    required: Collection[str] = (
+        HOSTNAME.key,
+        USERNAME.key,
+        PASSWORD.key,
+        DATABASE_NAME.key,
+        TABLE_NAME.key,
     )
-    required: Collection[str] = ("hostname", "username", "password", "database-name", "table-name")
-    startup_modes: Collection[StartupMode]
+    startup_mode: ConfigOption[str]
     package: str
-    fulfilled: Mapping[str, Collection[str]] = FULFILLED
     metadata_names: Mapping[str, str] = {name: name for name in METADATA}
 
     def database(self, table: TableDescriptor) -> Database:
@@ -77,8 +58,7 @@ class CdcTable(Connector):
 
     def startup(self, table: TableDescriptor) -> Startup:
         """Return the startup configuration that the table options specify."""
-        modes = [mode.value for mode in self.startup_modes]
-        return Startup(StartupMode(choice(table, STARTUP_MODE, modes)))
+        return Startup(StartupMode(table.option(self.startup_mode)))
 
     def confirmation_delay(self, table: TableDescriptor) -> int:
         """Return how many checkpoints before the latest completed one must remain restorable.
@@ -89,24 +69,12 @@ class CdcTable(Connector):
 
     def check(self, table: TableDescriptor) -> None:
         super().check(table)
-        for key, values in self.fulfilled.items():
-            value = table.options.get(key)
-            if value is not None and values and value.lower() not in values:
-                raise SqlError(
-                    f"{key} = {value!r} is not supported: tables are always copied in chunks, and "
-                    "readers finish afterward",
-                    hint="remove the option",
-                )
-        for key in (CHUNK_SIZE, FETCH_SIZE):
-            if number(table, key, 1) < 1:
-                raise SqlError(f"{key} must be greater than 0")
-        if table.schema.primary_key == () and CHUNK_KEY not in table.options:
+        if table.schema.primary_key == () and CHUNK_KEY.key not in table.options:
             raise SqlError(
                 f"a {self.name} table requires a primary key",
                 hint="declare PRIMARY KEY (...) NOT ENFORCED with the key columns of the "
                 "database table",
             )
-        milliseconds(table, CONNECT_TIMEOUT)
         self.startup(table)
         self.database(table)
         self.adjustments(table)
@@ -132,12 +100,12 @@ class CdcTable(Connector):
         if importlib.util.find_spec(self.package) is None:
             raise ConfigurationError(
                 f"connector {self.name} requires the package {self.package}",
-                hint="pip install 'flowyarn[cdc]'",
+                hint=install_hint("cdc"),
             )
         metadata = [self.metadata_names[str(column.metadata)] for column in table.schema.metadata]
         records = RowRecords(
             row_type(table.schema.read_fields),
-            table.options["database-name"],
+            table.option(DATABASE_NAME),
             metadata,
             self.adjustments(table),
         )

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
 from flowyarn.io import filesystems as fs
+from flowyarn.system.extras import install_hint
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -41,7 +42,7 @@ def check_installed() -> None:
         import deltalake  # noqa: F401
     except ImportError as error:
         raise ConfigurationError(
-            "Delta tables require the deltalake package", hint="pip install 'flowyarn[delta]'"
+            "Delta tables require the deltalake package", hint=install_hint("delta")
         ) from error
 
 

@@ -7,11 +7,31 @@ from __future__ import annotations
 
 import datetime
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 from flowyarn.common.types import Row, RowKind
-from flowyarn.common.units import parse_memory_size
+from flowyarn.connectors.elasticsearch.options import (
+    BACKOFF_DELAY,
+    BACKOFF_OPTIONS,
+    BACKOFF_RETRIES,
+    BACKOFF_STRATEGY,
+    CONNECT_TIMEOUT,
+    DELIVERY_GUARANTEE,
+    FAILURE_HANDLER,
+    FLUSH_INTERVAL,
+    FLUSH_ON_CHECKPOINT,
+    HOSTS,
+    INDEX,
+    KEY_DELIMITER,
+    MAX_ACTIONS,
+    MAX_SIZE,
+    OPTIONS,
+    PASSWORD,
+    PATH_PREFIX,
+    SOCKET_TIMEOUT,
+    USERNAME,
+)
 from flowyarn.connectors.elasticsearch.requests import (
     DeleteRequest,
     ElasticsearchEmitter,
@@ -28,7 +48,7 @@ from flowyarn.connectors.opensearch.sink import OpensearchSinkBuilder
 from flowyarn.datastream import DataStream, DataStreamSink
 from flowyarn.errors import SqlError
 from flowyarn.io.base import DeliveryGuarantee
-from flowyarn.table.connectors.base import Connector, SinkChangelogMode, choice, milliseconds
+from flowyarn.table.connectors.base import Connector, SinkChangelogMode
 from flowyarn.table.functions import time_patterns
 from flowyarn.table.functions.temporal import now
 from flowyarn.table.functions.type_rules import TIMES
@@ -52,38 +72,15 @@ class ElasticsearchTable(Connector):
     name = "elasticsearch-7"
     side_effect_free = True
     _builder: Callable[[], ElasticsearchSinkBuilderBase] = Elasticsearch7SinkBuilder
-    options: Collection[str] = (
-        "hosts",
-        "index",
-        "username",
-        "password",
-        "document-id.key-delimiter",
-        "sink.bulk-flush.max-actions",
-        "sink.bulk-flush.max-size",
-        "sink.bulk-flush.interval",
-        "sink.bulk-flush.backoff.strategy",
-        "sink.bulk-flush.backoff.max-retries",
-        "sink.bulk-flush.backoff.delay",
-        "sink.flush-on-checkpoint",
-        "sink.delivery-guarantee",
-        "failure-handler",
-        "connection.path-prefix",
-        "connection.timeout",
-        "socket.timeout",
-        "format",
-    )
-    required = ("hosts", "index")
+    options = OPTIONS
+    required = (HOSTS.key, INDEX.key)
 
     def check(self, table: TableDescriptor) -> None:
         """Validate the table options."""
         super().check(table)
-        _handler(table)
-        _guarantee(table)
         set_flushing(Elasticsearch7SinkBuilder(), table)
-        if table.options.get("format", "json") != "json":
-            raise SqlError(f"the connector {self.name} supports only the JSON format")
         types = {field.name: field.data_type.name for field in table.schema.physical_fields}
-        for name, time_format in _PART.findall(table.options["index"]):
+        for name, time_format in _PART.findall(table.option(INDEX)):
             is_now = name.lower() in _NOW
             if not is_now and name not in types:
                 raise SqlError(f"the index pattern refers to unknown column {name!r}")
@@ -103,7 +100,7 @@ class ElasticsearchTable(Connector):
         """Accept upserts if the table has a primary key and its index does not use `now()`."""
         # An index name with `now()` rules out upserts, because later changes to a row would be sent
         # to a different index.
-        by_clock = any(name.lower() in _NOW for name, _ in _PART.findall(table.options["index"]))
+        by_clock = any(name.lower() in _NOW for name, _ in _PART.findall(table.option(INDEX)))
         return (
             SinkChangelogMode.UPSERTS
             if table.schema.primary_key and not by_clock
@@ -115,25 +112,22 @@ class ElasticsearchTable(Connector):
         return " "
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
-        options = table.options
         config = TableConfig(rows.get_execution_environment().get_configuration())
         emitter = _Documents(
-            IndexName(options["index"], config.get_local_timezone()),
+            IndexName(table.option(INDEX), config.get_local_timezone()),
             table.schema.primary_key,
-            options.get("document-id.key-delimiter", "_"),
+            table.option(KEY_DELIMITER),
         )
         builder = self._builder().set_emitter(emitter)
-        builder.set_hosts([part.strip() for part in options["hosts"].split(";")])
-        if "username" in options:
-            builder.set_connection_username(options["username"])
-            builder.set_connection_password(options.get("password", ""))
-        if "connection.path-prefix" in options:
-            builder.set_connection_path_prefix(options["connection.path-prefix"])
-        if "connection.timeout" in options:
-            builder.set_connection_timeout(milliseconds(table, "connection.timeout"))
-        if "socket.timeout" in options:
-            builder.set_socket_timeout(milliseconds(table, "socket.timeout"))
-        if _handler(table) == "ignore":
+        builder.set_hosts(table.option(HOSTS))
+        if (username := table.option(USERNAME)) is not None:
+            builder.set_connection_username(username)
+            builder.set_connection_password(table.option(PASSWORD) or "")
+        if (path_prefix := table.option(PATH_PREFIX)) is not None:
+            builder.set_connection_path_prefix(path_prefix)
+        builder.set_connection_timeout(table.option(CONNECT_TIMEOUT).to_millis())
+        builder.set_socket_timeout(table.option(SOCKET_TIMEOUT).to_millis())
+        if table.option(FAILURE_HANDLER) == "ignore":
             builder.set_failure_handler(_ignore)
         builder.set_delivery_guarantee(_guarantee(table))
         set_flushing(builder, table)
@@ -177,48 +171,30 @@ class IndexName:
         return time_patterns.writer(form)(value)
 
 
-def _handler(table: TableDescriptor) -> str:
-    """Return the `failure-handler` option, which controls how rejected documents are handled.
-
-    Writers retry while the cluster is busy, regardless of this option.
-    """
-    return choice(table, "failure-handler", ("fail", "ignore", "retry-rejected"))
-
-
 def _ignore(request: FailedRequest) -> None:
     """Drop a rejected document."""
 
 
 def _guarantee(table: TableDescriptor) -> DeliveryGuarantee:
-    flushes = choice(table, "sink.flush-on-checkpoint", ("true", "false")) == "true"
-    default = "at-least-once" if flushes else "none"
-    guarantee = table.options.get("sink.delivery-guarantee", default).lower().replace("_", "-")
-    if guarantee not in ("at-least-once", "none"):
-        raise SqlError(f"sink.delivery-guarantee must be at-least-once or none, got {guarantee!r}")
-    return (
-        DeliveryGuarantee.AT_LEAST_ONCE if guarantee == "at-least-once" else DeliveryGuarantee.NONE
-    )
+    guarantee = table.option(DELIVERY_GUARANTEE)
+    flushes = table.option(FLUSH_ON_CHECKPOINT) if guarantee is None else guarantee != "none"
+    return DeliveryGuarantee.AT_LEAST_ONCE if flushes else DeliveryGuarantee.NONE
 
 
 def set_flushing(builder: ElasticsearchSinkBuilderBase, table: TableDescriptor) -> None:
     """Apply the `sink.bulk-flush.*` options. A count, size or interval of 0 means no limit."""
-    options, prefix = table.options, "sink.bulk-flush."
-    if f"{prefix}max-actions" in options:
-        builder.set_bulk_flush_max_actions(int(options[f"{prefix}max-actions"]) or -1)
-    if f"{prefix}max-size" in options:
-        size = parse_memory_size(options[f"{prefix}max-size"])
-        if size % (1 << 20):
-            raise SqlError(f"{prefix}max-size must be a whole number of megabytes, such as '5 mb'")
-        builder.set_bulk_flush_max_size_mb(size >> 20 or -1)
-    if f"{prefix}interval" in options:
-        builder.set_bulk_flush_interval(milliseconds(table, f"{prefix}interval") or -1)
-    if any(key.startswith(f"{prefix}backoff.") for key in options):
-        strategies = ("EXPONENTIAL", "CONSTANT", "DISABLED")
-        strategy = choice(table, f"{prefix}backoff.strategy", strategies)
+    builder.set_bulk_flush_max_actions(table.option(MAX_ACTIONS) or -1)
+    size = table.option(MAX_SIZE)
+    if size % (1 << 20):
+        raise SqlError(f"{MAX_SIZE.key} must be a whole number of megabytes, such as '5 mb'")
+    builder.set_bulk_flush_max_size_mb(size >> 20 or -1)
+    builder.set_bulk_flush_interval(table.option(FLUSH_INTERVAL).to_millis() or -1)
+    if any(option.key in table.options for option in BACKOFF_OPTIONS):
+        strategy = table.option(BACKOFF_STRATEGY)
         builder.set_bulk_flush_backoff_strategy(
             FlushBackoffType["NONE" if strategy == "DISABLED" else strategy],
-            int(options.get(f"{prefix}backoff.max-retries", "8")),
-            milliseconds(table, f"{prefix}backoff.delay", "50 ms"),
+            table.option(BACKOFF_RETRIES),
+            table.option(BACKOFF_DELAY).to_millis(),
         )
 
 

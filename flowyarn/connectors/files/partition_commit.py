@@ -22,6 +22,17 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote
 
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation, Types
+from flowyarn.connectors.files.options import (
+    COMMIT_DELAY,
+    COMMIT_TRIGGER,
+    EXTRACTOR_KIND,
+    PARTITION_COMMIT_OPTIONS,
+    POLICY_KIND,
+    SUCCESS_FILE_NAME,
+    TIMESTAMP_FORMATTER,
+    TIMESTAMP_PATTERN,
+    WATERMARK_TIME_ZONE,
+)
 from flowyarn.connectors.files.partitions import PartitionBuckets
 from flowyarn.connectors.files.sink import FileSink
 from flowyarn.datastream import DataStream, DataStreamSink
@@ -33,7 +44,6 @@ from flowyarn.hadoop.hdfs import SafeModeError
 from flowyarn.io import filesystems as fs
 from flowyarn.io.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
-from flowyarn.table.connectors.base import choice, milliseconds
 from flowyarn.table.functions import time_patterns
 from flowyarn.table.runtime.operators.windows import Timeline, to_ms
 from flowyarn.table.table_descriptor import TableDescriptor
@@ -41,19 +51,6 @@ from flowyarn.table.table_descriptor import TableDescriptor
 if TYPE_CHECKING:
     import pyarrow as pa
 
-_COMMIT: Final = "sink.partition-commit"
-_TIME: Final = "partition.time-extractor"
-OPTIONS: Final = (
-    f"{_COMMIT}.trigger",
-    f"{_COMMIT}.delay",
-    f"{_COMMIT}.watermark-time-zone",
-    f"{_COMMIT}.policy.kind",
-    f"{_COMMIT}.success-file.name",
-    f"{_TIME}.kind",
-    f"{_TIME}.timestamp-pattern",
-    f"{_TIME}.timestamp-formatter",
-)
-KIND: Final = f"{_COMMIT}.policy.kind"
 SUCCESS_FILE: Final = "success-file"
 
 #: Default formats of partition timestamps, as in Flink.
@@ -95,9 +92,7 @@ class SuccessFiles(CommitPolicy):
     @staticmethod
     def of(table: TableDescriptor, base_path: str) -> SuccessFiles:
         """Create the policy from a table's options."""
-        return SuccessFiles(
-            base_path, table.options.get(f"{_COMMIT}.success-file.name", "_SUCCESS")
-        )
+        return SuccessFiles(base_path, table.option(SUCCESS_FILE_NAME))
 
     def commit(self, directories: Sequence[str]) -> None:
         for directory in directories:
@@ -116,25 +111,29 @@ def policy_kinds(table: TableDescriptor, supported: Sequence[str] = (SUCCESS_FIL
     Raises:
         SqlError: If an option is invalid or has no effect.
     """
-    configured_keys = [key for key in table.options if key in OPTIONS]
+    configured_keys = [
+        option.key for option in PARTITION_COMMIT_OPTIONS if option.key in table.options
+    ]
     if not configured_keys:
         return []
-    if KIND not in configured_keys:
+    policies = table.option(POLICY_KIND)
+    if policies is None:
         raise SqlError(
-            f"{configured_keys[0]} has no effect without '{KIND}' = '{','.join(supported)}'"
+            f"{configured_keys[0]} has no effect without "
+            f"'{POLICY_KIND.key}' = '{','.join(supported)}'"
         )
-    kinds = [kind.strip() for kind in table.options[KIND].split(",")]
+    kinds = [kind.strip() for kind in policies.split(",")]
     for kind in kinds:
         if kind not in supported:
             raise SqlError(
-                f"{KIND} must be {' or '.join(supported)} for {table.connector}, got {kind!r}"
+                f"{POLICY_KIND.key} must be {' or '.join(supported)} for {table.connector}, "
+                f"got {kind!r}"
             )
     if not table.partition_keys:
-        raise SqlError(f"{KIND} requires a table with a PARTITIONED BY clause")
-    choice(table, f"{_TIME}.kind", ("default",))
-    if choice(table, f"{_COMMIT}.trigger", ("process-time", "partition-time")) == "partition-time":
+        raise SqlError(f"{POLICY_KIND.key} requires a table with a PARTITIONED BY clause")
+    table.option(EXTRACTOR_KIND)  # `Connector.check` does not run for tables of a Hive catalog
+    if table.option(COMMIT_TRIGGER) == "partition-time":
         PartitionTime(table)
-    milliseconds(table, f"{_COMMIT}.delay")
     return kinds
 
 
@@ -146,17 +145,17 @@ class PartitionTime:
     """
 
     def __init__(self, table: TableDescriptor) -> None:
-        options, keys = table.options, table.partition_keys
-        self._pattern = options.get(f"{_TIME}.timestamp-pattern", f"${keys[0]}")
+        keys = table.partition_keys
+        self._pattern = table.option(TIMESTAMP_PATTERN) or f"${keys[0]}"
         # Substitute longer keys first, because a shorter key may be a prefix of a longer key.
         self._keys = sorted(keys, key=len, reverse=True)
-        form = options.get(f"{_TIME}.timestamp-formatter")
+        form = table.option(TIMESTAMP_FORMATTER)
         self._forms = _FORMS if form is None else (form,)
-        zone = options.get(f"{_COMMIT}.watermark-time-zone", "UTC")
+        zone = table.option(WATERMARK_TIME_ZONE)
         try:
             self._timeline = Timeline(zone)
         except (ValueError, OSError) as error:
-            raise SqlError(f"{_COMMIT}.watermark-time-zone: unknown time zone {zone!r}") from error
+            raise SqlError(f"{WATERMARK_TIME_ZONE.key}: unknown time zone {zone!r}") from error
         for time_format in self._forms:
             time_patterns.reader(time_format)  # raises if the pattern is invalid
 
@@ -180,7 +179,7 @@ class PartitionTime:
         raise InputError(
             f"cannot extract a time from partition {directory}",
             detail=f"{text!r} does not match the format {' or '.join(self._forms)}",
-            hint=f"set {_TIME}.timestamp-pattern to build the time from columns, such as '$day "
+            hint=f"set {TIMESTAMP_PATTERN.key} to build the time from columns, such as '$day "
             "$hour:00:00'",
         )
 
@@ -341,7 +340,7 @@ class _CommittingSink(Sink):
         """
         if context.at_once:
             raise ConfigurationError(
-                f"{_COMMIT} requires checkpointing for unbounded streams",
+                "sink.partition-commit requires checkpointing for unbounded streams",
                 hint="set execution.checkpointing.interval, for example to 1 min",
             )
         inner = copy.copy(context)
@@ -455,9 +454,9 @@ def sink_to(
     types = row_type.get_field_types()
     marked = Types.TUPLE([*types, Types.STRING()])
     time = None
-    if table.options.get(f"{_COMMIT}.trigger") == "partition-time":
+    if table.option(COMMIT_TRIGGER) == "partition-time":
         time = PartitionTime(table)
-    completion = _Completion(len(types), milliseconds(table, f"{_COMMIT}.delay"), time)
+    completion = _Completion(len(types), table.option(COMMIT_DELAY).to_millis(), time)
     directories = rows._operator(
         "Partitions",
         CalcSpec(calculation=_Partitions(buckets)),

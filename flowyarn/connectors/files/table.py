@@ -7,18 +7,29 @@ columns (see `partitions`).
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any
 
-from flowyarn.common.time import Duration
 from flowyarn.common.typeinfo import RowTypeInfo
-from flowyarn.common.units import parse_memory_size
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.connectors.files import partition_commit
 from flowyarn.connectors.files.compactors import FileCompactor, FileCompactStrategy
+from flowyarn.connectors.files.options import (
+    AUTO_COMPACTION,
+    CHECK_INTERVAL,
+    COMPACTION_FILE_SIZE,
+    DEFAULT_PARTITION_NAME,
+    FILE_SIZE,
+    FORMAT,
+    INACTIVITY_INTERVAL,
+    MONITOR_INTERVAL,
+    OPTIONS,
+    PATH,
+    ROLLOVER_INTERVAL,
+    SHUFFLE_BY_PARTITION,
+)
 from flowyarn.connectors.files.overwriting import OverwritingSink
 from flowyarn.connectors.files.partition_commit import CommitPolicy, SuccessFiles
 from flowyarn.connectors.files.partitions import (
-    DEFAULT_NAME,
     KEY_TYPES,
     METADATA,
     PartitionBuckets,
@@ -36,13 +47,11 @@ from flowyarn.errors import SqlError
 from flowyarn.io import filesystems as fs
 from flowyarn.io.file_source import FileSource, StreamFormat
 from flowyarn.records.data_types import RowField
-from flowyarn.table.connectors.base import Connector, milliseconds
+from flowyarn.table.connector_options import DeclaredOption
+from flowyarn.table.connectors.base import Connector
 from flowyarn.table.formats import base as formats
 from flowyarn.table.formats.base import FileFormat
 from flowyarn.table.table_descriptor import TableDescriptor
-
-#: This option sends all rows of a partition to one subtask, which results in fewer files.
-_SHUFFLE: Final = "sink.shuffle-by-partition.enable"
 
 
 class FileSystem(Connector):
@@ -50,21 +59,8 @@ class FileSystem(Connector):
 
     name = "filesystem"
     side_effect_free = True
-    options = (
-        "path",
-        "format",
-        "partition.default-name",
-        "source.monitor-interval",
-        "sink.rolling-policy.file-size",
-        "sink.rolling-policy.rollover-interval",
-        "sink.rolling-policy.inactivity-interval",
-        "sink.rolling-policy.check-interval",
-        _SHUFFLE,
-        "auto-compaction",
-        "compaction.file-size",
-        *partition_commit.OPTIONS,
-    )
-    required = ("path", "format")
+    options = OPTIONS
+    required = (PATH.key, FORMAT.key)
 
     def check(self, table: TableDescriptor) -> None:
         """Validate the options and the partition columns."""
@@ -95,8 +91,8 @@ class FileSystem(Connector):
             if str(column.data_type).removesuffix(" NOT NULL") != kind:
                 raise SqlError(f"metadata {column.metadata!r} must have type {kind}")
 
-    def format_options(self, table: TableDescriptor) -> Sequence[str]:
-        return formats.options_of(table, "format", FileFormat)
+    def format_options(self, table: TableDescriptor) -> Sequence[DeclaredOption]:
+        return formats.options_of(table, FORMAT.key, FileFormat)
 
     def read(
         self,
@@ -105,22 +101,21 @@ class FileSystem(Connector):
         name: str,
         watermarks: WatermarkStrategy | None,
     ) -> DataStream:
-        path, format_descriptor = table.options["path"], table.format_of()
+        path, format_descriptor = table.option(PATH), table.format_of()
         file_format = formats.file_format(format_descriptor).reader(
             format_descriptor.options, _stored(table)
         )
         metadata = {column.name: str(column.metadata) for column in table.schema.metadata}
         if table.partition_keys or metadata:
             row_type = formats.row_type(table.schema.read_fields)
-            keys, default_name = table.partition_keys, _default_name(table)
+            keys, default_name = table.partition_keys, table.option(DEFAULT_PARTITION_NAME)
             file_format = PartitionedFormat(file_format, row_type, keys, default_name, metadata)
         if isinstance(file_format, StreamFormat):
             builder = FileSource.for_record_stream_format(file_format, path)
         else:
             builder = FileSource.for_bulk_file_format(file_format, path)
-        if "source.monitor-interval" in table.options:
-            interval_ms = milliseconds(table, "source.monitor-interval")
-            builder.monitor_continuously(Duration.of_millis(interval_ms))
+        if (interval := table.option(MONITOR_INTERVAL)) is not None:
+            builder.monitor_continuously(interval)
         return env.from_source(builder.build(), watermarks, name)
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
@@ -151,23 +146,25 @@ class FileSystem(Connector):
                 "file metadata columns can only be read", hint="declare the column VIRTUAL"
             )
         buckets = BucketAssigner.base_path_bucket_assigner()
-        if formats.is_true(table.options, _SHUFFLE):
+        if table.option(SHUFFLE_BY_PARTITION):
             if not keys:
-                raise SqlError(f"{_SHUFFLE} requires a table with a PARTITIONED BY clause")
+                raise SqlError(
+                    f"{SHUFFLE_BY_PARTITION.key} requires a table with a PARTITIONED BY clause"
+                )
             rows = rows.key_by(*map(row_type.get_field_names().index, keys))._plain()
         if keys:
-            buckets = PartitionBuckets(row_type, keys, _default_name(table))
+            buckets = PartitionBuckets(row_type, keys, table.option(DEFAULT_PARTITION_NAME))
         format_descriptor, stored = table.format_of(), without(row_type, keys)
         file_format = formats.file_format(format_descriptor)
         writers = file_format.writers(format_descriptor.options, _stored(table), stored)
-        sink = FileSink.for_bulk_format(table.options["path"], writers)
+        sink = FileSink.for_bulk_format(table.option(PATH), writers)
         sink.with_bucket_assigner(buckets)
         sink.with_rolling_policy(_Rolling(table))
-        sink.with_bucket_check_interval(
-            milliseconds(table, "sink.rolling-policy.check-interval", "1 min")
-        )
-        if formats.is_true(table.options, "auto-compaction"):
-            size = _bytes(table, "compaction.file-size", str(_file_size(table)))
+        sink.with_bucket_check_interval(table.option(CHECK_INTERVAL).to_millis())
+        if table.option(AUTO_COMPACTION):
+            size = table.option(COMPACTION_FILE_SIZE)
+            if size is None:
+                size = table.option(FILE_SIZE)
             strategy = FileCompactStrategy.builder().set_size_threshold(size)
             strategy.enable_compaction_on_checkpoint(1)
             sink.enable_compact(strategy.build(), FileCompactor.concat_file_compactor())
@@ -193,7 +190,7 @@ class FileSystem(Connector):
         """
         if not partition_commit.policy_kinds(table):
             return ()
-        return [SuccessFiles.of(table, fs.absolute(table.options["path"]))]
+        return [SuccessFiles.of(table, fs.absolute(table.option(PATH)))]
 
     def date_time_separator(self, table: TableDescriptor) -> str | None:
         """Return the format's separator between the date and the time."""
@@ -206,22 +203,10 @@ class _Rolling(DefaultRollingPolicy, OnCheckpointRollingPolicy):
 
     def __init__(self, table: TableDescriptor) -> None:
         super().__init__(
-            _file_size(table),
-            milliseconds(table, "sink.rolling-policy.rollover-interval", "30 min"),
-            milliseconds(table, "sink.rolling-policy.inactivity-interval", "30 min"),
+            table.option(FILE_SIZE),
+            table.option(ROLLOVER_INTERVAL).to_millis(),
+            table.option(INACTIVITY_INTERVAL).to_millis(),
         )
-
-
-def _bytes(table: TableDescriptor, key: str, default: str) -> int:
-    return parse_memory_size(table.options.get(key, default))
-
-
-def _file_size(table: TableDescriptor) -> int:
-    return _bytes(table, "sink.rolling-policy.file-size", "128 mb")
-
-
-def _default_name(table: TableDescriptor) -> str:
-    return table.options.get("partition.default-name", DEFAULT_NAME)
 
 
 def _stored(table: TableDescriptor) -> list[RowField]:

@@ -8,7 +8,7 @@ from typing import Any, Final
 from flowyarn.connectors.hive import flink_tables
 from flowyarn.connectors.hive.definitions import alter_definition, new_table
 from flowyarn.connectors.hive.metastore_config import HADOOP_DIRECTORY, without_hadoop_directory
-from flowyarn.connectors.hive.table import STORED_OPTIONS
+from flowyarn.connectors.hive.options import STORED_KEYS
 from flowyarn.connectors.hive.types import data_type
 from flowyarn.errors import FlowyarnError, SqlError
 from flowyarn.hadoop.metastore.client import AlreadyExistsError, Metastore, MetastoreSettings
@@ -98,7 +98,7 @@ class HiveCatalogBackend(WritableCatalogBackend):
             return self._iceberg(table)
         if parameters.get("spark.sql.sources.provider", "").lower() == "delta":
             return _delta(table)
-        options = {key: parameters[key] for key in STORED_OPTIONS if key in parameters}
+        options = {key: parameters[key] for key in STORED_KEYS if key in parameters}
         keys = tuple([key.name for key in table.partition_keys or ()])
         return TableDescriptor(
             "hive",

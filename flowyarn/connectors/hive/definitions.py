@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from flowyarn.connectors.hive import flink_tables
+from flowyarn.connectors.hive.options import FILTER, IDENTIFYING_KEYS, STORED_KEYS
 from flowyarn.connectors.hive.storage import CLASSES
-from flowyarn.connectors.hive.table import FILTER, IDENTIFYING_OPTIONS, STORED_OPTIONS
 from flowyarn.connectors.hive.types import hive_type
 from flowyarn.errors import SqlError
 from flowyarn.hadoop.metastore.client import MetastoreSettings, user
@@ -42,11 +42,11 @@ def new_table(
         raise SqlError(
             f"the format of a Hive table must be one of {', '.join(CLASSES)}, got {form!r}"
         )
-    unknown = [key for key in options if key not in STORED_OPTIONS]
+    unknown = [key for key in options if key not in STORED_KEYS]
     if unknown:
         raise SqlError(
             f"unknown option {unknown[0]!r} for a new Hive table",
-            detail=f"supported options: {', '.join([_FORMAT, _PATH, *STORED_OPTIONS])}",
+            detail=f"supported options: {', '.join([_FORMAT, _PATH, *STORED_KEYS])}",
         )
     columns, keys = _columns(table)
     new.storage, new.partition_keys = _storage(form, columns, path), keys
@@ -76,20 +76,20 @@ def alter_definition(hive_table: Table, table: TableDescriptor) -> Table:
         raise SqlError(
             f"cannot alter {table.connector} table {hive_table.name!r} through a hive catalog"
         )
-    unknown = [key for key in table.options if key not in (*IDENTIFYING_OPTIONS, *STORED_OPTIONS)]
+    unknown = [key for key in table.options if key not in (*IDENTIFYING_KEYS, *STORED_KEYS)]
     if unknown:
         raise SqlError(
             f"cannot set option {unknown[0]!r} on a Hive table",
-            detail=f"supported options: {', '.join(STORED_OPTIONS)}",
-            hint="set it in a query hint: /*+ OPTIONS(...) */" if unknown[0] == FILTER else None,
+            detail=f"supported options: {', '.join(STORED_KEYS)}",
+            hint="set it in a query hint: /*+ OPTIONS(...) */"
+            if unknown[0] == FILTER.key
+            else None,
         )
     columns, _ = _columns(table)
     assert hive_table.storage is not None, "a Hive table has a storage descriptor"
     hive_table.storage.columns = columns
-    other_parameters = {
-        key: value for key, value in parameters.items() if key not in STORED_OPTIONS
-    }
-    new_options = {key: value for key, value in table.options.items() if key in STORED_OPTIONS}
+    other_parameters = {key: value for key, value in parameters.items() if key not in STORED_KEYS}
+    new_options = {key: value for key, value in table.options.items() if key in STORED_KEYS}
     hive_table.parameters = {**other_parameters, **new_options}
     return hive_table
 

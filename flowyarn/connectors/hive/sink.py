@@ -12,9 +12,13 @@ from dataclasses import dataclass, replace
 from typing import Final
 from urllib.parse import unquote
 
+from flowyarn.connectors.files.options import (
+    DEFAULT_PARTITION_NAME,
+    PATH,
+    POLICY_KIND,
+    SINK_OPTIONS,
+)
 from flowyarn.connectors.files.partition_commit import (
-    KIND,
-    OPTIONS,
     SUCCESS_FILE,
     CommitPolicy,
     SuccessFiles,
@@ -34,15 +38,6 @@ from flowyarn.table.table_descriptor import TableDescriptor
 DEFAULT_PARTITION: Final = "__HIVE_DEFAULT_PARTITION__"
 
 _METASTORE: Final = "metastore"
-#: The sink options of the `filesystem` connector.
-SINK_OPTIONS: Final = (
-    *[
-        option
-        for option in FileSystem.options
-        if option.startswith("sink.") and option not in OPTIONS
-    ],
-    *("auto-compaction", "compaction.file-size", *OPTIONS),
-)
 
 
 @dataclass(frozen=True)
@@ -124,22 +119,21 @@ class HiveFiles(FileSystem):
                 f"{', '.join(storage.bucket_columns)}, and Hive bucketing is not supported",
                 hint="write to a table without buckets",
             )
+        sink_keys = [option.key for option in (*SINK_OPTIONS, SINK_PARALLELISM)]
         options = {
-            "path": storage.location,
-            "partition.default-name": DEFAULT_PARTITION,
+            PATH.key: storage.location,
+            DEFAULT_PARTITION_NAME.key: DEFAULT_PARTITION,
             **_format_options(self._form, table),
-            **{key: table.options[key] for key in SINK_OPTIONS if key in table.options},
+            **{key: table.options[key] for key in sink_keys if key in table.options},
         }
-        if SINK_PARALLELISM in table.options:
-            options[SINK_PARALLELISM] = table.options[SINK_PARALLELISM]
         return replace(table, connector="filesystem", options=options)
 
     def commit_policies(self, table: TableDescriptor) -> Sequence[CommitPolicy]:
         if not table.partition_keys:
             policy_kinds(table, (_METASTORE, SUCCESS_FILE))
             return ()
-        if KIND not in table.options:
-            table = replace(table, options={**table.options, KIND: _METASTORE})
+        if POLICY_KIND.key not in table.options:
+            table = replace(table, options={**table.options, POLICY_KIND.key: _METASTORE})
         kinds = policy_kinds(table, (_METASTORE, SUCCESS_FILE))
         storage = self._table.storage
         assert storage is not None and storage.location, "checked"

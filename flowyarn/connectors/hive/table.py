@@ -7,13 +7,23 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import Any
 
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.config.options import RUNTIME_MODE
 from flowyarn.connectors.hive.filters import partition_filter
-from flowyarn.connectors.hive.sink import DEFAULT_PARTITION, SINK_OPTIONS, HiveFiles
+from flowyarn.connectors.hive.options import (
+    DATABASE,
+    FILTER,
+    HIVE_CONF_DIR,
+    MONITOR_INTERVAL,
+    OPTIONS,
+    STREAMING,
+    TABLE,
+    URI,
+)
+from flowyarn.connectors.hive.sink import DEFAULT_PARTITION, HiveFiles
 from flowyarn.connectors.hive.source import FixedParts, HiveSource, HiveTablePartition, Parts
 from flowyarn.connectors.hive.storage import check_readable, storage_format_of
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
@@ -22,21 +32,9 @@ from flowyarn.formats.value_parsers import parser_of
 from flowyarn.hadoop.metastore.client import Metastore, MetastoreError, MetastoreSettings
 from flowyarn.hadoop.metastore.types import Partition, Table
 from flowyarn.records.data_types import RowField
-from flowyarn.table.connectors.base import Connector, choice, milliseconds
-from flowyarn.table.formats.base import is_true
+from flowyarn.table.connectors.base import Connector
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.table_descriptor import TableDescriptor
-
-#: Options that identify the Metastore and the table in it.
-IDENTIFYING_OPTIONS: Final = ("uri", "hive-conf-dir", "catalog-database", "catalog-table")
-FILTER: Final = "partition-filter"
-
-_STREAMING: Final = "streaming-source.enable"
-_INTERVAL: Final = "streaming-source.monitor-interval"
-_INCLUDE: Final = "streaming-source.partition.include"
-READING: Final = (_STREAMING, _INTERVAL, _INCLUDE)
-#: Options that are stored with the table, as parameters in the Metastore.
-STORED_OPTIONS: Final = (*READING, *SINK_OPTIONS)
 
 
 class HiveTable(Connector):
@@ -44,15 +42,16 @@ class HiveTable(Connector):
 
     name = "hive"
     side_effect_free = True
-    options = (*IDENTIFYING_OPTIONS, FILTER, *STORED_OPTIONS)
-    required = ("catalog-database", "catalog-table")
+    options = OPTIONS
+    required = (DATABASE.key, TABLE.key)
 
     def check(self, table: TableDescriptor) -> None:
         """Validate the options."""
         super().check(table)
-        choice(table, _INCLUDE, ("all",))
-        if not is_true(table.options, _STREAMING) and _INTERVAL in table.options:
-            raise SqlError(f"{_INTERVAL} has no effect without '{_STREAMING}' = 'true'")
+        if not table.option(STREAMING) and MONITOR_INTERVAL.key in table.options:
+            raise SqlError(
+                f"{MONITOR_INTERVAL.key} has no effect without '{STREAMING.key}' = 'true'"
+            )
 
     def emits_typed_values(self, table: TableDescriptor) -> bool:
         return True
@@ -64,9 +63,9 @@ class HiveTable(Connector):
         text = partition_filter(conditions, table.schema.read_fields, table.partition_keys)
         if not text:
             return table
-        existing_filter = table.options.get(FILTER)
+        existing_filter = table.option(FILTER)
         text = f"({existing_filter}) and {text}" if existing_filter else text
-        return replace(table, options={**table.options, FILTER: text})
+        return replace(table, options={**table.options, FILTER.key: text})
 
     def read(
         self,
@@ -77,18 +76,18 @@ class HiveTable(Connector):
     ) -> DataStream:
         partitions = _Partitions(
             settings(table),
-            table.options["catalog-database"],
-            table.options["catalog-table"],
+            table.option(DATABASE),
+            table.option(TABLE),
             table.schema.physical_fields,
-            table.options.get(FILTER, ""),
+            table.option(FILTER) or "",
         )
         fields, keys = table.schema.physical_fields, table.partition_keys
         # List the partitions during planning, so that errors are raised early and a bounded read
         # needs no Metastore access from the cluster.
         source = HiveSource(fields, keys, FixedParts(partitions.now()))
         in_batch = env.get_configuration().get(RUNTIME_MODE) == "BATCH"
-        if is_true(table.options, _STREAMING) and not in_batch:
-            interval_ms = milliseconds(table, _INTERVAL, "1 min")
+        if table.option(STREAMING) and not in_batch:
+            interval_ms = table.option(MONITOR_INTERVAL).to_millis()
             source = HiveSource(fields, keys, partitions, interval_ms)
         return env.from_source(source, watermarks, name)
 
@@ -116,9 +115,7 @@ class HiveTable(Connector):
         metastore_settings = settings(table)
         metastore = Metastore(metastore_settings)
         try:
-            hive_table = existing(
-                metastore, table.options["catalog-database"], table.options["catalog-table"]
-            )
+            hive_table = existing(metastore, table.option(DATABASE), table.option(TABLE))
         finally:
             metastore.close()
         assert hive_table.storage is not None, "checked"
@@ -145,7 +142,7 @@ def settings(table: TableDescriptor) -> MetastoreSettings:
     Raises:
         ConfigurationError: If no Metastore address is configured.
     """
-    return MetastoreSettings.of(table.options.get("hive-conf-dir"), table.options.get("uri"))
+    return MetastoreSettings.of(table.option(HIVE_CONF_DIR), table.option(URI))
 
 
 @dataclass(frozen=True)

@@ -14,17 +14,21 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
 from flowyarn.connectors.hive.metastore_config import HADOOP_DIRECTORY, without_hadoop_directory
+from flowyarn.connectors.iceberg.options import (
+    CATALOG_OPTIONS,
+    CATALOG_TYPES,
+    COMPATIBILITY_OPTIONS,
+)
 from flowyarn.errors import ClusterUnreachableError, ConfigurationError, FlowyarnError, InputError
 from flowyarn.hadoop.metastore.client import MetastoreSettings
 from flowyarn.io import filesystems as fs
+from flowyarn.system.extras import install_hint
 from flowyarn.system.text import nearest
 
 if TYPE_CHECKING:
     from pyiceberg.catalog import Catalog
     from pyiceberg.table import Table
 
-#: Valid values of `catalog-type`. Tables in a `hadoop` catalog are read-only.
-_TYPES: Final = ("hadoop", "hive", "jdbc", "rest")
 #: Maps the Java class names accepted in `catalog-impl` to catalog types.
 _CLASSES: Final = {
     "org.apache.iceberg.hadoop.HadoopCatalog": "hadoop",
@@ -32,27 +36,10 @@ _CLASSES: Final = {
     "org.apache.iceberg.jdbc.JdbcCatalog": "jdbc",
     "org.apache.iceberg.rest.RESTCatalog": "rest",
 }
-#: Options of Flink's connector that are accepted for compatibility but have no effect. For
-#: `property-version`, only the value 1 is accepted.
-_LIMITS: Final = ("cache-enabled", "cache.expiration-interval-ms", "clients", "property-version")
+_LIMITS: Final = tuple([option.key for option in COMPATIBILITY_OPTIONS])
 #: The known catalog option names. A name that ends with a dot is a prefix that covers all options
-#: starting with it. `s3.` options are not supported. They are listed so that `CatalogLoader.check`
-#: can reject them with a helpful hint.
-OPTIONS: Final = (
-    *(
-        "catalog-type",
-        "catalog-impl",
-        "uri",
-        "warehouse",
-        "hive-conf-dir",
-        HADOOP_DIRECTORY,
-        *_LIMITS,
-    ),
-    *("credential", "token", "scope", "oauth2-server-uri", "prefix"),
-    *("jdbc.", "s3.", "header.", "rest.", "client."),
-)
-#: The table property that turns flowyarn's snapshot expiry on or off. Other engines ignore it.
-EXPIRE_SNAPSHOTS: Final = "flowyarn.expire-snapshots"
+#: starting with it.
+OPTIONS: Final = tuple([option.key.removesuffix("*") for option in CATALOG_OPTIONS])
 #: A lock that serializes imports of pyiceberg. Its circular imports fail if two threads start
 #: importing it at the same time.
 _IMPORTS: Final = threading.Lock()
@@ -72,7 +59,7 @@ def import_pyiceberg() -> None:
         except ImportError as error:
             raise ConfigurationError(
                 "Iceberg tables require the pyiceberg package",
-                hint="pip install 'flowyarn[iceberg]'",
+                hint=install_hint("iceberg"),
             ) from error
 
 
@@ -186,10 +173,10 @@ class CatalogLoader:
             ConfigurationError: If an option is missing, invalid or not supported.
         """
         kind = self._type
-        if kind not in _TYPES:
+        if kind not in CATALOG_TYPES:
             raise ConfigurationError(
-                f"catalog-type must be one of {', '.join(_TYPES)}, got {kind!r}",
-                hint=nearest(kind, _TYPES),
+                f"catalog-type must be one of {', '.join(CATALOG_TYPES)}, got {kind!r}",
+                hint=nearest(kind, CATALOG_TYPES),
             )
         if self.options.get("property-version", "1") != "1":
             raise ConfigurationError("only property-version 1 is supported")
@@ -266,7 +253,7 @@ class CatalogLoader:
             except ImportError as error:
                 raise ConfigurationError(
                     f"the Iceberg catalog {self.name!r} requires a database driver: {error}",
-                    hint="run pip install 'flowyarn[iceberg,jdbc]' and install the database driver",
+                    hint=f"{install_hint('iceberg', 'jdbc')}; also install the database driver",
                 ) from error
 
     def _properties(self) -> dict[str, str]:
@@ -336,7 +323,7 @@ def _sqlalchemy_url(options: Mapping[str, str]) -> str:
     except ImportError as error:
         raise ConfigurationError(
             "Iceberg JDBC catalogs require the sqlalchemy package",
-            hint="pip install 'flowyarn[iceberg,jdbc]'",
+            hint=install_hint("iceberg", "jdbc"),
         ) from error
     url = parse_url(options["uri"])
     if isinstance(url.parts, str):

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.connectors.iceberg.catalog import EXPIRE_SNAPSHOTS, TableLoader, translate_errors
+from flowyarn.connectors.iceberg.catalog import TableLoader, translate_errors
+from flowyarn.connectors.iceberg.options import EXPIRE_SNAPSHOTS
 from flowyarn.connectors.lake.types import arrow_schema, row_fields
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import RowField
+from flowyarn.table.connector_options import matches
 from flowyarn.table.schema import Schema
 from flowyarn.table.sql.nodes import Column
 from flowyarn.table.table_descriptor import TableDescriptor
@@ -105,11 +107,10 @@ def properties_of(table: TableDescriptor) -> dict[str, str]:
 def _without_connector_options(options: Mapping[str, str]) -> dict[str, str]:
     from flowyarn.connectors.iceberg.table import NO_PROPERTIES
 
-    prefixes = tuple([key for key in NO_PROPERTIES if key.endswith(".")])
     return {
         key: value
         for key, value in options.items()
-        if key not in NO_PROPERTIES and not key.startswith(prefixes)
+        if not any(matches(option, key) for option in NO_PROPERTIES)
     }
 
 

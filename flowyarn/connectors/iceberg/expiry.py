@@ -35,7 +35,7 @@ from pyiceberg.table.update import (
 )
 
 from flowyarn.connectors.iceberg.append import SINK_ID
-from flowyarn.connectors.iceberg.catalog import EXPIRE_SNAPSHOTS
+from flowyarn.connectors.iceberg.options import EXPIRE_SNAPSHOTS
 from flowyarn.connectors.iceberg.scan import ancestors
 from flowyarn.errors import ConfigurationError
 

@@ -24,6 +24,7 @@ from flowyarn.errors import (
 from flowyarn.io import filesystems as fs
 from flowyarn.io.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.records.data_types import RowType
+from flowyarn.system.extras import install_hint
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -295,7 +296,7 @@ def _transforms(table: Table, name: str) -> list[tuple[str, Callable[[pa.Array],
             raise ConfigurationError(
                 f"{name} is partitioned by {field.transform} of {column.name}",
                 detail="this transform requires the pyiceberg-core package",
-                hint="pip install 'flowyarn[iceberg]'",
+                hint=install_hint("iceberg"),
             ) from error
         transforms.append((column.name, apply))
     return transforms

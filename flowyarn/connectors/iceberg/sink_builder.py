@@ -7,6 +7,18 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from flowyarn.connectors.iceberg.catalog import TableLoader
 from flowyarn.connectors.iceberg.committer import MAIN
+from flowyarn.connectors.iceberg.options import (
+    BRANCH,
+    COMPRESSION_CODEC,
+    DISTRIBUTION_MODE,
+    OVERWRITE,
+    TARGET_FILE_SIZE,
+    UPSERT,
+    UPSERT_PROPERTY,
+    WRITE_FORMAT,
+    WRITE_OPTIONS,
+    WRITE_PARALLELISM,
+)
 from flowyarn.connectors.lake.upserts import keyed
 from flowyarn.connectors.lake.writer import named_rows
 from flowyarn.errors import ConfigurationError
@@ -17,18 +29,18 @@ from flowyarn.system.text import nearest
 if TYPE_CHECKING:
     from pyiceberg.table import Table
 
-UPSERT, _DISTRIBUTION = "upsert-enabled", "distribution-mode"
-_OVERWRITE, _BRANCH, _PARALLELISM = "overwrite-enabled", "branch", "write-parallelism"
+_UPSERT, _DISTRIBUTION = UPSERT.key, DISTRIBUTION_MODE.key
+_OVERWRITE, _BRANCH, _PARALLELISM = OVERWRITE.key, BRANCH.key, WRITE_PARALLELISM.key
 #: Maps write options to the table properties that they override.
 PROPERTIES: Final = {
-    "target-file-size-bytes": "write.target-file-size-bytes",
-    "compression-codec": "write.parquet.compression-codec",
-    "write-format": "write.format.default",
-    UPSERT: "write.upsert.enabled",
+    TARGET_FILE_SIZE.key: "write.target-file-size-bytes",
+    COMPRESSION_CODEC.key: "write.parquet.compression-codec",
+    WRITE_FORMAT.key: "write.format.default",
+    _UPSERT: UPSERT_PROPERTY.key,
     _DISTRIBUTION: "write.distribution-mode",
 }
-#: All supported write options.
-OPTIONS: Final = (*PROPERTIES, _OVERWRITE, _BRANCH, _PARALLELISM)
+#: The keys of all supported write options.
+OPTIONS: Final = tuple([option.key for option in WRITE_OPTIONS])
 
 
 class SinkBuilder:
@@ -81,7 +93,7 @@ class SinkBuilder:
 
     def upsert(self, enabled: bool) -> Self:
         """Set whether a row replaces the previous row with the same key."""
-        return self.set(UPSERT, str(enabled))
+        return self.set(_UPSERT, str(enabled))
 
     def overwrite(self, new_overwrite: bool, partition: Mapping[str, Any] | None = None) -> Self:
         """Overwrite the partitions that receive rows, or all of an unpartitioned table.
@@ -151,7 +163,7 @@ class SinkBuilder:
 
     def _upsert_keys(self, table: Table) -> tuple[str, ...]:
         """Return the upsert key columns, or an empty tuple if the sink only appends."""
-        if not _is_on({**table.properties, **self._options}, PROPERTIES[UPSERT]):
+        if not _is_on({**table.properties, **self._options}, PROPERTIES[_UPSERT]):
             if self._keys:
                 raise ConfigurationError(
                     "equality_field_columns has no effect without upsert", hint="upsert(True)"
@@ -161,7 +173,7 @@ class SinkBuilder:
         keys = tuple(self._keys or map(schema.find_column_name, schema.identifier_field_ids))
         if not keys:
             raise ConfigurationError(
-                f"{UPSERT} needs a primary key, and {self._loader} has none",
+                f"{_UPSERT} needs a primary key, and {self._loader} has none",
                 hint="PRIMARY KEY (column) NOT ENFORCED, or equality_field_columns([...])",
             )
         return tuple(map(str, keys))

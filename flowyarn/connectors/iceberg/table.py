@@ -7,47 +7,58 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, cast
 
-from flowyarn.connectors.iceberg import sink_builder
-from flowyarn.connectors.iceberg.catalog import (
-    EXPIRE_SNAPSHOTS,
-    OPTIONS,
-    CatalogLoader,
-    TableLoader,
-)
+from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
 from flowyarn.connectors.iceberg.definitions import create_missing, is_missing
 from flowyarn.connectors.iceberg.history import ScanOptions, StreamingStartingStrategy
+from flowyarn.connectors.iceberg.options import (
+    BRANCH,
+    CATALOG_NAME,
+    CATALOG_OPTIONS,
+    DATABASE,
+    LOCATION_OPTIONS,
+    MERGE_SCHEMA,
+    PROPERTY_OPTIONS,
+    TABLE,
+    UPSERT,
+    UPSERT_PROPERTY,
+    WRITE_OPTIONS,
+)
+from flowyarn.connectors.iceberg.read_options import (
+    AS_OF_TIMESTAMP,
+    BATCH_OPTIONS,
+    END_SNAPSHOT_ID,
+    END_TAG,
+    MONITOR_INTERVAL,
+    READ_OPTIONS,
+    SNAPSHOT_ID,
+    SPLIT_SIZE,
+    START_SNAPSHOT_ID,
+    START_TAG,
+    START_TIMESTAMP,
+    STARTING_STRATEGY,
+    STREAMING,
+    STREAMING_OPTIONS,
+    TAG,
+)
 from flowyarn.connectors.iceberg.sink import IcebergSink
-from flowyarn.connectors.iceberg.source import MONITOR_INTERVAL_MS, IcebergSource
-from flowyarn.connectors.lake.filters import FILTER
-from flowyarn.connectors.lake.table import TIME_OPTIONS, LakeTable, time_column
+from flowyarn.connectors.iceberg.source import IcebergSource
+from flowyarn.connectors.lake.options import FILTER
+from flowyarn.connectors.lake.table import LakeTable, time_column
 from flowyarn.datastream import DataStream, DataStreamSink
 from flowyarn.errors import InputError, SqlError
 from flowyarn.records.data_types import DataTypes
-from flowyarn.table.connectors.base import SinkChangelogMode, choice, milliseconds, number
-from flowyarn.table.formats.base import is_true
+from flowyarn.table.connector_options import matches
+from flowyarn.table.connectors.base import SinkChangelogMode
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: Options that name the table and its catalog.
-PLACE: Final = ("catalog-name", "catalog-database", "catalog-table")
-#: Options that select the last snapshot of a batch read.
-_BATCH_OPTIONS: Final = ("snapshot-id", "as-of-timestamp", "tag", "end-snapshot-id", "end-tag")
-_STREAMING_OPTIONS: Final = ("monitor-interval", "starting-strategy", "start-snapshot-timestamp")
-_START_OPTIONS: Final = ("start-snapshot-id", "start-tag")
-_READING: Final = (
-    "streaming",
-    "split-size",
-    *TIME_OPTIONS,
-    *_START_OPTIONS,
-    *_BATCH_OPTIONS,
-    *_STREAMING_OPTIONS,
-    FILTER,
-)
-_MERGE: Final = "merge-schema"
-#: Prefixes of SQL options that are also accepted, and are stored as properties of the Iceberg
-#: table.
-_PROPERTIES: Final = ("format-version", "write.", "read.", "commit.", "history.", "gc.", "engine.")
 #: SQL options that configure the connector, and are not stored as properties of the Iceberg table.
-NO_PROPERTIES: Final = (*PLACE, *OPTIONS, *_READING, *sink_builder.OPTIONS, _MERGE)
+NO_PROPERTIES: Final = (
+    *LOCATION_OPTIONS,
+    *CATALOG_OPTIONS,
+    *READ_OPTIONS,
+    *WRITE_OPTIONS,
+    MERGE_SCHEMA,
+)
 
 
 class IcebergTable(LakeTable):
@@ -55,15 +66,14 @@ class IcebergTable(LakeTable):
 
     name = "iceberg"
     side_effect_free = True
-    options = (*NO_PROPERTIES, *_PROPERTIES, EXPIRE_SNAPSHOTS)
-    required = ("catalog-name",)
+    options = (*NO_PROPERTIES, *PROPERTY_OPTIONS)
+    required = (CATALOG_NAME.key,)
 
     def check(self, table: TableDescriptor) -> None:
         """Validate the table's options."""
         super().check(table)
-        _catalog(table.options).check()
+        _catalog(table).check()
         scan_options(table)
-        choice(table, "distribution-mode", ("none", "hash"))
         if _upserts(table) and not table.schema.primary_key:
             raise SqlError(
                 "upsert-enabled needs a primary key", hint="PRIMARY KEY (column) NOT ENFORCED"
@@ -78,7 +88,7 @@ class IcebergTable(LakeTable):
         try:
             super().check_keys(table, keys)
         except SqlError:
-            if not set(PLACE) <= table.options.keys():
+            if any(option.key not in table.options for option in LOCATION_OPTIONS):
                 raise
             properties: Collection[str] = ()
             with suppress(InputError):  # the table does not exist yet
@@ -98,7 +108,7 @@ class IcebergTable(LakeTable):
         loader = _loader(table, name)
         create_missing(loader, table)
         fields = DataTypes.ROW(table.schema.physical_fields)
-        return IcebergSource(loader, fields, scan_options(table), table.options.get(FILTER))
+        return IcebergSource(loader, fields, scan_options(table), table.option(FILTER))
 
     def sink_to(
         self,
@@ -113,9 +123,9 @@ class IcebergTable(LakeTable):
         sink.set_all(
             {key: value for key, value in table.options.items() if key.startswith("write.")}
         )
-        sink.set_all(
-            {key: value for key, value in table.options.items() if key in sink_builder.OPTIONS}
-        )
+        for option in WRITE_OPTIONS:
+            if option.key in table.options:
+                sink.set(option.key, str(table.option(option)))
         # The planner chose the changelog mode from the SQL options. Take the upsert mode from the
         # same options, because the Iceberg table's own properties may differ.
         sink.upsert(_upserts(table))
@@ -123,29 +133,29 @@ class IcebergTable(LakeTable):
             sink.equality_field_columns(table.schema.primary_key)
         if overwrites is not None:
             sink.overwrite(True, overwrites)
-        if is_true(table.options, _MERGE):
+        if table.option(MERGE_SCHEMA):
             sink.merge_schema(DataTypes.ROW(table.schema.written_fields))
         return cast(DataStreamSink, sink.append())
 
 
 def _upserts(table: TableDescriptor) -> bool:
     """Return whether the table is written in upsert mode."""
-    key = sink_builder.UPSERT
-    return is_true(table.options, key if key in table.options else sink_builder.PROPERTIES[key])
+    is_enabled = table.option(UPSERT)
+    return table.option(UPSERT_PROPERTY) if is_enabled is None else is_enabled
 
 
-def _catalog(options: Mapping[str, str]) -> CatalogLoader:
-    prefixes = tuple([option for option in OPTIONS if option.endswith(".")])
+def _catalog(table: TableDescriptor) -> CatalogLoader:
     catalog_options = {
-        key: option for key, option in options.items() if key in OPTIONS or key.startswith(prefixes)
+        key: value
+        for key, value in table.options.items()
+        if any(matches(option, key) for option in CATALOG_OPTIONS)
     }
-    return CatalogLoader(options["catalog-name"], catalog_options)
+    return CatalogLoader(table.option(CATALOG_NAME), catalog_options)
 
 
 def _loader(table: TableDescriptor, name: str) -> TableLoader:
     """Return a loader for the Iceberg table named by `catalog-table`, or else by `name`."""
-    database = table.options.get("catalog-database", "default")
-    return TableLoader(_catalog(table.options), database, table.options.get("catalog-table", name))
+    return TableLoader(_catalog(table), table.option(DATABASE), table.option(TABLE) or name)
 
 
 def scan_options(table: TableDescriptor) -> ScanOptions:
@@ -154,38 +164,35 @@ def scan_options(table: TableDescriptor) -> ScanOptions:
     Raises:
         SqlError: If the options conflict.
     """
-    options = table.options
-    is_streaming = is_true(options, "streaming")
+    is_streaming = table.option(STREAMING)
     ignored_keys = [
-        key for key in (_BATCH_OPTIONS if is_streaming else _STREAMING_OPTIONS) if key in options
+        option.key
+        for option in (BATCH_OPTIONS if is_streaming else STREAMING_OPTIONS)
+        if option.key in table.options
     ]
     if ignored_keys:
         raise SqlError(
             f"{ignored_keys[0]} has no effect {'with' if is_streaming else 'without'} 'streaming' "
             "= 'true'"
         )
-    for exclusive_keys in (
-        (*_BATCH_OPTIONS, "branch"),
-        (*_START_OPTIONS, "start-snapshot-timestamp"),
+    for exclusive_options in (
+        (*BATCH_OPTIONS, BRANCH),
+        (START_SNAPSHOT_ID, START_TAG, START_TIMESTAMP),
     ):
-        chosen = [key for key in exclusive_keys if key in options]
+        chosen = [option.key for option in exclusive_options if option.key in table.options]
         if len(chosen) > 1:
             raise SqlError(
                 f"{chosen[0]} and {chosen[1]} both select a snapshot; remove one of them"
             )
-
-    def numbered(key: str) -> int | None:
-        return number(table, key, 0) if key in options else None
-
-    start_id, start_ms = numbered("start-snapshot-id"), numbered("start-snapshot-timestamp")
+    start_ms = table.option(START_TIMESTAMP)
     batch_options = ScanOptions(
-        snapshot_id=numbered("snapshot-id"),
-        as_of_ms=numbered("as-of-timestamp"),
-        ref=options.get("branch", options.get("tag", options.get("end-tag"))),
-        start_id=options.get("start-tag", start_id),
-        end_id=numbered("end-snapshot-id"),
+        snapshot_id=table.option(SNAPSHOT_ID),
+        as_of_ms=table.option(AS_OF_TIMESTAMP),
+        ref=table.option(BRANCH) or table.option(TAG) or table.option(END_TAG),
+        start_id=table.option(START_TAG) or table.option(START_SNAPSHOT_ID),
+        end_id=table.option(END_SNAPSHOT_ID),
         time_column=time_column(table),
-        split_bytes=numbered("split-size"),
+        split_bytes=table.option(SPLIT_SIZE),
     )
     if not is_streaming:
         return batch_options
@@ -195,19 +202,13 @@ def scan_options(table: TableDescriptor) -> ScanOptions:
         default_strategy = strategies.INCREMENTAL_FROM_SNAPSHOT_ID
     if start_ms is not None:
         default_strategy = strategies.INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP
-    names = [
-        default_strategy.name,
-        *[candidate.name for candidate in strategies if candidate is not default_strategy],
-    ]
-    strategy = strategies[choice(table, "starting-strategy", names)]
+    strategy = strategies[table.option(STARTING_STRATEGY) or default_strategy.name]
     needed = {
-        strategies.INCREMENTAL_FROM_SNAPSHOT_ID: ("start-snapshot-id", batch_options.start_id),
-        strategies.INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP: ("start-snapshot-timestamp", start_ms),
+        strategies.INCREMENTAL_FROM_SNAPSHOT_ID: (START_SNAPSHOT_ID.key, batch_options.start_id),
+        strategies.INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP: (START_TIMESTAMP.key, start_ms),
     }
     key, value = needed.get(strategy, ("", 0))
     if value is None:
         raise SqlError(f"the starting strategy {strategy.name} needs the option {key!r}")
-    interval_ms = MONITOR_INTERVAL_MS
-    if "monitor-interval" in options:
-        interval_ms = milliseconds(table, "monitor-interval")
+    interval_ms = table.option(MONITOR_INTERVAL).to_millis()
     return replace(batch_options, interval_ms=interval_ms, strategy=strategy, start_ms=start_ms)

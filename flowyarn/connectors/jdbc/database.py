@@ -17,6 +17,7 @@ from flowyarn.connectors.jdbc.urls import DRIVERS, parse_url
 from flowyarn.connectors.postgres_errors import is_transient_connect_error
 from flowyarn.errors import ConfigurationError, FlowyarnError
 from flowyarn.io.retry import Backoff, OutageLog, retry
+from flowyarn.system.extras import install_hint
 from flowyarn.system.read_only import is_read_only
 from flowyarn.system.text import printable, shortened
 
@@ -29,7 +30,7 @@ logger = logging.getLogger(__name__)
 #: override it.
 _CONNECT_TIMEOUT_S: Final = 10
 
-#: The drivers that `flowyarn[jdbc]` installs, by kind of database.
+#: The drivers that the `jdbc` extra installs, by kind of database.
 _PACKAGES: Final = {"mysql": "pymysql", "mariadb": "pymysql", "postgresql": "psycopg"}
 
 #: MySQL error codes for transient connection failures: the server is unreachable, starting,
@@ -80,7 +81,7 @@ class Database:
         if missing:
             raise ConfigurationError(
                 f"the JDBC connector needs {' and '.join(missing)}",
-                hint="pip install 'flowyarn[jdbc]'",
+                hint=install_hint("jdbc"),
             )
 
         #: Driver arguments detected on the first connection, such as whether to use TLS.

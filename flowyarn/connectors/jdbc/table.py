@@ -18,30 +18,40 @@ from flowyarn.connectors.jdbc.query import Query, record_maker
 from flowyarn.connectors.jdbc.sink import JdbcSink
 from flowyarn.connectors.jdbc.source import JdbcSource
 from flowyarn.connectors.jdbc.statement import Statement, Values
+from flowyarn.connectors.jdbc.table_options import (
+    BUFFER_INTERVAL,
+    BUFFER_MAX_ROWS,
+    CACHE,
+    CACHE_MAX_ROWS,
+    CACHE_MISSING_KEY,
+    CACHE_OPTIONS,
+    DRIVER,
+    EXPIRE_AFTER_ACCESS,
+    EXPIRE_AFTER_WRITE,
+    FETCH_SIZE,
+    LOOKUP_RETRIES,
+    LOWER_BOUND,
+    OLD_CACHE_KEYS,
+    OPTIONS,
+    PARTITION_COLUMN,
+    PARTITION_COUNT,
+    PARTITION_OPTIONS,
+    PASSWORD,
+    RETRY_TIMEOUT,
+    SINK_RETRIES,
+    TABLE_NAME,
+    UPPER_BOUND,
+    URL,
+    USERNAME,
+)
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import InputError, SqlError
 from flowyarn.records.batch import RecordBatch
-from flowyarn.table.connectors.base import Connector, SinkChangelogMode, milliseconds, number
-from flowyarn.table.formats import base as formats
+from flowyarn.table.connectors.base import Connector, SinkChangelogMode
 from flowyarn.table.runtime.evaluation.types import record_type
 from flowyarn.table.runtime.operators.lookup import LookupCache, TableLookup
 from flowyarn.table.table_descriptor import TableDescriptor
 
-_CACHE: Final = "lookup.partial-cache."
-_CACHE_OPTIONS: Final = (
-    f"{_CACHE}max-rows",
-    f"{_CACHE}expire-after-write",
-    f"{_CACHE}expire-after-access",
-    f"{_CACHE}cache-missing-key",
-)
-#: Maps the lookup cache option names of Flink 1.15 and earlier to the current names.
-_OLD_CACHE_OPTIONS: Final = {
-    "lookup.cache.max-rows": _CACHE_OPTIONS[0],
-    "lookup.cache.ttl": _CACHE_OPTIONS[1],
-    "lookup.cache.caching-missing-key": _CACHE_OPTIONS[3],
-}
-_PARTITION: Final = "scan.partition."
-_TIMEOUT: Final = "connection.max-retry-timeout"
 #: The maximum number of keys per lookup query.
 _KEYS_MAX: Final = 200
 
@@ -51,36 +61,14 @@ class JdbcTable(Connector):
 
     name = "jdbc"
     side_effect_free = True
-    options = (
-        "url",
-        "table-name",
-        "username",
-        "password",
-        "driver",
-        _TIMEOUT,
-        "scan.partition.column",
-        "scan.partition.num",
-        "scan.partition.lower-bound",
-        "scan.partition.upper-bound",
-        "scan.fetch-size",
-        # Accepted but ignored. Only the Java driver needs this option, to avoid fetching all rows
-        # at once.
-        "scan.auto-commit",
-        "lookup.cache",
-        "lookup.max-retries",
-        *_CACHE_OPTIONS,
-        *_OLD_CACHE_OPTIONS,
-        "sink.buffer-flush.max-rows",
-        "sink.buffer-flush.interval",
-        "sink.max-retries",
-    )
-    required = ("url", "table-name")
+    options = OPTIONS
+    required = (URL.key, TABLE_NAME.key)
 
     def check(self, table: TableDescriptor) -> None:
         """Validate the table options."""
         super().check(table)
-        parts = [key for key in table.options if key.startswith(_PARTITION)]
-        if parts and len(parts) < 4:
+        is_set = [option.key in table.options for option in PARTITION_OPTIONS]
+        if any(is_set) and not all(is_set):
             raise SqlError(
                 "scan.partition.column, num, lower-bound and upper-bound must be set together"
             )
@@ -92,15 +80,15 @@ class JdbcTable(Connector):
 
     def _connection(self, table: TableDescriptor) -> JdbcConnectionOptions:
         builder = JdbcConnectionOptions.JdbcConnectionOptionsBuilder()
-        builder.with_url(table.options["url"])
-        if "username" in table.options:
-            builder.with_user_name(table.options["username"])
-        if "password" in table.options:
-            builder.with_password(table.options["password"])
-        if "driver" in table.options:
-            builder.with_driver_name(table.options["driver"])
-        if _TIMEOUT in table.options:
-            builder.with_connection_check_timeout_seconds(milliseconds(table, _TIMEOUT) // 1000)
+        builder.with_url(table.option(URL))
+        if (username := table.option(USERNAME)) is not None:
+            builder.with_user_name(username)
+        if (password := table.option(PASSWORD)) is not None:
+            builder.with_password(password)
+        if (driver := table.option(DRIVER)) is not None:
+            builder.with_driver_name(driver)
+        timeout_ms = table.option(RETRY_TIMEOUT).to_millis()
+        builder.with_connection_check_timeout_seconds(timeout_ms // 1000)
         return builder.build()
 
     def _cache(self, table: TableDescriptor) -> LookupCache:
@@ -110,26 +98,24 @@ class JdbcTable(Connector):
         'PARTIAL'`.
         """
         options = dict(table.options)
-        for old, new in _OLD_CACHE_OPTIONS.items():
-            if old in options:
-                options = {new: options[old], "lookup.cache": "PARTIAL", **options}
+        for old_key, option in OLD_CACHE_KEYS.items():
+            if old_key in options:
+                options = {option.key: options[old_key], CACHE.key: "PARTIAL", **options}
         table = replace(table, options=options)
-        cache_kind = options.get("lookup.cache", "NONE").upper()
-        if cache_kind not in ("NONE", "PARTIAL"):
-            raise SqlError(f"lookup.cache must be NONE or PARTIAL, got {cache_kind!r}")
-        configured_keys = [key for key in _CACHE_OPTIONS if key in options]
-        if cache_kind == "NONE":
+        if table.option(CACHE) == "NONE":
+            configured_keys = [option.key for option in CACHE_OPTIONS if option.key in options]
             if configured_keys:
                 raise SqlError(
                     f"{configured_keys[0]} has no effect without 'lookup.cache' = 'PARTIAL'"
                 )
             return LookupCache()
         written_s, read_s = (
-            milliseconds(table, key) / 1000 if key in configured_keys else math.inf
-            for key in _CACHE_OPTIONS[1:3]
+            math.inf if duration is None else duration.to_millis() / 1000
+            for duration in (table.option(EXPIRE_AFTER_WRITE), table.option(EXPIRE_AFTER_ACCESS))
         )
-        missing = formats.is_true({_CACHE_OPTIONS[3]: "true", **options}, _CACHE_OPTIONS[3])
-        return LookupCache(number(table, _CACHE_OPTIONS[0], 100_000), written_s, read_s, missing)
+        return LookupCache(
+            table.option(CACHE_MAX_ROWS), written_s, read_s, table.option(CACHE_MISSING_KEY)
+        )
 
     # --------------------------------------------------------------------------------- reading
 
@@ -145,21 +131,19 @@ class JdbcTable(Connector):
         sql = f"SELECT {columns} FROM {_quoted_table_name(table)}"
         builder = (
             JdbcSource.builder()
-            .set_db_url(table.options["url"])
+            .set_db_url(table.option(URL))
             .set_type_information(table.schema.row_type().to_type_info())
         )
-        if "username" in table.options:
-            builder.set_username(table.options["username"])
-        if "password" in table.options:
-            builder.set_password(table.options["password"])
-        if "scan.fetch-size" in table.options:
-            builder.set_result_set_fetch_size(number(table, "scan.fetch-size", 0))
-        column = table.options.get("scan.partition.column")
+        if (username := table.option(USERNAME)) is not None:
+            builder.set_username(username)
+        if (password := table.option(PASSWORD)) is not None:
+            builder.set_password(password)
+        builder.set_result_set_fetch_size(table.option(FETCH_SIZE))
+        column = table.option(PARTITION_COLUMN)
         if column is not None:
             sql += f" WHERE {quote(column)} BETWEEN ? AND ?"
             lower, upper, count = (
-                number(table, f"{_PARTITION}{suffix}", 0)
-                for suffix in ("lower-bound", "upper-bound", "num")
+                table.option(option) or 0 for option in (LOWER_BOUND, UPPER_BOUND, PARTITION_COUNT)
             )
             provider = JdbcNumericBetweenParametersProvider(lower, upper).of_batch_num(count)
             builder.set_jdbc_parameter_values_provider(provider)
@@ -168,7 +152,7 @@ class JdbcTable(Connector):
 
     def lookup(self, table: TableDescriptor, keys: Sequence[str]) -> TableLookup:
         database = Database(self._connection(table), InputError)
-        retries = number(table, "lookup.max-retries", 3)
+        retries = table.option(LOOKUP_RETRIES)
         return _Lookup(table, database, keys, self._cache(table), retries)
 
     # --------------------------------------------------------------------------------- writing
@@ -179,9 +163,9 @@ class JdbcTable(Connector):
         assert isinstance(type_info, RowTypeInfo)
         execution = (
             JdbcExecutionOptions.builder()
-            .with_batch_size(number(table, "sink.buffer-flush.max-rows", 100))
-            .with_batch_interval_ms(milliseconds(table, "sink.buffer-flush.interval", "1 s"))
-            .with_max_retries(number(table, "sink.max-retries", 3))
+            .with_batch_size(table.option(BUFFER_MAX_ROWS))
+            .with_batch_interval_ms(table.option(BUFFER_INTERVAL).to_millis())
+            .with_max_retries(table.option(SINK_RETRIES))
             .build()
         )
         arguments = _statement(table, type_info), type_info, self._connection(table), execution
@@ -316,7 +300,7 @@ class _Changes(Statement):
 
 
 def _dialect(table: TableDescriptor) -> str:
-    url = table.options["url"].removeprefix("jdbc:")
+    url = table.option(URL).removeprefix("jdbc:")
     return url.partition(":")[0].partition("+")[0]
 
 
@@ -329,7 +313,7 @@ def _quoting(table: TableDescriptor) -> Callable[[str], str]:
 def _quoted_table_name(table: TableDescriptor) -> str:
     """Return the quoted table name, which may be schema-qualified."""
     quote = _quoting(table)
-    return ".".join([quote(part) for part in table.options["table-name"].split(".")])
+    return ".".join([quote(part) for part in table.option(TABLE_NAME).split(".")])
 
 
 def _statement(table: TableDescriptor, kind: RowTypeInfo) -> str:

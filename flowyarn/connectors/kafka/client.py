@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
+from flowyarn.system.extras import install_hint
 
 if TYPE_CHECKING:
     from confluent_kafka import KafkaError
@@ -38,7 +39,7 @@ def require_client() -> None:
     if importlib.util.find_spec("confluent_kafka") is None:
         raise ConfigurationError(
             "the Kafka connector needs the package confluent-kafka",
-            hint="pip install 'flowyarn[kafka]'",
+            hint=install_hint("kafka"),
         )
 
 

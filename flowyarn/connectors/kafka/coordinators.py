@@ -29,6 +29,7 @@ from flowyarn.connectors.kafka.transactions import (
     Unavailable,
 )
 from flowyarn.errors import ConfigurationError
+from flowyarn.system.extras import install_hint
 
 T = TypeVar("T")
 
@@ -42,7 +43,7 @@ def require_kafka_python(settings: Mapping[str, Any]) -> None:
     if importlib.util.find_spec("kafka") is None:
         raise ConfigurationError(
             "exactly-once writes to Kafka require the package kafka-python",
-            hint="pip install 'flowyarn[kafka]'",
+            hint=install_hint("kafka"),
         )
     if uses_kerberos(settings):
         require_gssapi()

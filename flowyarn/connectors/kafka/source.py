@@ -127,7 +127,7 @@ class KafkaSource(Source):
         self._unreadable_tag = unreadable_tag
         self._properties = client_properties(properties, drop=_SOURCE_PROPERTY_DEFAULTS)
         # This is librdkafka's default, whereas the Java client uses read_uncommitted. See
-        # differences.md.
+        # flink-compatibility.md.
         self._properties.setdefault("isolation.level", "read_committed")
         self._client_id_prefix = source_properties["client.id.prefix"]
         self._retry_timeout_s = _number(source_properties, "default.api.timeout.ms") / 1000

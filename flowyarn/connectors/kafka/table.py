@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final
 
+from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.serialization import DeserializationSchema, SerializationSchema
 from flowyarn.common.time import Instant
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation, Types
@@ -14,6 +15,33 @@ from flowyarn.connectors.kafka.offsets import (
     KafkaOffsetResetStrategy,
     KafkaOffsetsInitializer,
     KafkaTopicPartition,
+)
+from flowyarn.connectors.kafka.options import (
+    BOOTSTRAP_SERVERS,
+    BOUNDED_MODE,
+    BOUNDED_OFFSETS,
+    BOUNDED_TIMESTAMP,
+    BUFFER_INTERVAL,
+    BUFFER_MAX_ROWS,
+    DELIVERY_GUARANTEE,
+    DISCOVERY_INTERVAL,
+    FORMAT,
+    GROUP_ID,
+    KAFKA_OPTIONS,
+    KEY_FIELDS,
+    KEY_FIELDS_PREFIX,
+    KEY_FORMAT,
+    OFFSET_RESET,
+    PARTITIONER,
+    STARTUP_MODE,
+    STARTUP_OFFSETS,
+    STARTUP_TIMESTAMP,
+    TOPIC,
+    TOPIC_PATTERN,
+    TRANSACTIONAL_ID_PREFIX,
+    UPSERT_KAFKA_OPTIONS,
+    VALUE_FIELDS_INCLUDE,
+    VALUE_FORMAT,
 )
 from flowyarn.connectors.kafka.record_serialization import (
     KafkaPartitioner,
@@ -28,20 +56,11 @@ from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvir
 from flowyarn.errors import SqlError
 from flowyarn.io.base import DeliveryGuarantee, Sink
 from flowyarn.records.data_types import DataTypes, RowField
-from flowyarn.table.connectors.base import (
-    Connector,
-    SinkChangelogMode,
-    choice,
-    milliseconds,
-    number,
-)
+from flowyarn.table.connector_options import DeclaredOption
+from flowyarn.table.connectors.base import Connector, SinkChangelogMode
 from flowyarn.table.formats import base as formats
 from flowyarn.table.formats.base import MessageFormat
 from flowyarn.table.table_descriptor import FormatDescriptor, TableDescriptor
-
-_MAX_ROWS: Final = "sink.buffer-flush.max-rows"
-_INTERVAL: Final = "sink.buffer-flush.interval"
-_DISCOVERY: Final = "scan.topic-partition-discovery.interval"
 
 #: Metadata column of a message -> the function that reads it.
 _METADATA: Final[dict[str, Callable[[KafkaRecord], Any]]] = {
@@ -58,22 +77,6 @@ _GUARANTEES: Final = {
     "at-least-once": DeliveryGuarantee.AT_LEAST_ONCE,
     "exactly-once": DeliveryGuarantee.EXACTLY_ONCE,
 }
-_COMMON_OPTIONS: Final = (
-    "topic",
-    "properties.",
-    "key.format",
-    "value.format",
-    "key.fields-prefix",
-    "value.fields-include",
-    _DISCOVERY,
-    "sink.delivery-guarantee",
-    "sink.transactional-id-prefix",
-)
-_BOUNDED: Final = (
-    "scan.bounded.mode",
-    "scan.bounded.timestamp-millis",
-    "scan.bounded.specific-offsets",
-)
 
 
 class KafkaTable(Connector):
@@ -81,25 +84,15 @@ class KafkaTable(Connector):
 
     name = "kafka"
     side_effect_free = True
-    options: Collection[str] = (
-        *_COMMON_OPTIONS,
-        "topic-pattern",
-        "format",
-        "key.fields",
-        "sink.partitioner",
-        "scan.startup.mode",
-        "scan.startup.timestamp-millis",
-        "scan.startup.specific-offsets",
-        *_BOUNDED,
-    )
-    required: Collection[str] = ("properties.bootstrap.servers",)
+    options: Collection[DeclaredOption] = KAFKA_OPTIONS
+    required: Collection[str] = (BOOTSTRAP_SERVERS.key,)
     metadata_types = {"timestamp": DataTypes.TIMESTAMP_LTZ(3)}
     _changes = True  # whether changelog formats are allowed
 
     def check(self, table: TableDescriptor) -> None:
         """Validate the table's options."""
         super().check(table)
-        if ("topic" in table.options) == ("topic-pattern" in table.options):
+        if (TOPIC.key in table.options) == (TOPIC_PATTERN.key in table.options):
             raise SqlError(
                 f"connector {self.name} requires exactly one of the options 'topic' and "
                 "'topic-pattern'"
@@ -108,15 +101,14 @@ class KafkaTable(Connector):
             raise SqlError(f"connector {self.name} requires the option 'format'")
         self._start(table)
         self._end(table)
-        self._guarantee(table)
         self._partitioner(table)
 
-    def format_options(self, table: TableDescriptor) -> Sequence[str]:
-        if "format" in table.options and "value.format" in table.options:
+    def format_options(self, table: TableDescriptor) -> Sequence[DeclaredOption]:
+        if FORMAT.key in table.options and VALUE_FORMAT.key in table.options:
             raise SqlError("options 'format' and 'value.format' are aliases and cannot both be set")
         value, changes = self._value_option(table), self._changes
         return [
-            *formats.options_of(table, "key.format", MessageFormat, changes=False),
+            *formats.options_of(table, KEY_FORMAT.key, MessageFormat, changes=False),
             *formats.options_of(table, value, MessageFormat, changes=changes),
         ]
 
@@ -136,7 +128,7 @@ class KafkaTable(Connector):
 
     def _value_option(self, table: TableDescriptor) -> str:
         """Return the name of the option that specifies the value format."""
-        return "format" if "format" in table.options else "value.format"
+        return FORMAT.key if FORMAT.key in table.options else VALUE_FORMAT.key
 
     def _value_format(self, table: TableDescriptor) -> FormatDescriptor:
         return table.format_of(self._value_option(table))
@@ -162,25 +154,24 @@ class KafkaTable(Connector):
 
     def _key_fields(self, table: TableDescriptor) -> list[str]:
         """Return the names of the columns stored in the message key."""
-        text = table.options.get("key.fields", "")
-        key_names = [part.strip() for part in text.split(";") if part.strip()]
+        key_names = table.option(KEY_FIELDS) or []
         names = [field.name for field in table.schema.physical_fields]
         for name in key_names:
             if name not in names:
                 raise SqlError(f"key.fields refers to unknown column {name!r}")
-        if bool(key_names) != ("key.format" in table.options):
+        if bool(key_names) != (KEY_FORMAT.key in table.options):
             raise SqlError("options 'key.format' and 'key.fields' must be set together")
         return key_names
 
     def _value_fields(self, table: TableDescriptor, keys: Sequence[str]) -> list[RowField]:
         """Return the columns stored in the message value."""
-        include = choice(table, "value.fields-include", ("ALL", "EXCEPT_KEY"))
+        include = table.option(VALUE_FIELDS_INCLUDE)
         fields = table.schema.physical_fields
         return [field for field in fields if include == "ALL" or field.name not in keys]
 
     def _key_columns(self, table: TableDescriptor, keys: Sequence[str]) -> list[RowField]:
         """Return the key columns with `key.fields-prefix` removed from their names."""
-        prefix = table.options.get("key.fields-prefix", "")
+        prefix = table.option(KEY_FIELDS_PREFIX) or ""
         fields = {field.name: field for field in table.schema.physical_fields}
         return [RowField(name.removeprefix(prefix), fields[name].data_type) for name in keys]
 
@@ -197,13 +188,12 @@ class KafkaTable(Connector):
         for key, value in table.options.items():
             if key.startswith("properties."):
                 builder.set_property(key.removeprefix("properties."), value)
-        if _DISCOVERY in table.options:
-            interval_ms = milliseconds(table, _DISCOVERY)
-            builder.set_property("partition.discovery.interval.ms", str(interval_ms))
-        if "topic" in table.options:
-            builder.set_topics(*[part.strip() for part in table.options["topic"].split(";")])
+        if (interval := table.option(DISCOVERY_INTERVAL)) is not None:
+            builder.set_property("partition.discovery.interval.ms", str(interval.to_millis()))
+        if (topics := table.option(TOPIC)) is not None:
+            builder.set_topics(*[part.strip() for part in topics.split(";")])
         else:
-            builder.set_topic_pattern(table.options["topic-pattern"])
+            builder.set_topic_pattern(table.options[TOPIC_PATTERN.key])
         end = self._end(table)
         if end is not None:
             builder.set_bounded(end)
@@ -222,47 +212,35 @@ class KafkaTable(Connector):
         key_schema = None
         if keys:
             columns = self._key_columns(table, keys)
-            key_schema = _reading(table.format_of("key.format"), columns)
+            key_schema = _reading(table.format_of(KEY_FORMAT.key), columns)
         return builder.set_deserializer(
             _RecordDeserializer(table, key_schema, keys, schema, [field.name for field in values])
         )
 
     def _start(self, table: TableDescriptor) -> KafkaOffsetsInitializer:
-        modes = (
-            "group-offsets",
-            "earliest-offset",
-            "latest-offset",
-            "timestamp",
-            "specific-offsets",
-        )
-        mode = choice(table, "scan.startup.mode", modes)
+        mode = table.option(STARTUP_MODE)
         if mode == "group-offsets":
-            reset = table.options.get("properties.auto.offset.reset", "none").upper()
+            reset = table.option(OFFSET_RESET).upper()
             if reset not in KafkaOffsetResetStrategy.__members__:
                 raise SqlError(
                     f"auto.offset.reset must be earliest, latest or none, got {reset.lower()!r}"
                 )
             return KafkaOffsetsInitializer.committed_offsets(KafkaOffsetResetStrategy[reset])
-        return _offsets(table, mode, "scan.startup")
+        return _offsets(table, STARTUP_MODE, STARTUP_TIMESTAMP, STARTUP_OFFSETS)
 
     def _end(self, table: TableDescriptor) -> KafkaOffsetsInitializer | None:
-        modes = ("unbounded", "latest-offset", "group-offsets", "timestamp", "specific-offsets")
-        mode = choice(table, "scan.bounded.mode", modes)
+        mode = table.option(BOUNDED_MODE)
         if mode == "unbounded":
             return None
         if mode == "group-offsets":
             return KafkaOffsetsInitializer.committed_offsets()
-        return _offsets(table, mode, "scan.bounded")
+        return _offsets(table, BOUNDED_MODE, BOUNDED_TIMESTAMP, BOUNDED_OFFSETS)
 
     # --------------------------------------------------------------------------------- writing
 
-    def _guarantee(self, table: TableDescriptor) -> DeliveryGuarantee:
-        words = ("at-least-once", "exactly-once", "none")
-        return _GUARANTEES[choice(table, "sink.delivery-guarantee", words)]
-
     def _partitioner(self, table: TableDescriptor) -> KafkaPartitioner | None:
         """Return the partitioner, or None to let the Kafka client choose (by key, if present)."""
-        partitioner_name = choice(table, "sink.partitioner", ("default", "fixed", "round-robin"))
+        partitioner_name = table.option(PARTITIONER)
         if partitioner_name == "round-robin" and self._key_fields(table):
             raise SqlError(
                 "sink.partitioner = 'round-robin' requires messages without keys",
@@ -283,7 +261,7 @@ class KafkaTable(Connector):
         return self.emits_changes(table) and not self._key_fields(table)
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
-        if "topic" not in table.options:
+        if TOPIC.key not in table.options:
             raise SqlError(f"table {name!r} is read-only because it has no 'topic' option")
         keys = self._key_fields(table)
         if keys and self.emits_changes(table):
@@ -298,13 +276,13 @@ class KafkaTable(Connector):
     def _sink(self, table: TableDescriptor, messages: KafkaRecordSerializationSchema) -> KafkaSink:
         builder = KafkaSink.builder().set_record_serializer(messages)
         for key, value in table.options.items():
-            if key == "properties.bootstrap.servers":
+            if key == BOOTSTRAP_SERVERS.key:
                 builder.set_bootstrap_servers(value)
-            elif key.startswith("properties.") and key != "properties.group.id":
+            elif key.startswith("properties.") and key != GROUP_ID.key:
                 builder.set_property(key.removeprefix("properties."), value)
-        guarantee = self._guarantee(table)
+        guarantee = _GUARANTEES[table.option(DELIVERY_GUARANTEE)]
         builder.set_delivery_guarantee(guarantee)
-        prefix = table.options.get("sink.transactional-id-prefix")
+        prefix = table.option(TRANSACTIONAL_ID_PREFIX)
         if prefix is not None:
             builder.set_transactional_id_prefix(prefix)
         elif guarantee is DeliveryGuarantee.EXACTLY_ONCE:
@@ -317,7 +295,7 @@ class KafkaTable(Connector):
         self, kind: TypeInformation, table: TableDescriptor, keys: Sequence[str]
     ) -> KafkaRecordSerializationSchema:
         assert isinstance(kind, RowTypeInfo)
-        topic = table.options["topic"]
+        topic = table.options[TOPIC.key]
         columns = self._value_fields(table, keys)
         value_names = [column.name for column in columns]
         value_schema = _ProjectingSerializer(
@@ -327,7 +305,7 @@ class KafkaTable(Connector):
         if keys:
             columns = self._key_columns(table, keys)
             key_schema = _ProjectingSerializer(
-                kind, keys, columns, table.format_of("key.format"), f"{topic}-key"
+                kind, keys, columns, table.format_of(KEY_FORMAT.key), f"{topic}-key"
             )
         partitioner = self._partitioner(table)
         schema = (
@@ -342,8 +320,8 @@ class UpsertKafkaTable(KafkaTable):
     """The `upsert-kafka` connector. A message upserts its key's row, and a tombstone deletes it."""
 
     name = "upsert-kafka"
-    options = (*_COMMON_OPTIONS, *_BOUNDED, _MAX_ROWS, _INTERVAL)
-    required = ("topic", "properties.bootstrap.servers", "key.format", "value.format")
+    options = UPSERT_KAFKA_OPTIONS
+    required = (TOPIC.key, BOOTSTRAP_SERVERS.key, KEY_FORMAT.key, VALUE_FORMAT.key)
     emits_upserts = True
     _changes = False
 
@@ -359,9 +337,13 @@ class UpsertKafkaTable(KafkaTable):
 
     def _flushing(self, table: TableDescriptor) -> tuple[int, int]:
         """Return the buffer's row limit and flush interval in ms, or (0, 0) for no buffering."""
-        max_rows, interval_ms = number(table, _MAX_ROWS, 0), milliseconds(table, _INTERVAL)
+        max_rows = table.option(BUFFER_MAX_ROWS)
+        interval_ms = table.option(BUFFER_INTERVAL).to_millis()
         if (max_rows > 0) != (interval_ms > 0):
-            raise SqlError(f"{_MAX_ROWS} and {_INTERVAL} must both be greater than 0, or both be 0")
+            raise SqlError(
+                f"{BUFFER_MAX_ROWS.key} and {BUFFER_INTERVAL.key} must both be greater than 0, or "
+                "both be 0"
+            )
         return max_rows, interval_ms
 
     def emits_changes(self, table: TableDescriptor) -> bool:
@@ -392,30 +374,34 @@ class UpsertKafkaTable(KafkaTable):
 # ------------------------------------------------------------------------------------------ helpers
 
 
-def _offsets(table: TableDescriptor, mode: str, prefix: str) -> KafkaOffsetsInitializer:
+def _offsets(
+    table: TableDescriptor,
+    mode_option: ConfigOption[str],
+    timestamp_option: ConfigOption[int | None],
+    offsets_option: ConfigOption[str | None],
+) -> KafkaOffsetsInitializer:
+    mode = table.option(mode_option)
     if mode == "earliest-offset":
         return KafkaOffsetsInitializer.earliest()
     if mode == "latest-offset":
         return KafkaOffsetsInitializer.latest()
-    key = f"{prefix}.{'timestamp-millis' if mode == 'timestamp' else 'specific-offsets'}"
-    text = table.options.get(key)
-    if text is None:
-        raise SqlError(f"{prefix}.mode = {mode!r} requires the option {key!r}")
+    option: ConfigOption[Any] = timestamp_option if mode == "timestamp" else offsets_option
+    value = table.option(option)
+    if value is None:
+        raise SqlError(f"{mode_option.key} = {mode!r} requires the option {option.key!r}")
+    if mode == "timestamp":
+        return KafkaOffsetsInitializer.timestamp(value)
     try:
-        if mode == "timestamp":
-            return KafkaOffsetsInitializer.timestamp(int(text))
-        return KafkaOffsetsInitializer.offsets(_specific(table, text))
+        return KafkaOffsetsInitializer.offsets(_specific(table, value))
     except (KeyError, ValueError) as error:
-        form = (
-            "1700000000000" if mode == "timestamp" else "partition:0,offset:42;partition:1,offset:7"
-        )
         raise SqlError(
-            f"invalid value for {key}: {text!r}", hint=f"use a value such as {form}"
+            f"invalid value for {option.key}: {value!r}",
+            hint="use a value such as partition:0,offset:42;partition:1,offset:7",
         ) from error
 
 
 def _specific(table: TableDescriptor, text: str) -> Mapping[KafkaTopicPartition, int]:
-    topic, offsets = table.options["topic"], {}
+    topic, offsets = table.options[TOPIC.key], {}
     for part in text.split(";"):
         values = dict(entry.split(":") for entry in part.split(","))
         offsets[KafkaTopicPartition(topic, int(values["partition"]))] = int(values["offset"])

@@ -11,12 +11,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
+from flowyarn.connectors.lake.options import FILTER
 from flowyarn.records.data_types import RowField
 from flowyarn.table.plan.expressions import Apply, Constant, Expression, Reference
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: The table option that contains the predicate string used to skip data files.
-FILTER: Final = "row-filter"
 _MIRRORED: Final = {"=": "=", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 _INTEGER_TYPES: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
 _STRING_TYPES: Final = ("CHAR", "VARCHAR")
@@ -28,11 +27,11 @@ def narrowed(table: TableDescriptor, conditions: Sequence[Expression]) -> TableD
     The supported conditions are added to the predicate in the `row-filter` option. If no condition
     is supported, the descriptor is returned unchanged.
     """
-    text, before = predicate(conditions, table.schema.read_fields), table.options.get(FILTER)
+    text, before = predicate(conditions, table.schema.read_fields), table.option(FILTER)
     if not text:
         return table
     both = f"({before}) AND {text}" if before else text
-    return replace(table, options={**table.options, FILTER: both})
+    return replace(table, options={**table.options, FILTER.key: both})
 
 
 def predicate(conditions: Iterable[Expression], fields: Sequence[RowField]) -> str:

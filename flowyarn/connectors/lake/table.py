@@ -8,8 +8,9 @@ from typing import Any, Final
 
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.connectors.lake.filters import narrowed
+from flowyarn.connectors.lake.options import WATERMARK_COLUMN, WATERMARK_UNIT
 from flowyarn.connectors.lake.source import LakeSource
-from flowyarn.connectors.lake.time_column import DEFAULT_UNIT, TimeColumn
+from flowyarn.connectors.lake.time_column import TimeColumn
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import ConfigurationError
 from flowyarn.table.connectors.base import Connector
@@ -17,8 +18,6 @@ from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.sql.nodes import Call, Literal, Name
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: The table options that specify a lake table's event time column and its time unit.
-TIME_OPTIONS: Final = ("watermark-column", "watermark-column-time-unit")
 #: Maps the precision argument of TO_TIMESTAMP_LTZ to the time unit of its numeric argument.
 _PRECISIONS: Final = {0: "SECONDS", 3: "MILLISECONDS"}
 
@@ -85,12 +84,14 @@ def time_column(table: TableDescriptor) -> TimeColumn | None:
     The column is determined from the WATERMARK clause or the `watermark-column` option.
 
     Raises:
-        ConfigurationError: If the options are invalid or conflict with the WATERMARK clause.
+        ConfigurationError: If the options conflict with each other or with the WATERMARK clause.
     """
-    name, unit = map(table.options.get, TIME_OPTIONS)
-    if name is None and unit is not None:
-        raise ConfigurationError(f"{TIME_OPTIONS[1]} has no effect without {TIME_OPTIONS[0]}")
-    option_column = None if name is None else TimeColumn(name, (unit or DEFAULT_UNIT).upper())
+    name, has_unit = table.option(WATERMARK_COLUMN), WATERMARK_UNIT.key in table.options
+    if name is None and has_unit:
+        raise ConfigurationError(
+            f"{WATERMARK_UNIT.key} has no effect without {WATERMARK_COLUMN.key}"
+        )
+    option_column = None if name is None else TimeColumn(name, table.option(WATERMARK_UNIT))
     watermark = table.schema.watermark
     if watermark is None:
         return option_column
@@ -98,15 +99,15 @@ def time_column(table: TableDescriptor) -> TimeColumn | None:
     if option_column is None or (
         watermark_column
         and watermark_column.name == name
-        and (unit is None or watermark_column == option_column)
+        and (not has_unit or watermark_column == option_column)
     ):
         return watermark_column
     # The WATERMARK clause computes the event time differently from the `watermark-column` option,
     # for example with a time zone. That time may be hours before the files' minimum timestamps, so
     # rows would be late.
     raise ConfigurationError(
-        f"event time column {watermark.column!r} does not match {TIME_OPTIONS[0]} {name!r}"
-        + (f" in {option_column.unit}" if unit else ""),
+        f"event time column {watermark.column!r} does not match {WATERMARK_COLUMN.key} {name!r}"
+        + (f" in {option_column.unit}" if has_unit else ""),
         hint="remove the option, or define the WATERMARK on that column or on "
         f"TO_TIMESTAMP_LTZ({name}, 3)",
     )

@@ -12,7 +12,7 @@ from typing import Final
 from flowyarn.errors import ConfigurationError, InputError
 
 #: Maps the names of Java's `TimeUnit` values to their length in nanoseconds.
-_UNITS: Final = {
+UNITS: Final = {
     "NANOSECONDS": 1,
     "MICROSECONDS": 10**3,
     "MILLISECONDS": 10**6,
@@ -41,14 +41,14 @@ class TimeColumn:
     unit: str = DEFAULT_UNIT
 
     def __post_init__(self) -> None:
-        if self.unit not in _UNITS:
+        if self.unit not in UNITS:
             raise ConfigurationError(
-                f"watermark-column time unit must be one of {', '.join(_UNITS)}, got {self.unit!r}"
+                f"watermark-column time unit must be one of {', '.join(UNITS)}, got {self.unit!r}"
             )
 
     def milliseconds(self, number: int) -> int:
         """Convert a column value to milliseconds since the epoch, rounding down."""
-        return number * _UNITS[self.unit] // _UNITS["MILLISECONDS"]
+        return number * UNITS[self.unit] // UNITS["MILLISECONDS"]
 
     def wrong_type(self, table: object, type_name: object) -> InputError:
         """Create the error for a column whose type cannot represent event time."""

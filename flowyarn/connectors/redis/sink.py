@@ -1,4 +1,4 @@
-"""Redis sink. Requires `pip install 'flowyarn[redis]'`.
+"""Redis sink. Requires the `redis` extra.
 
 PyFlink has no Redis connector. The names follow Flink's Java connector from Apache Bahir.
 """
@@ -15,6 +15,7 @@ from typing import Any, Final, Self
 
 from flowyarn.errors import ConfigurationError
 from flowyarn.io.base import Sink, SinkWriter, SinkWriterContext
+from flowyarn.system.extras import install_hint
 
 __all__ = [
     "FlinkJedisPoolConfig",
@@ -296,7 +297,7 @@ class RedisSink(Sink):
         if importlib.util.find_spec("redis") is None:
             raise ConfigurationError(
                 "the Redis connector requires the package redis",
-                hint="pip install 'flowyarn[redis]'",
+                hint=install_hint("redis"),
             )
         if not isinstance(redis_sink_mapper.get_command_description(), RedisCommandDescription):
             raise ConfigurationError(

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 
-from flowyarn.common.units import parse_duration
 from flowyarn.system.text import nearest
 from flowyarn.table import connectors
 from flowyarn.table.binder.builder import project
@@ -36,7 +35,7 @@ def table_relation(
     if connectors.emits_upserts(table):
         keys = tuple([scan.names.index(key) for key in table.schema.primary_key])
         scan = ChangelogNormalize(scan, keys)
-    schema, idle_timeout = table.schema, table.options.get(IDLE_TIMEOUT)
+    schema, idle_timeout = table.schema, table.option(IDLE_TIMEOUT)
     watermark = schema.watermark
     if watermark and _is_source_watermark(watermark) and not connectors.has_watermarks(table):
         raise text.error(
@@ -50,8 +49,8 @@ def table_relation(
         schema.watermark,
         functions,
         text,
-        each_row=table.options.get(EMIT_STRATEGY) == "on-event",
-        idle_ms=None if idle_timeout is None else parse_duration(idle_timeout).to_millis(),
+        each_row=table.option(EMIT_STRATEGY) == "on-event",
+        idle_ms=None if idle_timeout is None else idle_timeout.to_millis(),
     )
 
 

@@ -75,11 +75,11 @@ def _factory(name: str) -> Callable[[], Connector]:
     names = _CONNECTORS.names()
     hint = nearest(name, names) or (
         "install a package that provides the connector in this Python environment, or write your "
-        "own (see docs/guides/writing-a-connector.md)"
+        "own (see docs/connectors/custom.md)"
     )
     if name in _PLUGIN_PACKAGES:
         package = _PLUGIN_PACKAGES[name]
-        hint = f"pip install {package}; in a checkout of flowyarn: pip install ./plugins/{package}"
+        hint = f"in the flowyarn checkout, run: pip install ./plugins/{package}"
     raise SqlError(
         f"unknown table connector {name!r}",
         detail=f"available connectors: {', '.join(names)}",
@@ -100,10 +100,12 @@ def hinted(table: TableDescriptor, options: Mapping[str, str]) -> TableDescripto
     """Return the table with its options overridden by those of a SQL hint.
 
     Raises:
-        SqlError: If the connector does not support one of the options.
+        SqlError: If the connector does not support one of the options, or a value is invalid.
     """
     changed = replace(table, options={**table.options, **options})
-    _connector_of(table).check_keys(changed, options)
+    connector = _connector_of(table)
+    connector.check_keys(changed, options)
+    connector.check_values(changed, options)
     return changed
 
 
@@ -181,8 +183,8 @@ def _set_sink_parallelism(
 
     Matching the input's parallelism keeps rows in their subtask and therefore in order.
     """
-    if SINK_PARALLELISM in table.options:
-        sink.set_parallelism(int(table.options[SINK_PARALLELISM]))
+    if (parallelism := table.option(SINK_PARALLELISM)) is not None:
+        sink.set_parallelism(parallelism)
     elif sink._transformation.parallelism is not None:
         return sink  # already set by a connector-specific option
     elif (parallelism := forward_parallelism(rows._transformation)) is not None:

@@ -1,53 +1,50 @@
-"""The base class and option helpers for table connectors."""
+"""The base class and the common options of table connectors."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 from enum import Enum
 from typing import Any, Final
 
-from flowyarn.common.units import parse_duration
+from flowyarn.common.config_options import ConfigOption, OptionType
+from flowyarn.common.time import Duration
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataType
 from flowyarn.system.text import nearest
+from flowyarn.table.connector_options import DeclaredOption, as_option, matches
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.runtime.operators.lookup import TableLookup
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: The option that, if set to `on-event`, emits watermarks per row instead of periodically.
-EMIT_STRATEGY = "scan.watermark.emit.strategy"
-#: The option for the time without rows after which a source is considered idle.
-IDLE_TIMEOUT = "scan.watermark.idle-timeout"
-#: The option for the number of subtasks that write to a table.
-SINK_PARALLELISM = "sink.parallelism"
+EMIT_STRATEGY: ConfigOption[str] = ConfigOption(
+    "scan.watermark.emit.strategy",
+    default="on-periodic",
+    description="When the source emits watermarks. `on-event` emits a watermark after each row "
+    "that advances event time. Any other value emits watermarks every "
+    "`pipeline.auto-watermark-interval`.",
+)
+IDLE_TIMEOUT: ConfigOption[Duration | None] = ConfigOption(
+    "scan.watermark.idle-timeout",
+    OptionType.DURATION,
+    description="Time without rows after which a split of the source is idle and no longer holds "
+    "back the watermark. 0 disables the timeout. If unset, `table.exec.source.idle-timeout` "
+    "applies.",
+)
+SINK_PARALLELISM: ConfigOption[int | None] = ConfigOption(
+    "sink.parallelism",
+    OptionType.INTEGER,
+    minimum=1,
+    description="Number of sink subtasks. By default, the sink has the parallelism of its input. "
+    "If the query produces updates, this option requires a primary key.",
+)
 
 _TYPED_FORMATS: Final = ("avro", "orc", "parquet")
 
 #: Options that every connector accepts.
-COMMON_OPTIONS = (EMIT_STRATEGY, IDLE_TIMEOUT, SINK_PARALLELISM)
-
-
-def milliseconds(table: TableDescriptor, key: str, default: str = "0 ms") -> int:
-    """Return a duration option in milliseconds."""
-    return parse_duration(table.options.get(key, default)).to_millis()
-
-
-def number(table: TableDescriptor, key: str, default: int) -> int:
-    """Return an integer option."""
-    text = table.options.get(key, str(default))
-    if not text.lstrip("-").isdecimal():
-        raise SqlError(f"{key} must be an integer, got {text!r}")
-    return int(text)
-
-
-def choice(table: TableDescriptor, key: str, choices: Sequence[str]) -> str:
-    """Return an option that must be one of `choices`. The first choice is the default."""
-    value = table.options.get(key, choices[0])
-    if value not in choices:
-        raise SqlError(f"{key} must be one of {', '.join(choices)}, got {value!r}")
-    return value
+COMMON_OPTIONS: Final = (EMIT_STRATEGY, IDLE_TIMEOUT, SINK_PARALLELISM)
 
 
 class SinkChangelogMode(Enum):
@@ -64,7 +61,10 @@ class Connector:
 
     Attributes:
         name: The connector's name in CREATE TABLE.
-        options: The supported option keys. A key that ends in `.` is a prefix.
+        options: The supported options, in addition to `COMMON_OPTIONS`. Read a value with
+            `TableDescriptor.option`. A key can be a pattern, such as `properties.*` or
+            `fields.#.min`. A plain string declares an untyped option, and is a prefix if it ends
+            with a dot.
         required: The keys of the required options.
         emits_upserts: Whether the source emits upserts, that is, the latest row per key without
             the previous row.
@@ -77,7 +77,7 @@ class Connector:
 
     name: str
     side_effect_free = False
-    options: Collection[str] = ()
+    options: Collection[DeclaredOption] = ()
     required: Collection[str] = ()
     emits_upserts = False
     metadata_types: Mapping[str, DataType] = {}
@@ -92,10 +92,7 @@ class Connector:
         missing = [key for key in self.required if key not in table.options]
         if missing:
             raise SqlError(f"connector {self.name} requires the option {missing[0]!r}")
-        milliseconds(table, IDLE_TIMEOUT)
-        subtasks = table.options.get(SINK_PARALLELISM, "1")
-        if not subtasks.isdecimal() or not int(subtasks):
-            raise SqlError(f"{SINK_PARALLELISM} must be a positive integer, got {subtasks!r}")
+        self.check_values(table, table.options)
         if table.schema.metadata:
             self.check_metadata(table)
 
@@ -105,20 +102,34 @@ class Connector:
         Raises:
             SqlError: If a key is unknown.
         """
-        prefixes = tuple([option for option in self.options if option.endswith(".")])
-        supported = [*self.options, *self.format_options(table)]
+        options = self._own_options(table)
+        supported = [option.key for option in options]
         for key in keys:
-            if key not in (*supported, *COMMON_OPTIONS) and not (
-                prefixes and key.startswith(prefixes)
-            ):
+            if not any(matches(option, key) for option in (*options, *COMMON_OPTIONS)):
                 raise SqlError(
                     f"the connector {self.name} has no option {key!r}",
                     detail=f"supported options: {', '.join(sorted(supported)) or 'none'}",
                     hint=nearest(key, supported),
                 )
 
-    def format_options(self, table: TableDescriptor) -> Sequence[str]:
-        """Return the option keys that the table's formats support.
+    def check_values(self, table: TableDescriptor, keys: Collection[str]) -> None:
+        """Parse the table's values for the option `keys`. Unknown keys are skipped.
+
+        Raises:
+            SqlError: If a value does not match its option's type, choices or bounds.
+        """
+        options = (*self._own_options(table), *COMMON_OPTIONS)
+        for key in keys:
+            for option in options:
+                if matches(option, key):
+                    table.option(replace(option, key=key))
+
+    def _own_options(self, table: TableDescriptor) -> list[ConfigOption[Any]]:
+        """Return the options of the connector and of the table's formats."""
+        return [as_option(option) for option in (*self.options, *self.format_options(table))]
+
+    def format_options(self, table: TableDescriptor) -> Sequence[DeclaredOption]:
+        """Return the options of the table's formats, with prefixed keys. See `options_of`.
 
         Raises:
             SqlError: If a format is unknown.

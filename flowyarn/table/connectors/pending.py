@@ -40,6 +40,9 @@ class PendingTable(Connector):
     def check_keys(self, table: TableDescriptor, keys: Collection[str]) -> None:
         self._connector.check_keys(table, keys)
 
+    def check_values(self, table: TableDescriptor, keys: Collection[str]) -> None:
+        self._connector.check_values(table, keys)
+
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
         return self._connector.accepts(table)
 

@@ -9,15 +9,18 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from functools import cache
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
+from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.serialization import DeserializationSchema, SerializationSchema
 from flowyarn.common.typeinfo import RowTypeInfo
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataTypes, RowField
 from flowyarn.system.plugins import Plugins
 from flowyarn.system.text import nearest
+from flowyarn.table.connector_options import DeclaredOption, as_option
 from flowyarn.table.table_descriptor import FormatDescriptor, TableDescriptor, format_prefix
 
 if TYPE_CHECKING:
@@ -50,13 +53,17 @@ _FORMATS: Final = Plugins(
 class Format:
     """Base class for table formats. Subclass `MessageFormat`, `FileFormat`, or both.
 
-    Methods receive the format options without the format name prefix.
+    Methods receive the format options without the format name prefix. Read a value with
+    `option_value`.
 
     Attributes:
-        options: The supported option keys.
+        options: The supported options, with keys that omit the prefix. A plain string declares an
+            untyped option.
+        required: The keys of the options without which the format rejects reading and writing.
     """
 
-    options: Collection[str] = ()
+    options: Collection[DeclaredOption] = ()
+    required: Collection[str] = ()
 
     def date_time_separator(self, options: Mapping[str, str]) -> str | None:
         """Return the separator of date and time, or None if timestamps are not written as strings.
@@ -126,8 +133,8 @@ def _format(name: str) -> Format | None:
 
 def options_of(
     table: TableDescriptor, option: str, kind: type[Format], *, changes: bool = True
-) -> list[str]:
-    """Return the option keys of a table's format, such as `value.csv.field-delimiter`.
+) -> list[ConfigOption[Any]]:
+    """Return the options of a table's format, with keys such as `value.csv.field-delimiter`.
 
     Args:
         table: The table. If it does not set `option`, the result is empty.
@@ -152,11 +159,15 @@ def options_of(
             f"connector {table.connector} does not support format {name!r}",
             detail=f"supported formats: {', '.join(names)}",
             hint=nearest(name, names)
-            or "packages can provide additional formats; see docs/guides/writing-a-connector.md",
+            or "packages can provide additional formats; see docs/connectors/custom.md",
         )
     form = _format(name)
     assert form is not None
-    return [f"{format_prefix(option, name)}{key}" for key in form.options]
+    prefix = format_prefix(option, name)
+    return [
+        replace(format_option, key=f"{prefix}{format_option.key}")
+        for format_option in map(as_option, form.options)
+    ]
 
 
 def message_format(form: FormatDescriptor) -> MessageFormat:
@@ -171,18 +182,6 @@ def file_format(form: FormatDescriptor) -> FileFormat:
     table_format = _format(form.format)
     assert isinstance(table_format, FileFormat), f"{form.format} is not a file format"
     return table_format
-
-
-def is_true(options: Mapping[str, str], key: str) -> bool:
-    """Return the value of a boolean option, which defaults to false.
-
-    Raises:
-        SqlError: If the value is neither `true` nor `false`.
-    """
-    text = options.get(key, "false").lower()
-    if text not in ("true", "false"):
-        raise SqlError(f"{key} must be true or false, got {options[key]!r}")
-    return text == "true"
 
 
 def row_type(fields: Sequence[RowField]) -> RowTypeInfo:

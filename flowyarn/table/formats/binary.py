@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
 
+from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.serialization import (
     BulkWriterFactory,
     DeserializationSchema,
@@ -18,7 +20,17 @@ from flowyarn.formats.parquet import ParquetBulkWriters, ParquetColumnarRowInput
 from flowyarn.formats.schema_registry import SchemaRegistry
 from flowyarn.io.file_source import BulkFormat, StreamFormat
 from flowyarn.records.data_types import DataTypes, RowField
+from flowyarn.table.connector_options import option_value
 from flowyarn.table.formats.base import FileFormat, MessageFormat
+from flowyarn.table.formats.options import (
+    CREDENTIALS_SOURCE,
+    ORC_COMPRESSION,
+    ORC_STRIPE_SIZE,
+    PARQUET_COMPRESSION,
+    REGISTRY_URL,
+    SUBJECT,
+    USER_INFO,
+)
 
 
 class Avro(MessageFormat, FileFormat):
@@ -48,7 +60,8 @@ class Avro(MessageFormat, FileFormat):
 class AvroConfluent(MessageFormat):
     """The `avro-confluent` format, whose Avro schemas are stored in a schema registry."""
 
-    options = ("url", "subject", "basic-auth.credentials-source", "basic-auth.user-info")
+    options = (REGISTRY_URL, SUBJECT, CREDENTIALS_SOURCE, USER_INFO)
+    required = (REGISTRY_URL.key,)
 
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
@@ -58,16 +71,16 @@ class AvroConfluent(MessageFormat):
     def writing(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
-        return AvroRowEncoder(fields, _registry(options), options.get("subject", subject))
+        return AvroRowEncoder(fields, _registry(options), option_value(options, SUBJECT) or subject)
 
 
 def _registry(options: Mapping[str, str]) -> SchemaRegistry:
-    url = options.get("url")
+    url = option_value(options, REGISTRY_URL)
     if url is None:
         raise SqlError("the avro-confluent format requires the option 'avro-confluent.url'")
     auth_options = {
-        "basic.auth.credentials.source": options.get("basic-auth.credentials-source"),
-        "basic.auth.user.info": options.get("basic-auth.user-info"),
+        "basic.auth.credentials.source": option_value(options, CREDENTIALS_SOURCE),
+        "basic.auth.user.info": option_value(options, USER_INFO),
     }
     return SchemaRegistry(
         url, {key: value for key, value in auth_options.items() if value is not None}
@@ -77,7 +90,7 @@ def _registry(options: Mapping[str, str]) -> SchemaRegistry:
 class Orc(FileFormat):
     """The `orc` format for Apache ORC files."""
 
-    options = ("compress", "stripe.size")
+    options = (ORC_COMPRESSION, ORC_STRIPE_SIZE)
 
     def reader(self, options: Mapping[str, str], fields: Sequence[RowField]) -> BulkFormat:
         return OrcColumnarRowInputFormat(DataTypes.ROW(list(fields)))
@@ -86,14 +99,14 @@ class Orc(FileFormat):
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo
     ) -> BulkWriterFactory:
         return OrcBulkWriters.for_row_type(
-            DataTypes.ROW(list(fields)), _prefixed_options("orc", options)
+            DataTypes.ROW(list(fields)), _writer_properties("orc", self.options, options)
         )
 
 
 class Parquet(FileFormat):
     """The `parquet` format for Apache Parquet files."""
 
-    options = ("compression",)
+    options = (PARQUET_COMPRESSION,)
 
     def reader(self, options: Mapping[str, str], fields: Sequence[RowField]) -> BulkFormat:
         return ParquetColumnarRowInputFormat(DataTypes.ROW(list(fields)))
@@ -101,10 +114,13 @@ class Parquet(FileFormat):
     def writers(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo
     ) -> BulkWriterFactory:
-        properties = _prefixed_options("parquet", options)
+        properties = _writer_properties("parquet", self.options, options)
         return ParquetBulkWriters.for_row_type(DataTypes.ROW(list(fields)), properties)
 
 
-def _prefixed_options(name: str, options: Mapping[str, str]) -> dict[str, str]:
-    """Return the options prefixed with the format name, as the underlying writer expects."""
-    return {f"{name}.{key}": value for key, value in options.items()}
+def _writer_properties(
+    name: str, declared: Iterable[ConfigOption[Any]], options: Mapping[str, str]
+) -> dict[str, Any]:
+    """Return the options' values by keys prefixed with the format name, as the writer expects."""
+    values = {f"{name}.{option.key}": option_value(options, option) for option in declared}
+    return {key: value for key, value in values.items() if value is not None}

@@ -19,11 +19,19 @@ from flowyarn.formats.json.format import (
     JsonRowSerializationSchema,
 )
 from flowyarn.records.data_types import RowField
-from flowyarn.table.formats.base import is_true, row_type
+from flowyarn.table.connector_options import DeclaredOption, option_value
+from flowyarn.table.formats.base import row_type
+from flowyarn.table.formats.options import (
+    DATABASE_INCLUDE,
+    IGNORE_PARSE_ERRORS,
+    SCHEMA_INCLUDE,
+    TABLE_INCLUDE,
+    TIMESTAMP_STANDARD,
+)
 from flowyarn.table.formats.text import TextFormat
 
-#: Options of Canal's format that filter by database and table.
-_INCLUDED: Final = ("database", "table")
+#: Field of a Canal message -> the option that filters by it.
+_INCLUDED: Final = {"database": DATABASE_INCLUDE, "table": TABLE_INCLUDE}
 _KINDS: Final = list(RowKind)
 
 
@@ -54,14 +62,14 @@ class _MessageLayout:
 class _ChangeFormat(TextFormat):
     """Base class for CDC message formats."""
 
-    options: Collection[str] = ("ignore-parse-errors", "timestamp-format.standard")
+    options: Collection[DeclaredOption] = (IGNORE_PARSE_ERRORS, TIMESTAMP_STANDARD)
     is_changelog = True
     _form: _MessageLayout
 
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
-        ignores_errors = is_true(options, "ignore-parse-errors")
+        ignores_errors = option_value(options, IGNORE_PARSE_ERRORS)
         return _ChangelogDeserializer(self._form, row_type(fields), options, ignores_errors)
 
     def writing(
@@ -73,14 +81,14 @@ class _ChangeFormat(TextFormat):
 class Debezium(_ChangeFormat):
     """The `debezium-json` format for Debezium."""
 
-    options = (*_ChangeFormat.options, "schema-include")
+    options = (*_ChangeFormat.options, SCHEMA_INCLUDE)
     _form = _MessageLayout("op", ("c", "r"), "u", "d")
 
 
 class Canal(_ChangeFormat):
     """The `canal-json` format for Alibaba Canal."""
 
-    options = (*_ChangeFormat.options, *[f"{field}.include" for field in _INCLUDED])
+    options = (*_ChangeFormat.options, *_INCLUDED.values())
     _form = _MessageLayout("type", ("INSERT",), "UPDATE", "DELETE", ("CREATE",), False, True)
 
 
@@ -114,9 +122,9 @@ class _ChangelogDeserializer(JsonRowDeserializationSchema):
         self._form = form
         self._row = row
         self._included = {
-            field: options[f"{field}.include"]
-            for field in _INCLUDED
-            if f"{field}.include" in options
+            field: pattern
+            for field, option in _INCLUDED.items()
+            if (pattern := option_value(options, option)) is not None
         }
 
     def open(self) -> None:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from typing import Any
 
+from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.serialization import (
     BulkWriterFactory,
     DeserializationSchema,
@@ -30,35 +31,44 @@ from flowyarn.formats.json.format import (
 from flowyarn.formats.raw import LineRowFormat, LineRowWriters
 from flowyarn.io.file_source import StreamFormat
 from flowyarn.records.data_types import DataType, DataTypes, RowField
-from flowyarn.table.formats.base import FileFormat, MessageFormat, is_true, row_type
+from flowyarn.table.connector_options import option_value
+from flowyarn.table.formats.base import FileFormat, MessageFormat, row_type
+from flowyarn.table.formats.options import (
+    ALLOW_COMMENTS,
+    ARRAY_DELIMITER,
+    CHARSET,
+    DATE_TIME_SEPARATORS,
+    DISABLE_QUOTING,
+    ESCAPE_CHARACTER,
+    FAIL_ON_MISSING_FIELD,
+    FIELD_DELIMITER,
+    IGNORE_PARSE_ERRORS,
+    NULL_LITERAL,
+    QUOTE_CHARACTER,
+    TIMESTAMP_STANDARD,
+)
 from flowyarn.table.functions.type_rules import TIMESTAMPS
-
-#: Timestamp format standard -> separator between date and time.
-_STANDARDS: Final = {"SQL": " ", "ISO-8601": "T"}
 
 
 class TextFormat(MessageFormat):
     """A format that writes timestamps as strings."""
 
     def date_time_separator(self, options: Mapping[str, str]) -> str | None:
-        standard = options.get("timestamp-format.standard", "SQL")
-        if standard not in _STANDARDS:
-            raise SqlError(f"timestamp-format.standard must be SQL or ISO-8601, got {standard!r}")
-        return _STANDARDS[standard]
+        return DATE_TIME_SEPARATORS[option_value(options, TIMESTAMP_STANDARD)]
 
 
 class Json(TextFormat, FileFormat):
     """The `json` format, with one JSON object per message or per line of a file."""
 
-    options = ("fail-on-missing-field", "ignore-parse-errors", "timestamp-format.standard")
+    options = (FAIL_ON_MISSING_FIELD, IGNORE_PARSE_ERRORS, TIMESTAMP_STANDARD)
 
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> JsonRowDeserializationSchema:
         builder = JsonRowDeserializationSchema.builder().type_info(row_type(fields))
-        if is_true(options, "fail-on-missing-field"):
+        if option_value(options, FAIL_ON_MISSING_FIELD):
             builder = builder.fail_on_missing_field()
-        if is_true(options, "ignore-parse-errors"):
+        if option_value(options, IGNORE_PARSE_ERRORS):
             builder = builder.ignore_parse_errors()
         return builder.build()
 
@@ -80,22 +90,22 @@ class Csv(TextFormat, FileFormat):
     """The `csv` format. Its options map to methods of the CSV schema builders."""
 
     options = (
-        "allow-comments",
-        "array-element-delimiter",
-        "disable-quote-character",
-        "escape-character",
-        "field-delimiter",
-        "ignore-parse-errors",
-        "null-literal",
-        "quote-character",
+        FIELD_DELIMITER,
+        ARRAY_DELIMITER,
+        QUOTE_CHARACTER,
+        DISABLE_QUOTING,
+        ESCAPE_CHARACTER,
+        NULL_LITERAL,
+        ALLOW_COMMENTS,
+        IGNORE_PARSE_ERRORS,
     )
 
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
         lines = CsvRowDeserializationSchema.Builder(row_type(fields))
-        lines.set_allow_comments(is_true(options, "allow-comments"))
-        lines.set_ignore_parse_errors(is_true(options, "ignore-parse-errors"))
+        lines.set_allow_comments(option_value(options, ALLOW_COMMENTS))
+        lines.set_ignore_parse_errors(option_value(options, IGNORE_PARSE_ERRORS))
         _set_characters(lines, options)
         return lines.build()
 
@@ -109,7 +119,7 @@ class Csv(TextFormat, FileFormat):
 
     def reader(self, options: Mapping[str, str], fields: Sequence[RowField]) -> StreamFormat:
         reader = CsvReaderFormat.for_schema(_csv(options, fields))
-        if is_true(options, "ignore-parse-errors"):
+        if option_value(options, IGNORE_PARSE_ERRORS):
             reader = reader.with_ignore_parse_errors()
         return reader
 
@@ -119,33 +129,32 @@ class Csv(TextFormat, FileFormat):
         return CsvBulkWriters.for_schema(_csv(options, fields, times=DataTypes.STRING()))
 
 
-def _character_option(options: Mapping[str, str], key: str) -> str | None:
-    """Return the value of a character option, translating `\\t` to a tab."""
-    text = options.get(key)
+def _unescaped(text: str) -> str:
+    """Translate the option value `\\t` to a tab."""
     return "\t" if text == "\\t" else text
 
 
-def _apply_character_options(
-    options: Mapping[str, str], **setters: Callable[[str], object]
+def _apply_characters(
+    options: Mapping[str, str], *setters: tuple[ConfigOption[Any], Callable[[str], object]]
 ) -> None:
-    """Call the setter of each option that is set. Keyword names use `_` in place of `-`."""
-    for name, setter in setters.items():
-        text = _character_option(options, name.replace("_", "-"))
+    """Call the setter of each option that is set or has a default."""
+    for option, setter in setters:
+        text = option_value(options, option)
         if text is not None:
-            setter(text)
+            setter(_unescaped(text))
 
 
 def _set_characters(builder: Any, options: Mapping[str, str]) -> None:
-    if is_true(options, "disable-quote-character"):
-        builder.disable_quote_character()
-    _apply_character_options(
+    _apply_characters(
         options,
-        field_delimiter=builder.set_field_delimiter,
-        array_element_delimiter=builder.set_array_element_delimiter,
-        quote_character=builder.set_quote_character,
-        escape_character=builder.set_escape_character,
-        null_literal=builder.set_null_literal,
+        (FIELD_DELIMITER, builder.set_field_delimiter),
+        (ARRAY_DELIMITER, builder.set_array_element_delimiter),
+        (QUOTE_CHARACTER, builder.set_quote_character),
+        (ESCAPE_CHARACTER, builder.set_escape_character),
+        (NULL_LITERAL, builder.set_null_literal),
     )
+    if option_value(options, DISABLE_QUOTING) and QUOTE_CHARACTER.key not in options:
+        builder.disable_quote_character()
 
 
 def _csv(
@@ -156,49 +165,47 @@ def _csv(
     for column in fields:
         data_type = column.data_type
         if data_type.name == "ARRAY":
-            delimiter = _character_option(options, "array-element-delimiter") or ";"
+            delimiter = _unescaped(
+                option_value(options, ARRAY_DELIMITER) or ARRAY_DELIMITER.default_text()
+            )
             schema.add_array_column(column.name, delimiter, data_type.parameters[0])
         else:
             is_time = data_type.name in TIMESTAMPS
             schema.add_column(column.name, (times if is_time else None) or data_type)
-    _apply_character_options(
+    _apply_characters(
         options,
-        field_delimiter=schema.set_column_separator,
-        quote_character=schema.set_quote_char,
-        escape_character=schema.set_escape_char,
-        null_literal=schema.set_null_value,
+        (FIELD_DELIMITER, schema.set_column_separator),
+        (QUOTE_CHARACTER, schema.set_quote_char),
+        (ESCAPE_CHARACTER, schema.set_escape_char),
+        (NULL_LITERAL, schema.set_null_value),
     )
-    if is_true(options, "disable-quote-character"):
+    if option_value(options, DISABLE_QUOTING):
         schema.disable_quote_char()
-    return schema.set_allow_comments(is_true(options, "allow-comments")).build()
+    return schema.set_allow_comments(option_value(options, ALLOW_COMMENTS)).build()
 
 
 class Raw(TextFormat, FileFormat):
     """The `raw` format, whose single column holds an entire message or line."""
 
-    options = ("charset",)
+    options = (CHARSET,)
 
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
-        return _RawDeserializer(row_type(fields), _charset(options))
+        return _RawDeserializer(row_type(fields), option_value(options, CHARSET))
 
     def writing(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
-        return _RawSerializer(row, _charset(options))
+        return _RawSerializer(row, option_value(options, CHARSET))
 
     def reader(self, options: Mapping[str, str], fields: Sequence[RowField]) -> StreamFormat:
-        return LineRowFormat(row_type(fields), _charset(options))
+        return LineRowFormat(row_type(fields), option_value(options, CHARSET))
 
     def writers(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo
     ) -> BulkWriterFactory:
-        return LineRowWriters(row, _charset(options))
-
-
-def _charset(options: Mapping[str, str]) -> str:
-    return options.get("charset", "UTF-8")
+        return LineRowWriters(row, option_value(options, CHARSET))
 
 
 def _only_field(row: RowTypeInfo) -> TypeInformation:

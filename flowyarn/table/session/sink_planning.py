@@ -179,9 +179,9 @@ def written(settings: Settings, insertion: Insertion) -> SinkInput:
             f"table {name!r} needs a primary key because the query produces updates",
             hint="PRIMARY KEY (column) NOT ENFORCED",
         )
-    if updates and not keys and SINK_PARALLELISM in table.options:
+    if updates and not keys and SINK_PARALLELISM.key in table.options:
         raise SqlError(
-            f"{SINK_PARALLELISM} of {name!r} could reorder the updates of a row",
+            f"{SINK_PARALLELISM.key} of {name!r} could reorder the updates of a row",
             hint="declare PRIMARY KEY (column) NOT ENFORCED",
         )
     sink_input = SinkInput(rows)

@@ -2,14 +2,53 @@
 
 from __future__ import annotations
 
+from flowyarn.common.config_options import ConfigOption, OptionType
+from flowyarn.common.time import Duration
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.records.data_types import DataTypes
-from flowyarn.table.connectors.base import Connector, SinkChangelogMode, milliseconds, number
+from flowyarn.table.connectors.base import Connector, SinkChangelogMode
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn_clickhouse.server import ClickHouse
 from flowyarn_clickhouse.sink import ClickHouseSink
 from flowyarn_clickhouse.source import ClickHouseSource
+
+URL: ConfigOption[str] = ConfigOption(
+    "url",
+    description="URL of the HTTP interface, such as `http://host:8123` or `https://host:8443`. The "
+    "scheme `clickhouse` is treated as `http`.",
+)
+DATABASE_NAME: ConfigOption[str] = ConfigOption(
+    "database-name",
+    default="default",
+    description="Database of an unqualified table name.",
+)
+TABLE_NAME: ConfigOption[str] = ConfigOption(
+    "table-name",
+    description="Name of the ClickHouse table, optionally qualified with the database.",
+)
+USERNAME: ConfigOption[str] = ConfigOption(
+    "username",
+    default="default",
+    description="User to log in as.",
+)
+PASSWORD: ConfigOption[str] = ConfigOption(
+    "password",
+    default="",
+    description="Password of the user.",
+)
+BATCH_SIZE: ConfigOption[int] = ConfigOption(
+    "sink.batch-size",
+    OptionType.INTEGER,
+    default=50_000,
+    description="Number of buffered rows at which the sink sends an insert.",
+)
+FLUSH_INTERVAL: ConfigOption[Duration] = ConfigOption(
+    "sink.flush-interval",
+    OptionType.DURATION,
+    default=Duration.of_seconds(1),
+    description="Interval at which the sink inserts its buffered rows.",
+)
 
 
 class ClickHouseTable(Connector):
@@ -17,16 +56,8 @@ class ClickHouseTable(Connector):
 
     name = "clickhouse"
     side_effect_free = True
-    options = (
-        "url",
-        "database-name",
-        "table-name",
-        "username",
-        "password",
-        "sink.batch-size",
-        "sink.flush-interval",
-    )
-    required = ("url", "table-name")
+    options = (URL, DATABASE_NAME, TABLE_NAME, USERNAME, PASSWORD, BATCH_SIZE, FLUSH_INTERVAL)
+    required = (URL.key, TABLE_NAME.key)
 
     def check(self, table: TableDescriptor) -> None:
         """Validate the table options."""
@@ -46,7 +77,7 @@ class ClickHouseTable(Connector):
     ) -> DataStream:
         source = ClickHouseSource(
             _server(table),
-            table.options["table-name"],
+            table.option(TABLE_NAME),
             table.schema.row_type(),
             final=bool(table.schema.primary_key),
         )
@@ -55,23 +86,22 @@ class ClickHouseTable(Connector):
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         sink = ClickHouseSink(
             _server(table),
-            table.options["table-name"],
+            table.option(TABLE_NAME),
             DataTypes.ROW(table.schema.written_fields),
             key=table.schema.primary_key,
-            batch_rows=number(table, "sink.batch-size", 50_000),
-            flush_interval_ms=milliseconds(table, "sink.flush-interval", "1 s"),
+            batch_rows=table.option(BATCH_SIZE),
+            flush_interval_ms=table.option(FLUSH_INTERVAL).to_millis(),
         )
         return rows.sink_to(sink)
 
 
 def _server(table: TableDescriptor) -> ClickHouse:
-    options = table.options
-    url = options["url"]
+    url = table.option(URL)
     if url.startswith("clickhouse://"):  # the URL scheme of the Java connector
         url = url.replace("clickhouse", "http", 1)
     return ClickHouse(
         url,
-        options.get("username", "default"),
-        options.get("password", ""),
-        options.get("database-name", "default"),
+        table.option(USERNAME),
+        table.option(PASSWORD),
+        table.option(DATABASE_NAME),
     )

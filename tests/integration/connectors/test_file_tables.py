@@ -324,7 +324,7 @@ def test_files_roll_by_size_or_age(tmp_path: Path) -> None:
             "has no option 'json.ignore-parse-errors'",
         ),
         ("(k INT)", ", 'csv.ignore-errors' = 'true'", "has no option 'csv.ignore-errors'"),
-        ("(k INT)", ", 'sink.parallelism' = '0'", "must be a positive integer"),
+        ("(k INT)", ", 'sink.parallelism' = '0'", "must be an integer of at least 1"),
         ("(k INT)", ", 'sink.partition-commit.delay' = '1 h'", "has no effect without"),
         (
             "(x INT, k STRING) PARTITIONED BY (k)",

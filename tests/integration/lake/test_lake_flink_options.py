@@ -254,7 +254,7 @@ def test_invalid_iceberg_sink_setups_and_table_names_raise_descriptive_errors(
     tables.execute_sql("CREATE TABLE by_number (id INT, x DOUBLE) PARTITIONED BY (x)")
     with pytest.raises(FlowyarnError, match="is partitioned by a floating-point column"):
         tables.execute_sql("INSERT INTO by_number VALUES (1, 0.1)")
-    with pytest.raises(FlowyarnError, match="invalid write.target-file-size-bytes for .*:"):
+    with pytest.raises(FlowyarnError, match="target-file-size-bytes must be a memory size"):
         hint = "/*+ OPTIONS('target-file-size-bytes' = 'x') */"
         tables.execute_sql(f"INSERT INTO orders {hint} (id) VALUES (1)")
     tables.execute_sql("USE CATALOG default_catalog")

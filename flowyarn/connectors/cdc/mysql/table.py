@@ -4,49 +4,47 @@ from __future__ import annotations
 
 import datetime
 import re
-from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any
 from zoneinfo import ZoneInfo
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.connectors.cdc.database import Database, Startup, StartupMode
 from flowyarn.connectors.cdc.mysql.database import MySqlDatabase
 from flowyarn.connectors.cdc.mysql.gtids import GtidSet
+from flowyarn.connectors.cdc.mysql.options import (
+    GTID_SET,
+    OFFSET_FILE,
+    OFFSET_POSITION,
+    OPTIONS,
+    PORT,
+    SERVER_ID,
+    STARTUP_MODE,
+    STARTUP_TIMESTAMP,
+    TIME_ZONE,
+    TLS_MODE,
+    USE_TLS,
+)
 from flowyarn.connectors.cdc.mysql.server import Server, replica_ids
-from flowyarn.connectors.cdc.rows import Adjustments
-from flowyarn.connectors.cdc.selection import Selection
-from flowyarn.connectors.cdc.table import (
+from flowyarn.connectors.cdc.options import (
     CHUNK_KEY,
     CHUNK_SIZE,
     CONNECT_RETRIES,
     CONNECT_TIMEOUT,
+    DATABASE_NAME,
     FETCH_SIZE,
-    FULFILLED,
-    CdcTable,
+    HOSTNAME,
+    PASSWORD,
+    SKIPPED_OPERATIONS,
+    TABLE_NAME,
+    USERNAME,
 )
+from flowyarn.connectors.cdc.rows import Adjustments
+from flowyarn.connectors.cdc.selection import Selection
+from flowyarn.connectors.cdc.table import CdcTable
 from flowyarn.errors import SqlError
-from flowyarn.table.connectors.base import choice, milliseconds, number
 from flowyarn.table.table_config import TableConfig
 from flowyarn.table.table_descriptor import TableDescriptor
-
-_SERVER_ID: Final = "server-id"
-_TIME_ZONE: Final = "server-time-zone"
-_OFFSET: Final = "scan.startup.specific-offset."
-_TIMESTAMP: Final = "scan.startup.timestamp-millis"
-_SKIPPED: Final = "debezium.skipped.operations"
-_USE_TLS: Final = "jdbc.properties.useSSL"
-_TLS_MODE: Final = "jdbc.properties.sslMode"
-
-#: MySQL-specific Flink CDC options that are accepted but have no effect. Maps each option to its
-#: accepted values. An empty collection accepts any value.
-_FULFILLED: Final[Mapping[str, Collection[str]]] = {
-    "connection.pool.size": (),
-    "chunk-key.even-distribution.factor.lower-bound": (),
-    "chunk-key.even-distribution.factor.upper-bound": (),
-    "scan.incremental.snapshot.unbounded-chunk-first.enabled": (),
-    "jdbc.properties.allowPublicKeyRetrieval": (),
-}
 
 
 class MySqlCdc(CdcTable):
@@ -54,21 +52,8 @@ class MySqlCdc(CdcTable):
 
     name = "mysql-cdc"
     side_effect_free = True
-    options = (
-        *CdcTable.options,
-        *_FULFILLED,
-        _SERVER_ID,
-        _TIME_ZONE,
-        f"{_OFFSET}file",
-        f"{_OFFSET}pos",
-        f"{_OFFSET}gtid-set",
-        _TIMESTAMP,
-        _SKIPPED,
-        _USE_TLS,
-        _TLS_MODE,
-    )
-    startup_modes = MySqlDatabase.startup_modes
-    fulfilled = {**FULFILLED, **_FULFILLED}
+    options = OPTIONS
+    startup_mode = STARTUP_MODE
     #: Maps METADATA FROM keys to internal names. "database_name" maps to "schema_name" because a
     #: MySQL database corresponds to a schema in other systems.
     metadata_names = {
@@ -81,51 +66,48 @@ class MySqlCdc(CdcTable):
 
     def startup(self, table: TableDescriptor) -> Startup:
         mode = super().startup(table).mode
-        options = table.options
         if mode is StartupMode.TIMESTAMP:
-            if _TIMESTAMP not in options:
-                raise SqlError(f"startup mode 'timestamp' requires {_TIMESTAMP!r}")
-            return Startup(mode, {"time_ms": number(table, _TIMESTAMP, 0)})
+            time_ms = table.option(STARTUP_TIMESTAMP)
+            if time_ms is None:
+                raise SqlError(f"startup mode 'timestamp' requires {STARTUP_TIMESTAMP.key!r}")
+            return Startup(mode, {"time_ms": time_ms})
         if mode is not StartupMode.SPECIFIC_OFFSET:
             return Startup(mode)
-        gtids = options.get(f"{_OFFSET}gtid-set")
+        gtids = table.option(GTID_SET)
         if gtids is not None:
             if not re.fullmatch(r"(\d+-\d+-\d+,?)+", gtids):  # MariaDB's GTIDs have this form
                 GtidSet(gtids)
             return Startup(mode, {"gtids": "".join(gtids.split())})
-        file, offset = options.get(f"{_OFFSET}file"), number(table, f"{_OFFSET}pos", 4)
+        file, offset = table.option(OFFSET_FILE), table.option(OFFSET_POSITION)
         if file is None:
             raise SqlError(
-                f"startup mode 'specific-offset' requires '{_OFFSET}file' and '{_OFFSET}pos', or "
-                f"'{_OFFSET}gtid-set'"
+                f"startup mode 'specific-offset' requires {OFFSET_FILE.key!r} and "
+                f"{OFFSET_POSITION.key!r}, or {GTID_SET.key!r}"
             )
         return Startup(mode, {"file": file, "offset": offset})
 
     def database(self, table: TableDescriptor) -> Database:
-        options = table.options
-        timeout_s = milliseconds(table, CONNECT_TIMEOUT, "30 s") / 1000
-        tls = choice(table, _TLS_MODE, ("PREFERRED", "REQUIRED", "DISABLED")).lower()
-        if choice(table, _USE_TLS, ("true", "false")) == "false":
-            tls = "disabled"
+        timeout_s = table.option(CONNECT_TIMEOUT).to_millis() / 1000
+        tls = table.option(TLS_MODE).lower() if table.option(USE_TLS) else "disabled"
         return MySqlDatabase(
             Server(
-                options["hostname"],
-                number(table, "port", 3306),
-                options["username"],
-                options["password"],
+                table.option(HOSTNAME),
+                table.option(PORT),
+                table.option(USERNAME),
+                table.option(PASSWORD),
                 timeout_s=max(1, round(timeout_s)),
-                retry_timeout_s=timeout_s * number(table, CONNECT_RETRIES, 3),
+                retry_timeout_s=timeout_s * table.option(CONNECT_RETRIES),
                 tls=tls,  # type: ignore[arg-type]  # one of the choices
-                replica_ids=replica_ids(options.get(_SERVER_ID)),
+                replica_ids=replica_ids(table.option(SERVER_ID)),
             ),
             Selection(
-                ((options["database-name"], options["table-name"]),),
+                ((table.option(DATABASE_NAME), table.option(TABLE_NAME)),),
                 tuple([column.name for column in table.schema.physical_fields]),
-                options.get(CHUNK_KEY),
+                table.option(CHUNK_KEY),
             ),
-            number(table, CHUNK_SIZE, 0) or None,
-            number(table, FETCH_SIZE, 1024),
-            choice(table, _SKIPPED, ("none", "t")) == "t",
+            table.option(CHUNK_SIZE),
+            table.option(FETCH_SIZE),
+            table.option(SKIPPED_OPERATIONS) == "t",
         )
 
     def adjustments(self, table: TableDescriptor) -> Adjustments:
@@ -134,11 +116,11 @@ class MySqlCdc(CdcTable):
         For a TIMESTAMP column, UTC instants are converted to local time. For an ARRAY column, MySQL
         SET values are split into lists.
         """
-        zone = table.options.get(_TIME_ZONE) or TableConfig(Configuration()).get_local_timezone()
+        zone = table.option(TIME_ZONE) or TableConfig(Configuration()).get_local_timezone()
         try:
             local_time = LocalTime(zone)
         except (KeyError, ValueError) as error:
-            raise SqlError(f"{_TIME_ZONE}: unknown time zone {zone!r}") from error
+            raise SqlError(f"{TIME_ZONE.key}: unknown time zone {zone!r}") from error
         adjustments: Adjustments = {"TIMESTAMP": local_time, "ARRAY": set_members}
         return {
             field.name: adjustments[field.data_type.name]

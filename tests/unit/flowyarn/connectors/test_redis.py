@@ -57,5 +57,5 @@ def test_sink_constructor_raises_for_an_invalid_mapper_or_a_missing_redis_packag
     with pytest.raises(ConfigurationError, match="must return a RedisCommandDescription"):
         RedisSink(config, Nothing())
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
-    with pytest.raises(ConfigurationError, match=r"pip install 'flowyarn\[redis\]'"):
+    with pytest.raises(ConfigurationError, match="pip install 'redis"):
         RedisSink(config, Nothing())

@@ -111,10 +111,10 @@ def test_unknown_connector_or_format_error_lists_available_names(tables: TableEn
     unknown = error("'cassandra'")
     assert unknown.message.startswith("unknown table connector 'cassandra'")
     assert "kafka, letters, mysql-cdc, old-csv" in str(unknown.detail)
-    assert "writing-a-connector.md" in str(unknown.hint)
+    assert "connectors/custom.md" in str(unknown.hint)
     assert "kafka" in str(error("'kafak'").hint)
-    assert "pip install flowyarn-clickhouse" in str(error("'clickhouse'").hint)
-    assert "pip install flowyarn-mongodb" in str(error("'mongodb'").hint)
+    assert "pip install ./plugins/flowyarn-clickhouse" in str(error("'clickhouse'").hint)
+    assert "pip install ./plugins/flowyarn-mongodb" in str(error("'mongodb'").hint)
     other = error("'letters', 'path'='x', 'format'='parquet'")
     assert "raw, shouted" in str(other.detail) and "orc" not in str(other.detail)
 
@@ -127,4 +127,4 @@ def test_error_for_a_plugin_that_fails_to_load_includes_its_package_name(
     ) as caught:
         tables.execute_sql("CREATE TABLE box (a STRING) WITH ('connector'='broken')")
     assert "letters_of_others:Nothing" in str(caught.value.detail)
-    assert caught.value.hint == "pip install --upgrade letters-of-others"
+    assert caught.value.hint == "reinstall or upgrade letters-of-others"

@@ -168,15 +168,15 @@ def test_datagen_applies_field_options_to_nested_string_and_time_types():
     ("descriptor", "message"),
     [
         (datagen({"n": DataTypes.INT()}, fields__m__min=1), "unknown option.*fields.m.min"),
-        (datagen({"n": DataTypes.INT()}, fields__n__kind="all"), "random or sequence, got all"),
+        (datagen({"n": DataTypes.INT()}, fields__n__kind="all"), "one of random, sequence"),
         (datagen({"n": DataTypes.INT()}, fields__n__kind="sequence"), "needs fields.n.start"),
-        (datagen({"n": DataTypes.INT()}, rows_per_second="many"), "positive integer, got many"),
+        (datagen({"n": DataTypes.INT()}, rows_per_second="many"), "must be an integer of at least"),
         (datagen({"n": DataTypes.INTERVAL(DataTypes.DAY())}), "not support type INTERVAL"),
     ],
 )
 def test_datagen_rejects_invalid_options_at_table_creation(descriptor, message):
     tables = StreamTableEnvironment.create()
-    with pytest.raises(ConfigurationError, match=message):
+    with pytest.raises((ConfigurationError, SqlError), match=message):
         tables.create_temporary_table("made", descriptor)
 
 

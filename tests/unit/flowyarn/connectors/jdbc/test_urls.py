@@ -1,5 +1,8 @@
 from __future__ import annotations
 
+import ssl
+
+import pymysql
 import pytest
 
 from flowyarn.connectors.jdbc.database import Database
@@ -40,6 +43,13 @@ def test_credentials_can_be_passed_separately_from_url() -> None:
     assert url_of("jdbc:mysql://db/shop", "me", "p@ss") == "mysql+pymysql://me:p%40ss@db/shop"
 
 
+@pytest.mark.parametrize(("mode", "checks_host"), [("VERIFY_CA", False), ("VERIFY_IDENTITY", True)])
+def test_mysql_ssl_mode_selects_certificate_checks(mode: str, checks_host: bool) -> None:
+    arguments = parse_url(f"jdbc:mysql://db/shop?sslMode={mode}").arguments
+    context = pymysql.Connection(user="me", defer_connect=True, **arguments).ctx
+    assert (context.verify_mode, context.check_hostname) == (ssl.CERT_REQUIRED, checks_host)
+
+
 def test_jdbc_properties_become_driver_arguments() -> None:
     url = "jdbc:mysql://db/shop?user=me&password=a%26b&sslMode=DISABLED&connectTimeout=2500"
     arguments = {"user": "me", "password": "a&b", "ssl_disabled": True, "connect_timeout": 2}
@@ -78,4 +88,4 @@ def test_missing_package_error_has_install_hint(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     with pytest.raises(ConfigurationError, match="sqlalchemy and pymysql") as raised:
         Database(JdbcConnectionOptions("jdbc:mysql://db/shop"), OutputError)
-    assert raised.value.hint == "pip install 'flowyarn[jdbc]'"
+    assert str(raised.value.hint).startswith("install the jdbc extra: pip install 'psycopg")

@@ -75,7 +75,7 @@ def test_error_for_a_missing_kafka_client_library_explains_how_to_install_it(
 ) -> None:
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
     for make in (KafkaSource.builder, lambda: FlinkKafkaConsumer("a", SimpleStringSchema(), {})):
-        with pytest.raises(ConfigurationError, match=r"pip install 'flowyarn\[kafka\]'"):
+        with pytest.raises(ConfigurationError, match="pip install 'confluent-kafka"):
             make()
 
 

@@ -51,7 +51,7 @@ def table(**options: str) -> TableDescriptor:
         ({"scan.startup.mode": "timestamp"}, "requires 'scan.startup.timestamp-millis'"),
         ({"scan.startup.mode": "specific-offset"}, "requires 'scan.startup.specific-offset.file'"),
         ({"jdbc.properties.useCursorFetch": "true"}, "has no option 'jdbc.properties.useCursor"),
-        ({"scan.incremental.snapshot.enabled": "false"}, "is not supported"),
+        ({"scan.incremental.snapshot.enabled": "false"}, "must be 'true', got 'false'"),
     ],
 )
 def test_invalid_options_are_rejected(options: dict[str, str], message: str) -> None:

@@ -41,10 +41,10 @@ def table(*left_out: str, **options: str) -> TableDescriptor:
     ("options", "message"),
     [
         ({"slot.name": "Flow-1"}, "lowercase letters, digits or underscores, got 'Flow-1'"),
-        ({"decoding.plugin.name": "wal2json"}, "'wal2json' is not supported"),
+        ({"decoding.plugin.name": "wal2json"}, "must be 'pgoutput', got 'wal2json'"),
         ({"changelog-mode": "upsert"}, "changelog-mode must be 'all'"),
         ({"scan.startup.mode": "timestamp"}, "scan.startup.mode must be one of initial"),
-        ({"debezium.slot.drop.on.stop": "yes"}, "must be one of false, true"),
+        ({"debezium.slot.drop.on.stop": "yes"}, "must be true or false"),
         ({"debezium.snapshot.mode": "never"}, "has no option 'debezium.snapshot.mode'"),
     ],
 )

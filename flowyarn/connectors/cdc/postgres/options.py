@@ -1,0 +1,121 @@
+"""The options of the `postgres-cdc` table connector."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from flowyarn.common.config_options import ConfigOption, OptionType
+from flowyarn.connectors.cdc.options import (
+    COMPATIBILITY_OPTIONS,
+    DATABASE_NAME,
+    HOSTNAME,
+    PASSWORD,
+    READ_OPTIONS,
+    TABLE_NAME,
+    USERNAME,
+)
+from flowyarn.connectors.cdc.postgres.database import PostgresDatabase
+from flowyarn.connectors.cdc.source import CONFIRMATION_DELAY
+
+PORT: ConfigOption[int] = ConfigOption(
+    "port",
+    OptionType.INTEGER,
+    default=5432,
+    description="Port of the database server.",
+)
+SCHEMA_NAME: ConfigOption[str] = ConfigOption(
+    "schema-name",
+    description="Name of the schema, or a Python regular expression that matches the entire names "
+    "of several schemas.",
+)
+SLOT_NAME: ConfigOption[str] = ConfigOption(
+    "slot.name",
+    description="Name of the replication slot, with 1 to 63 lowercase letters, digits or "
+    "underscores. Each source needs its own slot.",
+)
+SLOT_IF_EXISTS: ConfigOption[str] = ConfigOption(
+    "slot.if-exists",
+    OptionType.ENUM,
+    default="fail",
+    choices=("fail", "replace"),
+    description="Behavior of a job that starts without state if the slot of another job exists. "
+    "`replace` drops the slot if it is inactive.",
+)
+DROP_SLOT: ConfigOption[bool] = ConfigOption(
+    "debezium.slot.drop.on.stop",
+    OptionType.BOOLEAN,
+    default=False,
+    description="Whether to drop the slot when the job is canceled and its last checkpoint is not "
+    "retained.",
+)
+PUBLICATION: ConfigOption[str | None] = ConfigOption(
+    "debezium.publication.name",
+    description="Name of the publication, which the source creates or extends if necessary. The "
+    "default is `flowyarn_` followed by the slot name.",
+)
+STARTUP_MODE: ConfigOption[str] = ConfigOption(
+    "scan.startup.mode",
+    OptionType.ENUM,
+    default="initial",
+    choices=tuple([mode.value for mode in PostgresDatabase.startup_modes]),
+    description="Position at which the source starts. `initial` reads a snapshot and then the log, "
+    "and `snapshot` finishes after the snapshot. `latest-offset` reads the log from its end, and "
+    "`committed-offset` from the position that an earlier job confirmed for the slot.",
+)
+COMMIT_DELAY: ConfigOption[int] = ConfigOption(
+    "scan.lsn-commit.checkpoints-num-delay",
+    OptionType.INTEGER,
+    default=CONFIRMATION_DELAY,
+    description="Number of checkpoints before the latest completed checkpoint that remain "
+    "restorable. The slot retains the part of the log that these checkpoints need.",
+)
+_DECODING_PLUGIN: ConfigOption[str] = ConfigOption(
+    "decoding.plugin.name",
+    OptionType.ENUM,
+    default="pgoutput",
+    choices=("pgoutput",),
+    description="Logical decoding plugin. Only `pgoutput` is supported, which is included in "
+    "PostgreSQL 10 and later.",
+)
+_CHANGELOG_MODE: ConfigOption[str] = ConfigOption(
+    "changelog-mode",
+    OptionType.ENUM,
+    default="all",
+    choices=("all",),
+    description="Changelog mode of the source. Changes always include the previous row, which "
+    "requires `ALTER TABLE ... REPLICA IDENTITY FULL` in PostgreSQL.",
+)
+#: Maps libpq parameter names to Debezium's TLS options.
+TLS_OPTIONS: Final = {
+    name: ConfigOption[str | None](
+        f"debezium.database.{name}",
+        description=f"{description} If unset, libpq's default for `{name}` applies.",
+    )
+    for name, description in (
+        ("sslmode", "TLS mode, such as `require` or `verify-full`."),
+        ("sslrootcert", "File with the CA certificates that verify the server."),
+        ("sslcert", "File with the client certificate."),
+        ("sslkey", "File with the private key of the client certificate."),
+    )
+}
+
+OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (
+    HOSTNAME,
+    PORT,
+    USERNAME,
+    PASSWORD,
+    DATABASE_NAME,
+    SCHEMA_NAME,
+    TABLE_NAME,
+    SLOT_NAME,
+    SLOT_IF_EXISTS,
+    DROP_SLOT,
+    PUBLICATION,
+    STARTUP_MODE,
+    COMMIT_DELAY,
+    *READ_OPTIONS,
+    *TLS_OPTIONS.values(),
+    _DECODING_PLUGIN,
+    _CHANGELOG_MODE,
+    *COMPATIBILITY_OPTIONS,
+)

@@ -1,0 +1,156 @@
+"""The options of the `filesystem` table connector. The `hive` connector shares its sink options."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from flowyarn.common.config_options import ConfigOption, OptionType
+from flowyarn.common.time import Duration
+from flowyarn.connectors.files.partitions import DEFAULT_NAME
+
+PATH: ConfigOption[str] = ConfigOption(
+    "path",
+    description="Local path or URL of the table's directory, such as `hdfs:///data/orders` or "
+    "`s3://bucket/orders`. A source also accepts a single file.",
+)
+FORMAT: ConfigOption[str] = ConfigOption(
+    "format",
+    description="Format of the files, such as `csv`, `json` or `parquet`.",
+)
+DEFAULT_PARTITION_NAME: ConfigOption[str] = ConfigOption(
+    "partition.default-name",
+    default=DEFAULT_NAME,
+    description="Value that represents NULL in the name of a partition directory.",
+)
+MONITOR_INTERVAL: ConfigOption[Duration | None] = ConfigOption(
+    "source.monitor-interval",
+    OptionType.DURATION,
+    minimum=Duration.of_millis(1),
+    description="Interval at which the source checks for new files, which makes the table "
+    "unbounded. By default, the source reads the existing files and finishes.",
+)
+FILE_SIZE: ConfigOption[int] = ConfigOption(
+    "sink.rolling-policy.file-size",
+    OptionType.MEMORY,
+    default=128 << 20,
+    description="Size at which the sink rolls a part file. Part files also roll at every "
+    "checkpoint.",
+)
+ROLLOVER_INTERVAL: ConfigOption[Duration] = ConfigOption(
+    "sink.rolling-policy.rollover-interval",
+    OptionType.DURATION,
+    default=Duration.of_minutes(30),
+    description="Age at which the sink rolls a part file.",
+)
+INACTIVITY_INTERVAL: ConfigOption[Duration] = ConfigOption(
+    "sink.rolling-policy.inactivity-interval",
+    OptionType.DURATION,
+    default=Duration.of_minutes(30),
+    description="Time without writes after which the sink rolls a part file.",
+)
+CHECK_INTERVAL: ConfigOption[Duration] = ConfigOption(
+    "sink.rolling-policy.check-interval",
+    OptionType.DURATION,
+    default=Duration.of_minutes(1),
+    description="Interval at which the sink checks the age and inactivity of its part files.",
+)
+SHUFFLE_BY_PARTITION: ConfigOption[bool] = ConfigOption(
+    "sink.shuffle-by-partition.enable",
+    OptionType.BOOLEAN,
+    default=False,
+    description="Whether all rows of a partition are sent to one sink subtask, which results in "
+    "fewer files. Requires a partitioned table.",
+)
+AUTO_COMPACTION: ConfigOption[bool] = ConfigOption(
+    "auto-compaction",
+    OptionType.BOOLEAN,
+    default=False,
+    description="Whether the sink merges the small files of each checkpoint before it commits "
+    "them.",
+)
+COMPACTION_FILE_SIZE: ConfigOption[int | None] = ConfigOption(
+    "compaction.file-size",
+    OptionType.MEMORY,
+    description="Total size at which `auto-compaction` merges files. If unset, "
+    "`sink.rolling-policy.file-size` applies.",
+)
+POLICY_KIND: ConfigOption[str | None] = ConfigOption(
+    "sink.partition-commit.policy.kind",
+    description="Action that commits a complete partition. The only policy is `success-file`, "
+    "which writes an empty file to the partition directory. The other `sink.partition-commit.*` "
+    "and `partition.time-extractor.*` options require this option.",
+)
+COMMIT_TRIGGER: ConfigOption[str] = ConfigOption(
+    "sink.partition-commit.trigger",
+    OptionType.ENUM,
+    default="process-time",
+    choices=("process-time", "partition-time"),
+    description="Condition under which a partition is complete. `process-time` waits for the delay "
+    "after the partition's first row. `partition-time` waits until the watermark passes the "
+    "partition time plus the delay.",
+)
+COMMIT_DELAY: ConfigOption[Duration] = ConfigOption(
+    "sink.partition-commit.delay",
+    OptionType.DURATION,
+    default=Duration.of_millis(0),
+    description="Delay of the partition commit trigger. With `partition-time`, use the time span "
+    "of a partition, such as `1 h` for hourly partitions.",
+)
+WATERMARK_TIME_ZONE: ConfigOption[str] = ConfigOption(
+    "sink.partition-commit.watermark-time-zone",
+    default="UTC",
+    description="Time zone in which the partition time is interpreted for the comparison with the "
+    "watermark. Set it to the session time zone if the event time column is a TIMESTAMP_LTZ.",
+)
+SUCCESS_FILE_NAME: ConfigOption[str] = ConfigOption(
+    "sink.partition-commit.success-file.name",
+    default="_SUCCESS",
+    description="Name of the file that the `success-file` policy writes.",
+)
+EXTRACTOR_KIND: ConfigOption[str] = ConfigOption(
+    "partition.time-extractor.kind",
+    OptionType.ENUM,
+    default="default",
+    choices=("default",),
+    description="Extractor of the partition time. Custom extractors are not supported.",
+)
+TIMESTAMP_PATTERN: ConfigOption[str | None] = ConfigOption(
+    "partition.time-extractor.timestamp-pattern",
+    description="Template that builds the partition time from the partition columns, such as `$day "
+    "$hour:00:00`. By default, the value of the first partition column is used.",
+)
+TIMESTAMP_FORMATTER: ConfigOption[str | None] = ConfigOption(
+    "partition.time-extractor.timestamp-formatter",
+    description="Date and time pattern that parses the partition time, such as `yyyyMMdd`. By "
+    "default, `yyyy-M-d H:m:s` and then `yyyy-M-d` are tried.",
+)
+
+PARTITION_COMMIT_OPTIONS: Final = (
+    POLICY_KIND,
+    COMMIT_TRIGGER,
+    COMMIT_DELAY,
+    WATERMARK_TIME_ZONE,
+    SUCCESS_FILE_NAME,
+    EXTRACTOR_KIND,
+    TIMESTAMP_PATTERN,
+    TIMESTAMP_FORMATTER,
+)
+
+SINK_OPTIONS: Final = (
+    FILE_SIZE,
+    ROLLOVER_INTERVAL,
+    INACTIVITY_INTERVAL,
+    CHECK_INTERVAL,
+    SHUFFLE_BY_PARTITION,
+    AUTO_COMPACTION,
+    COMPACTION_FILE_SIZE,
+    *PARTITION_COMMIT_OPTIONS,
+)
+
+OPTIONS: Final = (
+    PATH,
+    FORMAT,
+    DEFAULT_PARTITION_NAME,
+    MONITOR_INTERVAL,
+    *SINK_OPTIONS,
+)

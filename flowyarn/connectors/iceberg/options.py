@@ -1,0 +1,284 @@
+"""The catalog, write and table property options of the `iceberg` table connector.
+
+CREATE CATALOG and the DataStream API accept the same keys. See `read_options` for the source.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from flowyarn.common.config_options import ConfigOption, OptionType
+from flowyarn.connectors.hive.metastore_config import HADOOP_DIRECTORY
+
+#: The table property that turns flowyarn's snapshot expiry on or off. Other engines ignore it.
+EXPIRE_SNAPSHOTS: Final = "flowyarn.expire-snapshots"
+CATALOG_TYPES: Final = ("hadoop", "hive", "jdbc", "rest")
+
+CATALOG_NAME: ConfigOption[str] = ConfigOption(
+    "catalog-name",
+    description="Name of the Iceberg catalog. A `jdbc` catalog stores its tables under this name.",
+)
+DATABASE: ConfigOption[str] = ConfigOption(
+    "catalog-database",
+    default="default",
+    description="Database (namespace) of the table in the Iceberg catalog.",
+)
+TABLE: ConfigOption[str | None] = ConfigOption(
+    "catalog-table",
+    description="Name of the table in the Iceberg catalog. By default, the name of the SQL table "
+    "is used. A missing table is created on first use, except in a `hadoop` catalog.",
+)
+_CATALOG_TYPE: ConfigOption[str | None] = ConfigOption(
+    "catalog-type",
+    choices=CATALOG_TYPES,
+    description="Type of the catalog. Tables in a `hadoop` catalog are read-only. If unset, "
+    "`catalog-impl` determines the type, and without both options the type is `hive`.",
+)
+_CATALOG_IMPL: ConfigOption[str | None] = ConfigOption(
+    "catalog-impl",
+    description="Java class name of Iceberg's `HadoopCatalog`, `HiveCatalog`, `JdbcCatalog` or "
+    "`RESTCatalog`, as an alternative to `catalog-type`.",
+)
+_URI: ConfigOption[str | None] = ConfigOption(
+    "uri",
+    description="Address of the Hive Metastore, JDBC URL of the catalog database, or URL of the "
+    "REST catalog. Required for the types `jdbc` and `rest`.",
+)
+_WAREHOUSE: ConfigOption[str | None] = ConfigOption(
+    "warehouse",
+    description="Root directory of the catalog's tables, or the warehouse to request from a REST "
+    "catalog. Required for the type `hadoop`.",
+)
+_HIVE_CONF_DIR: ConfigOption[str | None] = ConfigOption(
+    "hive-conf-dir",
+    description="Directory that contains `hive-site.xml`, for the type `hive`. By default, "
+    "`hadoop-conf-dir`, `HIVE_CONF_DIR` and `HADOOP_CONF_DIR` are searched in this order.",
+)
+_HADOOP_CONF_DIR: ConfigOption[str | None] = ConfigOption(
+    HADOOP_DIRECTORY,
+    description="Hadoop configuration directory, which is searched for `hive-site.xml`. It must "
+    "refer to the same HDFS as `HADOOP_CONF_DIR`.",
+)
+_CACHE_ENABLED: ConfigOption[str | None] = ConfigOption(
+    "cache-enabled",
+    description="In Flink, whether the catalog caches tables.",
+    no_effect="flowyarn has no catalog cache",
+)
+_CACHE_EXPIRATION: ConfigOption[str | None] = ConfigOption(
+    "cache.expiration-interval-ms",
+    description="In Flink, the time for which the catalog caches a table.",
+    no_effect="flowyarn has no catalog cache",
+)
+_CLIENTS: ConfigOption[str | None] = ConfigOption(
+    "clients",
+    description="In Flink, the size of the catalog's client pool.",
+    no_effect="the value is not passed to the catalog client",
+)
+_PROPERTY_VERSION: ConfigOption[str] = ConfigOption(
+    "property-version",
+    default="1",
+    choices=("1",),
+    description="Version of the option syntax.",
+)
+_CREDENTIAL: ConfigOption[str | None] = ConfigOption(
+    "credential",
+    description="OAuth2 client credentials for a REST catalog, as `client_id:client_secret`.",
+)
+_TOKEN: ConfigOption[str | None] = ConfigOption(
+    "token",
+    description="Bearer token for a REST catalog.",
+)
+_SCOPE: ConfigOption[str | None] = ConfigOption(
+    "scope",
+    description="OAuth2 scope to request for a REST catalog. If unset, pyiceberg's default "
+    "applies.",
+)
+_OAUTH2_SERVER_URI: ConfigOption[str | None] = ConfigOption(
+    "oauth2-server-uri",
+    description="URL of the OAuth2 token endpoint. By default, the REST catalog's own endpoint is "
+    "used.",
+)
+_PREFIX: ConfigOption[str | None] = ConfigOption(
+    "prefix",
+    description="Prefix in the request paths of a REST catalog.",
+)
+_JDBC: ConfigOption[str | None] = ConfigOption(
+    "jdbc.*",
+    description="Properties of a `jdbc` catalog. `jdbc.user` and `jdbc.password` are the "
+    "credentials for its database.",
+)
+_S3: ConfigOption[str | None] = ConfigOption(
+    "s3.*",
+    description="Rejected, because all S3 access shares one configuration. Set `AWS_ENDPOINT_URL`, "
+    "`AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY` instead.",
+)
+_HEADERS: ConfigOption[str | None] = ConfigOption(
+    "header.*",
+    description="HTTP headers for the requests to a REST catalog.",
+)
+_REST: ConfigOption[str | None] = ConfigOption(
+    "rest.*",
+    description="Properties that are passed to pyiceberg's REST client, such as "
+    "`rest.sigv4-enabled`.",
+)
+_CLIENT: ConfigOption[str | None] = ConfigOption(
+    "client.*",
+    description="Properties that are passed to pyiceberg's catalog client, such as "
+    "`client.region`.",
+)
+
+# The format and the codec have no `choices`, because a source ignores them.
+TARGET_FILE_SIZE: ConfigOption[int | None] = ConfigOption(
+    "target-file-size-bytes",
+    OptionType.MEMORY,
+    description="Approximate size of written data files. If unset, the table property "
+    "`write.target-file-size-bytes` applies, which defaults to 128 MiB.",
+)
+COMPRESSION_CODEC: ConfigOption[str | None] = ConfigOption(
+    "compression-codec",
+    description="Compression codec of written files: `zstd`, `snappy`, `gzip`, `lz4`, `brotli` or "
+    "`uncompressed`. If unset, the table property `write.parquet.compression-codec` applies, which "
+    "defaults to `zstd`.",
+)
+WRITE_FORMAT: ConfigOption[str | None] = ConfigOption(
+    "write-format",
+    description="Format of written files, which overrides the table property "
+    "`write.format.default`. Only `parquet` is supported.",
+)
+UPSERT: ConfigOption[bool | None] = ConfigOption(
+    "upsert-enabled",
+    OptionType.BOOLEAN,
+    description="Whether the sink replaces and deletes rows by primary key, instead of only "
+    "appending. Requires a primary key. If unset, `write.upsert.enabled` applies.",
+)
+DISTRIBUTION_MODE: ConfigOption[str | None] = ConfigOption(
+    "distribution-mode",
+    OptionType.ENUM,
+    choices=("none", "hash"),
+    description="Distribution of rows to sink subtasks. `hash` shuffles by the identity partition "
+    "columns, but upserts are always shuffled by key. If unset, the table property "
+    "`write.distribution-mode` applies, which defaults to `none`.",
+)
+OVERWRITE: ConfigOption[bool] = ConfigOption(
+    "overwrite-enabled",
+    OptionType.BOOLEAN,
+    default=False,
+    description="Whether the sink overwrites the partitions that receive rows, or all of an "
+    "unpartitioned table, as INSERT OVERWRITE does. Requires batch mode.",
+)
+BRANCH: ConfigOption[str | None] = ConfigOption(
+    "branch",
+    description="Branch to read or write. By default, `main` is used. The sink creates a missing "
+    "branch from the current state of `main`.",
+)
+WRITE_PARALLELISM: ConfigOption[int | None] = ConfigOption(
+    "write-parallelism",
+    OptionType.INTEGER,
+    minimum=1,
+    description="Number of sink subtasks. `sink.parallelism` takes precedence.",
+)
+MERGE_SCHEMA: ConfigOption[bool] = ConfigOption(
+    "merge-schema",
+    OptionType.BOOLEAN,
+    default=False,
+    description="Whether the sink adds missing columns to the Iceberg table when the job starts.",
+)
+
+_FORMAT_VERSION: ConfigOption[int | None] = ConfigOption(
+    "format-version",
+    OptionType.INTEGER,
+    description="Iceberg format version of a new table. If unset, pyiceberg's default applies. The "
+    "sink supports versions up to 2.",
+)
+UPSERT_PROPERTY: ConfigOption[bool] = ConfigOption(
+    "write.upsert.enabled",
+    OptionType.BOOLEAN,
+    default=False,
+    description="Table property that enables upserts if `upsert-enabled` is not set.",
+)
+_WRITE_PROPERTIES: ConfigOption[str | None] = ConfigOption(
+    "write.*",
+    description="Iceberg table properties that are stored in a new table. For the sink, they also "
+    "override the properties of an existing table.",
+)
+_HISTORY_PROPERTIES: ConfigOption[str | None] = ConfigOption(
+    "history.*",
+    description="Iceberg table properties that are stored in a new table. Snapshot expiry uses "
+    "`history.expire.max-snapshot-age-ms` (5 days by default), "
+    "`history.expire.min-snapshots-to-keep` (1) and `history.expire.max-ref-age-ms` (no limit).",
+)
+_GC_PROPERTIES: ConfigOption[str | None] = ConfigOption(
+    "gc.*",
+    description="Iceberg table properties that are stored in a new table. Setting `gc.enabled` to "
+    "`false` disables snapshot expiry.",
+)
+_OTHER_PROPERTIES: Final = [
+    ConfigOption[str](key, description="Iceberg table properties that are stored in a new table.")
+    for key in ("read.*", "commit.*", "engine.*")
+]
+_EXPIRE_SNAPSHOTS: ConfigOption[bool | None] = ConfigOption(
+    EXPIRE_SNAPSHOTS,
+    OptionType.BOOLEAN,
+    description="Table property that specifies whether the sink expires old snapshots. It is true "
+    "in tables that flowyarn creates. Without this property, expiry is enabled if the table has a "
+    "`history.expire.*` property.",
+)
+
+#: The options that name the table and its catalog.
+LOCATION_OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (
+    CATALOG_NAME,
+    DATABASE,
+    TABLE,
+)
+
+#: The catalog options of Flink's connector that are not passed to pyiceberg.
+COMPATIBILITY_OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (
+    _CACHE_ENABLED,
+    _CACHE_EXPIRATION,
+    _CLIENTS,
+    _PROPERTY_VERSION,
+)
+
+#: `s3.*` is listed so that `CatalogLoader.check` can reject it with a helpful hint.
+CATALOG_OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (
+    _CATALOG_TYPE,
+    _CATALOG_IMPL,
+    _URI,
+    _WAREHOUSE,
+    _HIVE_CONF_DIR,
+    _HADOOP_CONF_DIR,
+    *COMPATIBILITY_OPTIONS,
+    _CREDENTIAL,
+    _TOKEN,
+    _SCOPE,
+    _OAUTH2_SERVER_URI,
+    _PREFIX,
+    _JDBC,
+    _S3,
+    _HEADERS,
+    _REST,
+    _CLIENT,
+)
+
+#: The options that `SinkBuilder.set` accepts.
+WRITE_OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (
+    TARGET_FILE_SIZE,
+    COMPRESSION_CODEC,
+    WRITE_FORMAT,
+    UPSERT,
+    DISTRIBUTION_MODE,
+    OVERWRITE,
+    BRANCH,
+    WRITE_PARALLELISM,
+)
+
+#: The options that are stored as properties of the Iceberg table.
+PROPERTY_OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (
+    _FORMAT_VERSION,
+    UPSERT_PROPERTY,
+    _WRITE_PROPERTIES,
+    _HISTORY_PROPERTIES,
+    _GC_PROPERTIES,
+    *_OTHER_PROPERTIES,
+    _EXPIRE_SNAPSHOTS,
+)

@@ -4,17 +4,13 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 from pathlib import Path
 
 from deadline import DEADLINE_S
 from hadoop import wait_until
-from ports import free_port
-
-sys.path.append(str(Path(__file__).parents[2] / "scripts"))
-
 from hadoop_cluster.home import Home, Settings
 from hadoop_cluster.kerberos import REALM, Realm
+from ports import free_port
 
 __all__ = ["REALM", "Kdc"]
 

@@ -26,6 +26,7 @@ from flowyarn.table.plan.relations import Relation
 from flowyarn.table.schema import Schema
 from flowyarn.table.session.alter_table import altered
 from flowyarn.table.session.catalogs import View
+from flowyarn.table.session.describe_function import describe_function
 from flowyarn.table.session.insert_binder import InsertBinder
 from flowyarn.table.session.show_create import definition, expression_text
 from flowyarn.table.session.sink_planning import Insertion
@@ -37,6 +38,7 @@ from flowyarn.table.sql.nodes import (
     CreateTable,
     CreateView,
     Describe,
+    DescribeFunction,
     Drop,
     Explain,
     Insert,
@@ -490,6 +492,11 @@ class StatementExecutor:
         if not self._shows_secrets:
             entry = replace(entry, options=hide_secrets(entry.options))
         return definition(self._catalogs.path(node.path), entry)
+
+    @_run.register
+    def _(self, node: DescribeFunction) -> TableResult:
+        rows = describe_function(node, self._catalogs, self._text)
+        return TableResult.of_strings(["info name", "info value"], rows)
 
     @_run.register
     def _(self, node: Describe) -> TableResult:

@@ -593,6 +593,14 @@ class Describe(Node):
     path: tuple[str, ...]
 
 
+@dataclass(frozen=True)
+class DescribeFunction(Node):
+    """DESCRIBE FUNCTION [EXTENDED]."""
+
+    path: tuple[str, ...]
+    extended: bool = False
+
+
 # ---------------------------------------------------------------------------------- tree rewriting
 
 

@@ -16,6 +16,7 @@ from flowyarn.table.sql.nodes import (
     CreateTable,
     CreateView,
     Describe,
+    DescribeFunction,
     Drop,
     Explain,
     Insert,
@@ -113,8 +114,7 @@ class StatementParser(QueryParser):
         if self.take("SHOW"):
             return self._show(position)
         if self.take("DESCRIBE") or self.take("DESC"):
-            self.take("EXTENDED")
-            return Describe(self.path(), position=position)
+            return self._describe(position)
         if self.take("SET"):
             if self._at_end():
                 return SetOption(position=position)
@@ -377,6 +377,22 @@ class StatementParser(QueryParser):
         path = self.path()
         cascade = self.take_one(("RESTRICT", "CASCADE")) == "CASCADE"
         return Drop(kind, path, if_exists, temporary, cascade, position=position)
+
+    def _describe(self, position: int) -> Describe | DescribeFunction:
+        if not self._take_before_name("FUNCTION"):
+            self.take("EXTENDED")
+            return Describe(self.path(), position=position)
+        extended = self._take_before_name("EXTENDED")
+        # Some built-in functions, such as LEFT and LIKE, are named by reserved words.
+        path = [self.name(any_word=True)]
+        while self.take("."):
+            path.append(self.name(any_word=True))
+        return DescribeFunction(tuple(path), extended, position=position)
+
+    def _take_before_name(self, keyword: str) -> bool:
+        """Consume a non-reserved keyword, unless it is itself the name or the start of a path."""
+        is_name = self.ahead().kind is TokenKind.END or self.ahead().keyword in (";", ".")
+        return not is_name and self.take(keyword)
 
     def _show(self, position: int) -> Show:
         if self.take("CREATE"):

@@ -40,7 +40,8 @@ _HISTORY: Final = "~/.flow-sql-history"
 _HELP: Final = """\
 End statements with a semicolon. Ctrl-C cancels a query. Ctrl-D or `quit;` exits.
   SELECT ...; EXPLAIN SELECT ...; INSERT INTO ...;
-  CREATE TABLE | VIEW | FUNCTION ...; DROP ...; SHOW TABLES; SHOW FUNCTIONS; DESCRIBE name;
+  CREATE TABLE | VIEW | FUNCTION ...; DROP ...; SHOW TABLES; DESCRIBE name;
+  SHOW FUNCTIONS; DESCRIBE FUNCTION name;
   SET 'key' = 'value'; SET; RESET 'key'; SHOW JOBS; STOP JOB 'id' WITH SAVEPOINT;"""
 
 

@@ -26,7 +26,14 @@ if TYPE_CHECKING:
     from flowyarn.tools.launch import Submission
 
 
-@click.command("apply", cls=FlowCommand)
+@click.command(
+    "apply",
+    cls=FlowCommand,
+    examples={
+        "Show the changes that deploy/jobs.yaml would cause": "flow apply --dry-run deploy/",
+        "Deploy the jobs and stop the jobs that were removed": "flow apply --prune deploy/",
+    },
+)
 @click.argument("directory", type=click.Path(exists=True, path_type=Path))
 @click.option("--dry-run", is_flag=True, help="Show the changes without making them.")
 @click.option(
@@ -38,7 +45,7 @@ if TYPE_CHECKING:
 @click.option(
     "--prune",
     is_flag=True,
-    help="Stop jobs that are no longer in the directory, with a savepoint.",
+    help="Stop the jobs that were removed from jobs.yaml, with a savepoint.",
 )
 @allow_option
 @timeout_option
@@ -54,10 +61,11 @@ def apply(
     cluster: ClusterOptions,
     yarn: YarnOptions,
 ) -> int:
-    """Deploys the jobs that are listed in DIRECTORY/jobs.yaml to a cluster.
+    """Deploys the jobs that a jobs.yaml file declares.
 
-    New jobs are started. Changed jobs are stopped with a savepoint and restored from it. If the new
-    version fails to start, the job is rolled back to the old version. Unchanged jobs keep running.
+    The command compares DIRECTORY/jobs.yaml with the jobs on the cluster. New jobs are started, and
+    unchanged jobs keep running. Changed jobs are stopped with a savepoint and restored from it. If
+    the new version fails to start, the job is rolled back to the old version.
     """
     from flowyarn.system.error_text import describe as describe_error
     from flowyarn.system.standard_streams import print_to_stderr

@@ -17,7 +17,16 @@ if TYPE_CHECKING:
     from flowyarn.client.rest_client import RestClient
 
 
-@click.command("cancel", cls=FlowCommand)
+@click.command(
+    "cancel",
+    cls=FlowCommand,
+    examples={
+        "Cancel a job": "flow cancel fd72014d",
+        "Cancel a job in a YARN application": (
+            "flow cancel -yid application_1700000000000_0042 fd72014d"
+        ),
+    },
+)
 @job_argument
 @optional_directory(
     "-s",

@@ -6,15 +6,31 @@ from typing import Any
 
 import click
 
+from flowyarn.cli.help import GroupWithExamples
 from flowyarn.cli.options import FlowCommand, configuration_options
 
 
-@click.group("cluster")
+@click.group(
+    "cluster",
+    cls=GroupWithExamples,
+    examples={
+        "Start a cluster on this machine": "flow cluster start",
+        "Stop the cluster": "flow cluster stop",
+    },
+)
 def cluster() -> None:
     """Starts, stops and shows the status of a standalone cluster."""
 
 
-@cluster.command("start", cls=FlowCommand)
+@cluster.command(
+    "start",
+    cls=FlowCommand,
+    examples={
+        "Start a cluster with four slots per TaskManager": (
+            "flow cluster start -D taskmanager.numberOfTaskSlots=4"
+        ),
+    },
+)
 @configuration_options
 def start(properties: dict[str, str], **_: Any) -> None:
     """Starts a JobManager and a TaskManager on this machine.
@@ -28,19 +44,37 @@ def start(properties: dict[str, str], **_: Any) -> None:
     start_cluster(properties)
 
 
-@cluster.command("stop", cls=FlowCommand)
+@cluster.command(
+    "stop",
+    cls=FlowCommand,
+    examples={
+        "Stop the cluster that is configured in conf/": "flow cluster stop --configDir conf/",
+    },
+)
 @configuration_options
 def stop(**_: Any) -> None:
-    """Stops the cluster. Its jobs resume when the cluster is started again."""
+    """Stops the standalone cluster.
+
+    The cluster's jobs resume when the cluster is started again.
+    """
     from flowyarn.deployment.standalone import stop_cluster
 
     stop_cluster()
 
 
-@cluster.command("status", cls=FlowCommand)
+@cluster.command(
+    "status",
+    cls=FlowCommand,
+    examples={
+        "Start a cluster unless one is running": "flow cluster status || flow cluster start",
+    },
+)
 @configuration_options
 def status(**_: Any) -> int:
-    """Shows the cluster processes on this machine. Exits with 1 if none is running."""
+    """Shows the cluster processes on this machine.
+
+    The exit code is 1 if no JobManager or TaskManager is running.
+    """
     from flowyarn.client.discovery import StandaloneCluster, find_standalone
     from flowyarn.deployment.standalone import Daemons
 
@@ -71,11 +105,14 @@ def _process_command(name: str, title: str) -> click.Command:
         else:
             daemons.stop(stop_all=action == "stop-all")
 
-    help_text = f"""Start another {title} on this machine, or stop the most recently started one.
+    help_text = f"""Starts or stops a single {title} on this machine.
 
-    start-foreground runs it in the foreground, for service managers.
+    `start` starts a {title} in the background, and `start-foreground` runs it in the foreground
+    for a service manager. `stop` stops the most recently started {title}, and `stop-all` stops
+    every {title} on this machine.
     """
-    return click.command(name, cls=FlowCommand, help=help_text)(run)
+    examples = {f"Start a {title} in the background": f"flow cluster {name} start"}
+    return click.command(name, cls=FlowCommand, help=help_text, examples=examples)(run)
 
 
 cluster.add_command(_process_command("jobmanager", "JobManager"))

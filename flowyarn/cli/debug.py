@@ -17,6 +17,7 @@ from click.core import ParameterSource
 from flowyarn.cli.options import FlowCommand, allow_option, cluster_options, program_options
 from flowyarn.cli.yarn_options import run_options
 from flowyarn.errors import FlowyarnError, UsageError
+from flowyarn.system.extras import install_hint
 from flowyarn.system.read_only import read_only_environment
 from flowyarn.system.text import printable
 from flowyarn.tools.debug.failed_jobs import directory_of
@@ -79,6 +80,13 @@ class _DebugCommand(FlowCommand):
     cls=_DebugCommand,
     context_settings={"allow_interspersed_args": False},
     options_metavar="[OPTIONS] [JOB]",
+    examples={
+        "Debug the latest failure on this machine": "flow debug",
+        "Check whether job.py fixes the failure of the job orders": "flow debug orders job.py",
+        "Write a test that reproduces the failure": (
+            "flow debug --test test_orders.py orders job.py"
+        ),
+    },
 )
 @click.option(
     "--list",
@@ -110,7 +118,7 @@ class _DebugCommand(FlowCommand):
     "masked",
     metavar="FIELD",
     multiple=True,
-    help="Replace the value of this field wherever it occurs. Can be repeated.",
+    help="Replace the value of this field throughout the failed call. Can be repeated.",
 )
 @click.option(
     "--replay",
@@ -198,6 +206,8 @@ def debug(
     JOB is a job ID, a job name or a job's checkpoint directory. It defaults to the job that failed
     most recently on this machine. If a PROGRAM follows JOB, the program's current version of the
     function is called, and pdb opens if it still fails.
+
+    A failed call is the recorded input of a user function that raised an exception.
     """
     from flowyarn.client.failed_calls import calls_of
     from flowyarn.records.failed_call import FailedCall
@@ -311,7 +321,7 @@ def _check_can_listen(port: int) -> None:
     except ImportError as error:
         raise FlowyarnError(
             "--listen requires debugpy 1.8.23 or newer",
-            hint="pip install 'flowyarn[debug]'",
+            hint=install_hint("debug"),
         ) from error
     try:
         socket.create_server(("127.0.0.1", port)).close()

@@ -26,13 +26,23 @@ def control_daemon(name: str, action: str, properties: dict[str, str]) -> None:
         daemons.stop()
 
 
-@click.command("history-server", cls=FlowCommand)
+@click.command(
+    "history-server",
+    cls=FlowCommand,
+    examples={
+        "Serve the jobs in an archive directory": (
+            "flow history-server start -D historyserver.archive.fs.dir=hdfs:///archive"
+        ),
+        "Stop the history server": "flow history-server stop",
+    },
+)
 @click.argument("action", type=click.Choice(ACTIONS), default="start-foreground")
 @configuration_options
 def history_server(action: str, properties: dict[str, str], **_: Any) -> None:
-    """Serves archived jobs, on port 8082 by default.
+    """Runs the history server, which shows archived jobs.
 
-    Clusters archive terminated jobs in `jobmanager.archive.fs.dir`. Without an action, the server
-    runs in the foreground until you press Ctrl-C.
+    Clusters archive terminated jobs in `jobmanager.archive.fs.dir`. The history server listens on
+    port 8082 by default. Without an action, the server runs in the foreground until you press
+    Ctrl-C.
     """
     control_daemon("historyserver", action, properties)

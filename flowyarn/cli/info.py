@@ -50,7 +50,15 @@ class _InfoCommand(FlowCommand):
         return super().parse_args(ctx, args)
 
 
-@click.command("info", cls=_InfoCommand, context_settings={"allow_interspersed_args": False})
+@click.command(
+    "info",
+    cls=_InfoCommand,
+    context_settings={"allow_interspersed_args": False},
+    examples={
+        "Show a program's execution plan": "flow info job.py",
+        "Show a job's status and recent errors": "flow info fd72014d",
+    },
+)
 @program_options
 @json_option
 @allow_option
@@ -63,12 +71,13 @@ def info(
     as_json: bool,
     allowed: tuple[str, ...],
 ) -> int:
-    """Shows the execution plan of a program as a diagram and as JSON.
+    """Shows a program's execution plan or a job's status.
 
-    The program runs in read-only mode, so it does not change catalogs or other systems.
+    With a program, the command prints the execution plan as a diagram and as JSON. The program runs
+    in read-only mode, so it does not change catalogs or other systems.
 
-    With a job ID or ID prefix instead of a program, shows the job's status, diagnosed problems and
-    recent errors.
+    With a job ID or ID prefix in place of PROGRAM, the command shows the job's status, diagnosed
+    problems and recent errors.
     """
     program_or_job = program.program
     if program_or_job is not None and _is_job(program_or_job):

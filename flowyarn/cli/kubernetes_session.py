@@ -15,9 +15,14 @@ from flowyarn.errors import UsageError
     "kubernetes-session",
     cls=FlowCommand,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
-    epilog="Set options as configuration keys: -Dkubernetes.cluster-id=NAME, "
-    "-Dkubernetes.namespace=..., -Dkubernetes.container.image.ref=... See "
-    "docs/reference/configuration.md for all keys.",
+    epilog="Configure the session with -D. The main options are kubernetes.cluster-id, "
+    "kubernetes.namespace and kubernetes.container.image.ref.",
+    examples={
+        "Start a session named analytics": (
+            "kubernetes-session -Dkubernetes.cluster-id=analytics \\\n"
+            "  -Dkubernetes.container.image.ref=registry.example.com/flowyarn"
+        ),
+    },
 )
 @configuration_options
 def cli(properties: Mapping[str, str], config_dir: str | None, verbose: bool) -> int:

@@ -21,7 +21,16 @@ _TERMINATED = ("FINISHED", "FAILED", "CANCELED", "SUSPENDED")
 _DASHES = "-" * 62
 
 
-@click.command("list", cls=FlowCommand)
+@click.command(
+    "list",
+    cls=FlowCommand,
+    examples={
+        "List the running and scheduled jobs": "flow list",
+        "List all jobs of a remote cluster as JSON": (
+            "flow list -a --json -m jobmanager.example.com:8081"
+        ),
+    },
+)
 @click.option("-r", "--running", is_flag=True, help="Show only running and restarting jobs.")
 @click.option("-s", "--scheduled", is_flag=True, help="Show only scheduled jobs.")
 @click.option("-a", "--all", "everything", is_flag=True, help="Also show terminated jobs.")
@@ -38,7 +47,7 @@ def list_jobs(
 ) -> None:
     """Lists the jobs of a cluster.
 
-    Without -r, -s or -a, lists running and scheduled jobs.
+    Without -r, -s or -a, the command lists running and scheduled jobs.
     """
     archived = _archived(cluster.properties, cluster.config_dir) if everything else {}
     if not (running or scheduled):

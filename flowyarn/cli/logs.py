@@ -37,7 +37,17 @@ if TYPE_CHECKING:
 _COLORS = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright_yellow")
 
 
-@click.command("logs", cls=FlowCommand)
+@click.command(
+    "logs",
+    cls=FlowCommand,
+    examples={
+        "Follow the logs of a job": "flow logs -f fd72014d",
+        "Search the last two hours of a YARN application's logs": (
+            "flow logs --since 2h --grep 'WARN|ERROR' application_1700000000000_0042"
+        ),
+        "Show the last 20 lines that jobs printed": "flow logs --file .out -n 20",
+    },
+)
 @click.argument("target_id", required=False, metavar="[ID]", shell_complete=jobs_of_cluster)
 @click.option(
     "-f", "--follow", is_flag=True, help="Keep printing new lines until the cluster shuts down."
@@ -63,7 +73,10 @@ _COLORS = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright_
     help="Show only the last LINES lines.",
 )
 @click.option(
-    "--since", metavar="WHEN", help="Show only newer messages, e.g. 10m, 2h or 2026-11-23T10:00."
+    "--since",
+    metavar="WHEN",
+    help="Show only messages from a recent period, such as 10m or 2h, or since a time, such as "
+    "2026-11-23T10:00.",
 )
 @click.option(
     "--grep", metavar="REGEX", help="Show only messages that match this regular expression."
@@ -97,8 +110,9 @@ def logs(
 ) -> None:
     """Shows the logs of a cluster's JobManager and TaskManagers, merged by time.
 
-    The output that jobs print is included. Use --file .out to show only that output. ID is either a
-    job ID, to show only that job's messages, or the ID of a running or terminated YARN application.
+    The logs include the output that jobs print. Use `--file .out` to show only that output. ID is
+    either a job ID, to show only that job's messages, or the ID of a running or terminated YARN
+    application.
     """
     from flowyarn.client.logs.lines import parse_since
     from flowyarn.client.logs.processes import Processes, process_of_task_manager

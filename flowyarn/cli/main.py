@@ -14,6 +14,7 @@ from collections.abc import Sequence
 
 import click
 
+from flowyarn.cli.help import GroupWithExamples
 from flowyarn.errors import FlowyarnError, UsageError
 from flowyarn.system.standard_streams import open_missing_streams, print_to_stderr
 from flowyarn.version import __version__
@@ -21,32 +22,50 @@ from flowyarn.version import __version__
 EXIT_USAGE = 2
 EXIT_INTERRUPTED = 130
 
-#: The module in `flowyarn.cli` and the attribute that define each subcommand.
-COMMANDS = {
-    "apply": "apply:apply",
-    "cancel": "cancel:cancel",
-    "checkpoint": "savepoints:checkpoint",
-    "cluster": "cluster:cluster",
-    "debug": "debug:debug",
-    "history-server": "history_server:history_server",
-    "info": "info:info",
-    "list": "list_jobs:list_jobs",
-    "logs": "logs:logs",
-    "metrics": "metrics:metrics",
-    "profile": "profile:profile",
-    "rehearse": "rehearse:rehearse",
-    "rescale": "savepoints:rescale",
-    "run": "run:run",
-    "run-application": "run_application:run_application",
-    "savepoint": "savepoints:savepoint",
-    "sql": "sql:sql",
-    "sql-gateway": "sql_gateway:sql_gateway",
-    "stop": "savepoints:stop",
-    "web": "web:web",
+#: The subcommands by help section. Each value names a module in `flowyarn.cli` and its attribute.
+SECTIONS = {
+    "Run jobs": {
+        "run": "run:run",
+        "run-application": "run_application:run_application",
+        "apply": "apply:apply",
+        "rehearse": "rehearse:rehearse",
+    },
+    "Manage jobs": {
+        "list": "list_jobs:list_jobs",
+        "stop": "savepoints:stop",
+        "cancel": "cancel:cancel",
+        "savepoint": "savepoints:savepoint",
+        "checkpoint": "savepoints:checkpoint",
+        "rescale": "savepoints:rescale",
+    },
+    "Inspect and debug": {
+        "info": "info:info",
+        "logs": "logs:logs",
+        "web": "web:web",
+        "metrics": "metrics:metrics",
+        "profile": "profile:profile",
+        "debug": "debug:debug",
+    },
+    "SQL": {
+        "sql": "sql:sql",
+        "sql-gateway": "sql_gateway:sql_gateway",
+    },
+    "Clusters": {
+        "cluster": "cluster:cluster",
+        "history-server": "history_server:history_server",
+    },
 }
+COMMANDS = {name: location for section in SECTIONS.values() for name, location in section.items()}
 
 
-class FlowGroup(click.Group):
+def load_command(name: str) -> click.Command:
+    """Import and return a subcommand of `flow`."""
+    module, _, attribute = COMMANDS[name].partition(":")
+    command: click.Command = getattr(importlib.import_module(f"flowyarn.cli.{module}"), attribute)
+    return command
+
+
+class FlowGroup(GroupWithExamples):
     """A command group that imports subcommands on demand, which shortens their startup."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -57,11 +76,15 @@ class FlowGroup(click.Group):
         """Import and return a subcommand, or return None if the name is unknown."""
         if cmd_name not in COMMANDS:
             return None
-        module, _, attribute = COMMANDS[cmd_name].partition(":")
-        command: click.Command = getattr(
-            importlib.import_module(f"flowyarn.cli.{module}"), attribute
-        )
-        return command
+        return load_command(cmd_name)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the subcommands by section, with their summaries aligned across sections."""
+        width = max(map(len, COMMANDS))
+        for title, names in SECTIONS.items():
+            rows = [(name.ljust(width), load_command(name).get_short_help_str()) for name in names]
+            with formatter.section(title):
+                formatter.write_dl(rows)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -84,9 +107,13 @@ class FlowGroup(click.Group):
     cls=FlowGroup,
     invoke_without_command=True,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
-    epilog="Without -m or -t, commands use the configured cluster, or else the standalone "
-    "cluster on this machine. If there is neither, `flow run` runs the job in its own "
-    "process.",
+    epilog="Without -m, -t or -yid, a command uses the cluster in the configuration, then your "
+    "latest YARN session, then the standalone cluster on this machine. If no cluster is found, "
+    "`flow run` runs the job in the program's own process.",
+    examples={
+        "Run a program": "flow run job.py",
+        "Show the options of a command": "flow run --help",
+    },
 )
 @click.version_option(__version__, "-v", "--version", message="Version: %(version)s")
 @click.pass_context

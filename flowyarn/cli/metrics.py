@@ -12,7 +12,14 @@ from flowyarn.system.standard_streams import print_to_stderr
 from flowyarn.tools.options import ClusterOptions
 
 
-@click.command("metrics", cls=FlowCommand)
+@click.command(
+    "metrics",
+    cls=FlowCommand,
+    examples={
+        "Print the metrics once": "flow metrics",
+        "Serve the metrics to Prometheus on 127.0.0.1": "flow metrics --serve 9249",
+    },
+)
 @click.option(
     "--serve",
     "address",
@@ -21,9 +28,10 @@ from flowyarn.tools.options import ClusterOptions
 )
 @cluster_options
 def metrics(address: str | None, cluster: ClusterOptions) -> None:
-    """Prints or serves the metrics of all your YARN applications in Prometheus' format.
+    """Prints or serves the Prometheus metrics of all your YARN applications.
 
-    Jobs that were lost with their application are included.
+    The metrics include lost jobs, which were still running when their YARN application ended. This
+    command rejects -m and -t, because it does not connect to a single cluster.
     """
     from flowyarn.config.file import load_configuration
     from flowyarn.deployment.yarn.metrics import scrape

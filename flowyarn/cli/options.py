@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from flowyarn.cli.help import CommandWithExamples
 from flowyarn.errors import UsageError
 from flowyarn.system.ids import is_id_prefix
 from flowyarn.tools.options import ClusterOptions, ProgramOptions
@@ -23,7 +24,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 _DIRECTORY_VARIABLE = "FLOW_CONF_DIR"
 
 
-class FlowCommand(click.Command):
+class FlowCommand(CommandWithExamples):
     """A command that supports Flink-style options with one dash and several letters.
 
     click would parse an unknown `-xyz` as `-x yz`. This class reports it as an unknown option.
@@ -110,7 +111,8 @@ def target_options(function: F) -> F:
                 "-m",
                 "--jobmanager",
                 metavar="HOST:PORT",
-                help="The JobManager's REST (8081) or RPC (6123) address, or yarn-cluster.",
+                help="The JobManager's address, with its REST port (8081 by default) or RPC port "
+                "(6123 by default). The value `yarn-cluster` selects YARN instead.",
             ),
             click.option(
                 "-t",
@@ -119,7 +121,8 @@ def target_options(function: F) -> F:
                 help='The deployment target: "local" (in this process), "remote" (a running '
                 'cluster), "yarn-session" (the application in yarn.application.id), '
                 '"yarn-per-job" or "kubernetes-session" (the cluster in '
-                "kubernetes.cluster-id).",
+                "kubernetes.cluster-id). `flow run-application` takes "
+                '"yarn-application" or "kubernetes-application".',
             ),
         )
     ):
@@ -144,8 +147,8 @@ def configuration_options(function: F) -> F:
                 "config_dir",
                 metavar="DIR",
                 callback=_use_directory,
-                help="The directory of flow-conf.yaml (default: $FLOW_CONF_DIR, $FLOW_HOME/conf, "
-                "...).",
+                help="The directory that contains flow-conf.yaml. By default, $FLOW_CONF_DIR, "
+                "$FLOW_HOME/conf and the installation are searched.",
             ),
             click.option("-v", "--verbose", is_flag=True, help="Show tracebacks of errors."),
         )
@@ -174,9 +177,15 @@ def program_options(function: F) -> F:
                 "--class",
                 "entry",
                 metavar="ENTRY",
-                help="The program's entry point: module:function, or module.Class with a main().",
+                help="The program's entry point: `module:function`, or `module.Class` for a class "
+                "with a main() method.",
             ),
-            click.option("-py", "--python", metavar="FILE", help="The program, a .py file."),
+            click.option(
+                "-py",
+                "--python",
+                metavar="FILE",
+                help="The .py file to run, as an alternative to PROGRAM.",
+            ),
             click.option(
                 "-pym",
                 "--pyModule",
@@ -207,7 +216,8 @@ def program_options(function: F) -> F:
                 "archives",
                 metavar="FILES",
                 multiple=True,
-                help="Archives to extract for the tasks: FILE[#DIRECTORY], separated by commas.",
+                help="Archives to extract for the tasks, separated by commas. Write "
+                "`FILE#DIRECTORY` to choose the directory name.",
             ),
             click.option(
                 "-pyexec",
@@ -331,13 +341,16 @@ def allow_option(function: F) -> F:
         "allowed",
         metavar="TARGET",
         multiple=True,
-        help="Exempt a host, program, path or plug-in from read-only mode. Can be repeated.",
+        help="Exempt a host, program, path or plug-in from read-only mode, which blocks changes to "
+        "external systems. Can be repeated.",
     )(function)
 
 
 def json_option(function: F) -> F:
     """Add `--json` as the parameter `as_json`."""
-    return click.option("--json", "as_json", is_flag=True, help="Print JSON.")(function)
+    return click.option("--json", "as_json", is_flag=True, help="Print the output as JSON.")(
+        function
+    )
 
 
 def _use_directory(ctx: click.Context, parameter: click.Parameter, value: str | None) -> str | None:

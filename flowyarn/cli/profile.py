@@ -21,7 +21,16 @@ if TYPE_CHECKING:
 _PICTURE, _STACKS = (".svg",), (".txt", ".folded")
 
 
-@click.command("profile", cls=FlowCommand)
+@click.command(
+    "profile",
+    cls=FlowCommand,
+    examples={
+        "Print the functions that take the most time": "flow profile fd72014d",
+        "Sample for a minute and write a flame graph": (
+            "flow profile --seconds 60 -o profile.svg fd72014d"
+        ),
+    },
+)
 @job_argument
 @click.option(
     "--vertex",

@@ -45,7 +45,18 @@ class _RehearseCommand(FlowCommand):
 
 
 @click.command(
-    "rehearse", cls=_RehearseCommand, context_settings={"allow_interspersed_args": False}
+    "rehearse",
+    cls=_RehearseCommand,
+    context_settings={"allow_interspersed_args": False},
+    examples={
+        "Compare a new version with the running job orders": (
+            "flow rehearse --against orders --key shop,day job.py"
+        ),
+        "Compare two programs": "flow rehearse --against old.py new.py",
+        "Replace the running job after the comparison": (
+            "flow rehearse --against orders --promote job.py"
+        ),
+    },
 )
 @click.option(
     "--against",
@@ -59,18 +70,18 @@ class _RehearseCommand(FlowCommand):
     "from_savepoint",
     metavar="PATH",
     help="The savepoint or checkpoint that both versions start from. By default, a savepoint of "
-    "JOB is taken; with FILE, both versions start with empty state.",
+    "JOB is taken. If --against is a file, both versions start with empty state by default.",
 )
 @click.option(
     "--duration",
     metavar="DURATION",
-    help="Time to wait for new input after taking the savepoint; default: 1 min.",
+    help="Time to wait for new input after taking the savepoint. Defaults to 1 min.",
 )
 @click.option(
     "--key",
     metavar="FIELDS",
     default="",
-    help="Comma-separated fields that identify a row, such as shop,day.",
+    help="Comma-separated fields that identify an output row, such as `shop,day`.",
 )
 @allow_option
 @click.option(
@@ -109,10 +120,11 @@ def rehearse(
     cluster: ClusterOptions,
     yarn: YarnOptions,
 ) -> int:
-    """Shows how a job's results would change if PROGRAM replaced it.
+    """Shows how a new version of a job would change the job's results.
 
-    Both versions start from the same state and read the same input, with their sinks disabled. The
-    exit code is 1 if rows differ and PROGRAM was not promoted.
+    A rehearsal runs the old version (--against) and the new version (PROGRAM) with their sinks
+    disabled. Both versions start from the same state and read the same input. The exit code is 1 if
+    the output rows differ, unless --promote replaced the job.
     """
     if duration is not None and (from_savepoint is not None or Path(against).is_file()):
         raise UsageError(

@@ -16,8 +16,17 @@ from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, Yar
     "run",
     cls=FlowCommand,
     context_settings={"allow_interspersed_args": False},
-    epilog="Arguments after PROGRAM are passed to the program. In attached mode (without -d), "
-    "Ctrl-C leaves a job on a cluster running; with -sae it cancels the job.",
+    epilog="Arguments after PROGRAM are passed to the program. Without -d, the command waits "
+    "for the job. Ctrl-C does not cancel a job that runs on a cluster unless -sae is set.",
+    examples={
+        "Run a program and pass arguments to it": "flow run job.py --input orders.csv",
+        "Submit a job to its own YARN cluster and return": (
+            "flow run -t yarn-per-job -p 4 -d job.py"
+        ),
+        "Restore a job from a savepoint": (
+            "flow run -s hdfs:///savepoints/savepoint-fd7201-5b1c9e0a77d3 job.py"
+        ),
+    },
 )
 @program_options
 @click.option("-d", "--detached", is_flag=True, help="Return as soon as the job is submitted.")
@@ -52,12 +61,14 @@ from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, Yar
     "--restoreMode",
     "claim_mode",
     metavar="MODE",
-    help="NO_CLAIM (the default): the job does not modify the checkpoint passed to -s.",
+    help="The claim mode for -s. Only NO_CLAIM is supported, in which the job does not modify "
+    "the savepoint or checkpoint that it restores.",
 )
 @click.option(
     "--reprocess-dead-letters",
     metavar="JOB",
-    help="Process the dead letters of JOB first. Requires -s with a savepoint of JOB.",
+    help="Reprocess the records that an earlier JOB sent to the dead-letter queue. Requires -s "
+    "with a savepoint of JOB.",
 )
 def run(
     program: ProgramOptions,
@@ -70,10 +81,10 @@ def run(
     claim_mode: str | None,
     reprocess_dead_letters: str | None,
 ) -> int:
-    """Runs a program.
+    """Runs a program and submits its jobs.
 
-    PROGRAM is a .py or .sql file, a package directory or .zip file, or a wheel. Use - to read the
-    program from standard input.
+    PROGRAM is a .py or .sql file, a package directory or .zip file, or a wheel. Use `-` to read
+    the program from standard input.
     """
     from flowyarn.tools.launch import launch
 

@@ -16,6 +16,12 @@ from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, Yar
     epilog="Arguments after PROGRAM are passed to the program. The command returns once the "
     "cluster is running. The application ends with the program, and its final status "
     "reflects the outcome of its jobs.",
+    examples={
+        "Run a program in the YARN queue etl": "flow run-application -yqu etl -p 4 job.py",
+        "Ship a package and install the program's requirements": (
+            "flow run-application -pyfs shop/ -pyreq requirements.txt job.py"
+        ),
+    },
 )
 @program_options
 @click.option(

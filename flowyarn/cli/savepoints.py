@@ -20,7 +20,10 @@ from flowyarn.tools.targets import cluster_client, resolve_job_id
 _RESUME = "You can resume your program from this {} with the run command."
 
 _detached = click.option(
-    "-detached", "detached", is_flag=True, help="Print the trigger ID and return without waiting."
+    "-detached",
+    "detached",
+    is_flag=True,
+    help="Print the trigger ID and return without waiting for the savepoint.",
 )
 
 
@@ -42,7 +45,17 @@ _format = click.option(
 )
 
 
-@click.command("savepoint", cls=FlowCommand)
+@click.command(
+    "savepoint",
+    cls=FlowCommand,
+    examples={
+        "Take a savepoint": "flow savepoint fd72014d hdfs:///savepoints",
+        "List the operators and states in a savepoint": (
+            "flow savepoint inspect hdfs:///savepoints/savepoint-fd7201-5b1c9e0a77d3"
+        ),
+        "Delete a savepoint": "flow savepoint -d hdfs:///savepoints/savepoint-fd7201-5b1c9e0a77d3",
+    },
+)
 @job_argument
 @click.argument("directory", required=False, metavar="[DIR]")
 @click.option(
@@ -53,13 +66,13 @@ _format = click.option(
     help="Delete the savepoint at PATH instead of taking one.",
 )
 @_detached
-@click.option("--operator", metavar="UID", help="With inspect, print the state of this operator.")
-@click.option("--state", metavar="NAME", help="With inspect, print this state, one row per key.")
+@click.option("--operator", metavar="UID", help="With `inspect`, print the state of this operator.")
+@click.option("--state", metavar="NAME", help="With `inspect`, print this state, one row per key.")
 @click.option(
     "-o",
     "--output",
     metavar="FILE",
-    help="With inspect, write the state to a .parquet, .csv or .json file.",
+    help="With `inspect`, write the state to a .parquet, .csv or .json file.",
 )
 @_format
 @json_option
@@ -77,10 +90,10 @@ def savepoint(
     cluster: ClusterOptions,
     yarn: YarnOptions,
 ) -> None:
-    """Takes a savepoint of a running job.
+    """Takes, inspects or deletes a savepoint.
 
-    A savepoint is a snapshot of the job's state that you own. It is written to a new subdirectory
-    of DIR, which defaults to execution.checkpointing.savepoint-dir.
+    A savepoint is a snapshot of a running job's state that you own. It is written to a new
+    subdirectory of DIR, which defaults to execution.checkpointing.savepoint-dir.
 
     `flow savepoint inspect PATH` shows the contents and state of a savepoint or checkpoint.
     """
@@ -115,14 +128,26 @@ def savepoint(
     click.echo(_RESUME.format("savepoint"))
 
 
-@click.command("stop", cls=FlowCommand)
+@click.command(
+    "stop",
+    cls=FlowCommand,
+    examples={
+        "Stop a job so that it can be resumed later": "flow stop -p hdfs:///savepoints fd72014d",
+        "Stop a job permanently and emit its open windows": (
+            "flow stop --drain -p hdfs:///savepoints fd72014d"
+        ),
+    },
+)
 @job_argument
 @optional_directory(
     "-p",
     "--savepointPath",
-    help="The parent directory of the savepoint; default: execution.checkpointing.savepoint-dir.",
+    help="The directory in which to create the savepoint. Defaults to "
+    "execution.checkpointing.savepoint-dir.",
 )
-@click.option("-d", "--drain", is_flag=True, help="Fire all windows and timers before stopping.")
+@click.option(
+    "-d", "--drain", is_flag=True, help="Fire all event-time windows and timers before stopping."
+)
 @_detached
 @_format
 @cluster_options
@@ -158,7 +183,13 @@ def stop(
     click.echo(f"Savepoint completed. Path: {result['location']}")
 
 
-@click.command("checkpoint", cls=FlowCommand)
+@click.command(
+    "checkpoint",
+    cls=FlowCommand,
+    examples={
+        "Take a checkpoint and wait until it completes": "flow checkpoint fd72014d",
+    },
+)
 @job_argument
 # `--full` is accepted for compatibility with Flink but has no effect. If incremental checkpoints
 # are enabled, a manually triggered checkpoint can be incremental too.
@@ -178,7 +209,13 @@ def checkpoint(job_id: str | None, cluster: ClusterOptions, yarn: YarnOptions) -
     click.echo(_RESUME.format("checkpoint"))
 
 
-@click.command("rescale", cls=FlowCommand)
+@click.command(
+    "rescale",
+    cls=FlowCommand,
+    examples={
+        "Change a job's parallelism to 8": "flow rescale -p 8 fd72014d",
+    },
+)
 @job_argument
 @click.option(
     "-p",

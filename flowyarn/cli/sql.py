@@ -13,11 +13,23 @@ from flowyarn.tools.options import ClusterOptions
 @click.command(
     "sql",
     cls=FlowCommand,
-    epilog="Without -e or -f, starts an interactive shell. Statements end with a semicolon and "
-    "may span several lines. Ctrl-C cancels a query, and Ctrl-D exits the shell.",
+    epilog="Without -e or -f, the command starts an interactive shell. Statements end with a "
+    "semicolon and may span several lines. Ctrl-C cancels a query, and Ctrl-D exits the shell.",
+    examples={
+        "Start an interactive shell": "flow sql",
+        "Create tables, then run a query": (
+            'flow sql -i tables.sql -e "SELECT * FROM orders LIMIT 10"'
+        ),
+        "Run a script with parallelism 4": "flow sql -p 4 -f pipeline.sql",
+    },
 )
 @click.option(
-    "-e", "--execute", "statements", multiple=True, metavar="SQL", help="Execute these statements."
+    "-e",
+    "--execute",
+    "statements",
+    multiple=True,
+    metavar="SQL",
+    help="Execute SQL statements and exit. Can be repeated.",
 )
 @click.option(
     "-f",
@@ -26,7 +38,7 @@ from flowyarn.tools.options import ClusterOptions
     multiple=True,
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False, allow_dash=True),
-    help="Execute the statements in a file; use - for standard input.",
+    help="Execute the statements in a file and exit. Use `-` for standard input.",
 )
 @click.option(
     "-i",
@@ -39,7 +51,11 @@ from flowyarn.tools.options import ClusterOptions
 )
 @click.option("--json", "as_json", is_flag=True, help="Print rows as JSON, one per line.")
 @click.option(
-    "-p", "--parallelism", type=click.IntRange(min=1), metavar="N", help="The jobs' parallelism."
+    "-p",
+    "--parallelism",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="The default parallelism of the jobs.",
 )
 @target_options
 def sql(

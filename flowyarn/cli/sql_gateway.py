@@ -13,14 +13,21 @@ from flowyarn.tools.options import ClusterOptions
 _ADDRESS = ("execution.target", "rest.address", "rest.port", "yarn.application.id")
 
 
-@click.command("sql-gateway", cls=FlowCommand)
+@click.command(
+    "sql-gateway",
+    cls=FlowCommand,
+    examples={
+        "Start the gateway in the background": "flow sql-gateway start",
+        "Print the token for clients": "flow sql-gateway token",
+    },
+)
 @click.argument("action", type=click.Choice([*ACTIONS, "token"]))
 @target_options
 def sql_gateway(action: str, cluster: ClusterOptions) -> None:
-    """Runs a Flink-compatible SQL gateway on port 8083 for JDBC, dbt and other clients.
+    """Runs a Flink-compatible SQL gateway for JDBC, dbt and other clients.
 
-    Jobs are submitted to the same cluster that `flow run` would use. Clients must send the token
-    printed by the `token` action.
+    The gateway listens on port 8083 by default, and submits jobs to the same cluster that `flow
+    run` would use. Clients must send the token that the `token` action prints.
     """
     properties = dict(cluster.properties)
     if action == "token":

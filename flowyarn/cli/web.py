@@ -10,18 +10,28 @@ from flowyarn.tools.options import ClusterOptions, YarnOptions
 from flowyarn.tools.targets import cluster_client
 
 
-@click.command("web", cls=FlowCommand)
+@click.command(
+    "web",
+    cls=FlowCommand,
+    examples={
+        "Print the URL of the web UI": "flow web",
+        "Print a read-only URL for a YARN application": (
+            "flow web --read-only -yid application_1700000000000_0042"
+        ),
+    },
+)
 @click.option(
     "--read-only",
     is_flag=True,
-    help="Print a read-only address for viewers, dashboards and scrapers.",
+    help="Print a URL with a read-only token for viewers, dashboards and scrapers.",
 )
 @cluster_options
 @application_options
 def web(read_only: bool, cluster: ClusterOptions, yarn: YarnOptions) -> None:
-    """Prints the address of a cluster's web UI.
+    """Prints the URL of a cluster's web UI.
 
-    The address grants a browser all of your permissions except job submission. The value after
-    `#token=` is the access token. Programs send it as `Authorization: Bearer ...`.
+    The URL contains an access token after `#token=`. The token grants your permissions, except for
+    submitting jobs, fetching their results and shutting down the cluster. REST clients send the
+    token as `Authorization: Bearer TOKEN`.
     """
     click.echo(cluster_client(cluster, yarn).web_address(view=read_only))

@@ -20,11 +20,26 @@ F = TypeVar("F", bound=Callable[..., Any])
 #: The options that configure a new YARN cluster. Each tuple contains the short name (without the
 #: `y` prefix of `flow run`), the long name, keyword arguments for `click.option` and the help text.
 _NEW_CLUSTER: tuple[tuple[str, str, dict[str, Any], str], ...] = (
-    ("n", "container", {"metavar": "N"}, "Number of TaskManagers to start up front and keep."),
-    ("s", "slots", {"metavar": "N"}, "Slots per TaskManager; its memory scales with them."),
-    ("jm", "jobManagerMemory", {"metavar": "SIZE"}, "Memory of the JobManager's container (MiB)."),
-    ("tm", "taskManagerMemory", {"metavar": "SIZE"}, "Memory of a TaskManager's container (MiB)."),
-    ("nm", "name", {"metavar": "NAME"}, "The application's name."),
+    ("n", "container", {"metavar": "N"}, "Minimum number of TaskManagers to keep running."),
+    (
+        "s",
+        "slots",
+        {"metavar": "N"},
+        "Number of slots per TaskManager. The default memory size grows with the number of slots.",
+    ),
+    (
+        "jm",
+        "jobManagerMemory",
+        {"metavar": "SIZE"},
+        "Memory of the JobManager's container, such as 2g. The default unit is MiB.",
+    ),
+    (
+        "tm",
+        "taskManagerMemory",
+        {"metavar": "SIZE"},
+        "Memory of each TaskManager's container, such as 4g. The default unit is MiB.",
+    ),
+    ("nm", "name", {"metavar": "NAME"}, "The name of the YARN application."),
     ("qu", "queue", {"metavar": "QUEUE"}, "The YARN queue to submit to."),
     ("nl", "nodeLabel", {"metavar": "LABEL"}, "The YARN node label for the containers."),
     (

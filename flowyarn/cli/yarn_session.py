@@ -26,10 +26,17 @@ if TYPE_CHECKING:
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
     epilog="In attached mode (without -d), the command keeps running and reads `help` and `stop` "
     "from standard input. `stop`, Ctrl-C, SIGTERM or closing the terminal shuts down the "
-    "cluster and its jobs. End of input does not.",
+    "cluster and its jobs. The cluster keeps running if standard input ends.",
+    examples={
+        "Start a session with four slots and 4 GiB per TaskManager": (
+            "yarn-session -d -nm analytics -s 4 -tm 4g"
+        ),
+        "Stop a session": "echo stop | yarn-session -id application_1700000000000_0042",
+        "Show the free resources of the YARN cluster": "yarn-session -q",
+    },
 )
 @session_options
-@click.option("-d", "--detached", is_flag=True, help="Leave the cluster running, and return.")
+@click.option("-d", "--detached", is_flag=True, help="Return and leave the cluster running.")
 @click.option("-st", "--streaming", is_flag=True, hidden=True, help="Has no effect.")
 @configuration_options
 def cli(
@@ -40,7 +47,7 @@ def cli(
     config_dir: str | None,
     verbose: bool,
 ) -> int:
-    """Starts a cluster on Hadoop YARN, or attaches to one (-id)."""
+    """Starts a session cluster on YARN, or attaches to a running session with -id."""
     from flowyarn.config.file import load_configuration
 
     values = load_configuration(config_dir, {**properties, **yarn.properties}).to_dict()

@@ -43,7 +43,7 @@ def test_help_is_fast_and_imports_no_heavy_modules():
     for _ in range(10):  # use the minimum: other processes compete for cache and cores
         used_s, done = cpu_s(program)
         assert done.returncode == 0, done.stderr
-        assert "Commands:" in done.stdout
+        assert "Run jobs:" in done.stdout
         taken_s.append(used_s)
         bare_s.append(cpu_s("import click")[0])
     assert min(taken_s) < HELP_TIMES_CLICK * min(bare_s)

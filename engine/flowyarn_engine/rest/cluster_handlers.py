@@ -55,7 +55,7 @@ class ClusterHandlers:
         self._log_directory = str(log_file.parent) if log_file else ""
 
     async def config(self, request: Request) -> Response:
-        """Return the settings that the web UI loads at startup."""
+        """Return the flowyarn version and the web UI's settings, such as its refresh interval."""
         can_cancel = self._configuration.get(options.WEB_CANCEL) and await may_act(request)
         return JSONResponse(
             {
@@ -74,7 +74,7 @@ class ClusterHandlers:
         )
 
     async def overview(self, _: Request) -> Response:
-        """Return the cluster overview."""
+        """Return the number of TaskManagers, of slots, and of jobs in each status."""
         return JSONResponse(cluster_responses.overview(self._jobs.overview(), __version__))
 
     async def prometheus(self, _: Request) -> Response:
@@ -84,7 +84,11 @@ class ClusterHandlers:
         return StreamingResponse(page.text(), media_type=prometheus.CONTENT_TYPE)
 
     async def shut_down(self, _: Request) -> Response:
-        """Shut down the cluster and its jobs."""
+        """Shut down the cluster and its jobs.
+
+        The response has status 400 if the cluster's deployment does not support a shutdown over
+        REST.
+        """
         if self._shut_down is None:
             raise RestError(
                 400, "This cluster cannot be shut down over REST. Stop its processes instead."
@@ -92,15 +96,15 @@ class ClusterHandlers:
         return JSONResponse({}, background=BackgroundTask(self._shut_down))
 
     async def datasets(self, _: Request) -> Response:
-        """Return an empty list, because no intermediate data sets outlive their job."""
+        """Return the cluster's intermediate data sets. The list is always empty."""
         return JSONResponse({"dataSets": []})
 
     async def jars(self, request: Request) -> Response:
-        """Return the uploaded JARs, always an empty list."""
+        """Return the uploaded JARs. The list is always empty, because flowyarn runs no JARs."""
         return JSONResponse({"address": str(request.base_url).rstrip("/"), "files": []})
 
     async def reject_jars(self, _: Request) -> Response:
-        """Reject a JAR submission."""
+        """Reject a request to upload or run a JAR with status 400. Use `flow run` instead."""
         raise RestError(
             400,
             "Jobs are Python programs and cannot be submitted as JARs. Use: flow run PROGRAM.py",
@@ -114,7 +118,7 @@ class ClusterHandlers:
         return JSONResponse([{"key": k, "value": v} for k, v in sorted(masked.items())])
 
     async def job_manager_environment(self, _: Request) -> Response:
-        """Return the JobManager's runtime environment."""
+        """Return the JobManager's Python version and import path, in Flink's JVM fields."""
         return JSONResponse(cluster_responses.environment())
 
     async def job_manager_threads(self, _: Request) -> Response:
@@ -122,7 +126,10 @@ class ClusterHandlers:
         return JSONResponse(cluster_responses.thread_dump(thread_infos()))
 
     async def job_manager_metrics(self, request: Request) -> Response:
-        """Return the JobManager's metrics."""
+        """Return the JobManager's metrics.
+
+        The query parameter `get` selects the metrics.
+        """
         return JSONResponse(metrics.metric_values(self._own_metrics(), requested_metrics(request)))
 
     def _own_metrics(self) -> dict[str, float]:
@@ -136,15 +143,27 @@ class ClusterHandlers:
         return JSONResponse(cluster_responses.log_list(chunk))
 
     async def job_manager_named_log(self, request: Request) -> Response:
-        """Return the tail of a file in the JobManager's log directory."""
+        """Return a file from the JobManager's log directory.
+
+        The query parameter `start` or a `Range` header selects the bytes. By default, the end of
+        the file is returned.
+        """
         return await self._own_log(request, request.path_params["name"])
 
     async def job_manager_log(self, request: Request) -> Response:
-        """Return the tail of the JobManager's log."""
+        """Return the JobManager's log file.
+
+        The query parameter `start` or a `Range` header selects the bytes. By default, the end of
+        the file is returned.
+        """
         return await self._own_log(request, self._log_file.name if self._log_file else "")
 
     async def job_manager_stdout(self, request: Request) -> Response:
-        """Return the tail of the JobManager's standard output."""
+        """Return the file with the JobManager's standard output.
+
+        The query parameter `start` or a `Range` header selects the bytes. By default, the end of
+        the file is returned.
+        """
         out = self._log_file.with_suffix(".out").name if self._log_file else ""
         return await self._own_log(request, out)
 
@@ -159,7 +178,7 @@ class ClusterHandlers:
     # ---------------------------------------------------------------------------- TaskManagers
 
     async def task_managers(self, _: Request) -> Response:
-        """List all TaskManagers."""
+        """List the registered TaskManagers."""
         managers = [
             cluster_responses.task_manager(task_manager)
             for task_manager in self._jobs.task_managers()
@@ -167,7 +186,11 @@ class ClusterHandlers:
         return JSONResponse({"taskmanagers": managers})
 
     async def task_managers_metrics(self, request: Request) -> Response:
-        """Return metrics aggregated over all TaskManagers, or those listed in `taskmanagers`."""
+        """Return TaskManager metrics, aggregated over TaskManagers.
+
+        The query parameter `taskmanagers` lists TaskManager IDs, and defaults to all TaskManagers.
+        The query parameters `get` and `agg` select the metrics and the aggregations.
+        """
         requested_ids = query_list(request, "taskmanagers")
         parts = [
             metrics.task_manager_metrics(task_manager)
@@ -181,7 +204,10 @@ class ClusterHandlers:
         return JSONResponse(cluster_responses.task_manager_details(self._task_manager(request)))
 
     async def task_manager_metrics(self, request: Request) -> Response:
-        """Return a TaskManager's metrics."""
+        """Return a TaskManager's metrics.
+
+        The query parameter `get` selects the metrics.
+        """
         values = metrics.task_manager_metrics(self._task_manager(request))
         return JSONResponse(metrics.metric_values(values, requested_metrics(request)))
 
@@ -196,15 +222,27 @@ class ClusterHandlers:
         return JSONResponse(cluster_responses.log_list(chunk))
 
     async def task_manager_named_log(self, request: Request) -> Response:
-        """Return the tail of a file in a TaskManager's log directory."""
+        """Return a file from a TaskManager's log directory.
+
+        The query parameter `start` or a `Range` header selects the bytes. By default, the end of
+        the file is returned.
+        """
         return await self._log_of(request, request.path_params["name"])
 
     async def task_manager_log(self, request: Request) -> Response:
-        """Return the tail of a TaskManager's log."""
+        """Return a TaskManager's log file.
+
+        The query parameter `start` or a `Range` header selects the bytes. By default, the end of
+        the file is returned.
+        """
         return await self._log_of(request, self._task_manager(request).log_file)
 
     async def task_manager_stdout(self, request: Request) -> Response:
-        """Return the tail of the standard output of a TaskManager and its slots."""
+        """Return the file with the standard output of a TaskManager and its slots.
+
+        The query parameter `start` or a `Range` header selects the bytes. By default, the end of
+        the file is returned.
+        """
         log = self._task_manager(request).log_file
         return await self._log_of(request, Path(log).with_suffix(".out").name if log else "")
 

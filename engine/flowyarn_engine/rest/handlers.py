@@ -123,10 +123,10 @@ class JobHandlers:
         return respond
 
     async def take_failed_calls(self, request: Request) -> Response:
-        """Return a zip archive with a job's program and its failed calls.
+        """Return a zip archive with a job's program and its failed calls, for `flow debug`.
 
-        A failed call is the recorded arguments of a user function that raised an exception. These
-        arguments may contain sensitive data, so the user who downloads them is logged.
+        A failed call is the recorded input of a user function that raised an exception. The input
+        may contain sensitive data, so the JobManager logs who downloads the archive.
         """
         job_id = request.path_params["jobid"].lower()
         self._jobs.job_status(job_id)  # raises an error if there is no such job
@@ -141,17 +141,20 @@ class JobHandlers:
         return Response(archive, media_type="application/zip")
 
     async def job_file(self, request: Request) -> Response:
-        """Return a zip file with a running job's graph and files, so it can be resubmitted.
-
-        The file contains the job as it was submitted. See `graph.job_file` for the format.
-        """
+        """Return a zip archive with a running job's graph and files, as they were submitted."""
+        # See `graph.job_file` for the format.
         graph, blobs = self._jobs.submission(request.path_params["jobid"].lower())
         file = io.BytesIO()
         await asyncio.to_thread(write_job, file, graph, blobs)
         return Response(file.getvalue(), media_type="application/zip")
 
     async def submit(self, request: Request) -> Response:
-        """Submit a job from a multipart body with a `jobgraph` part and `blob-<sha256>` parts."""
+        """Submit a job that `flow run` has built, and return its path in `jobUrl`.
+
+        The multipart body has a `jobgraph` part with the serialized job graph, and a
+        `blob-<sha256>` part for each file. The option `rest.server.max-content-length` limits the
+        size of the body.
+        """
         self._check_content_length(request)
         try:
             graph, blobs = await self._parts(request)
@@ -194,11 +197,15 @@ class JobHandlers:
             )
 
     async def job(self, request: Request) -> Response:
-        """Return the details of a job."""
+        """Return a job's status, timestamps, vertices and plan."""
         return JSONResponse(job_responses.job_details(self._job(request)))
 
     async def cancel(self, request: Request) -> Response:
-        """Cancel a job. The only supported `mode` is `cancel`, the default."""
+        """Cancel a job without a savepoint.
+
+        The optional query parameter `mode` must be `cancel`. The response has status 409 if the job
+        has already finished or failed.
+        """
         mode = request.query_params.get("mode", "cancel")
         if mode != "cancel":
             raise RestError(
@@ -207,7 +214,7 @@ class JobHandlers:
         return await self.yarn_cancel(request)
 
     async def yarn_cancel(self, request: Request) -> Response:
-        """Cancel a job. Flink provides this endpoint for proxies that only support GET and PUT."""
+        """Cancel a job through a proxy that forwards only GET and PUT, such as YARN's proxy."""
         job = self._job(request)
         if job.status.is_terminal_state() and job.status is not JobStatus.CANCELED:
             raise RestError(
@@ -219,34 +226,30 @@ class JobHandlers:
         return JSONResponse({}, status_code=202)
 
     async def status(self, request: Request) -> Response:
-        """Return the status of a job."""
+        """Return the status of a job, such as `RUNNING`."""
         return JSONResponse({"status": self._status(request).value})
 
     async def trends(self, request: Request) -> Response:
-        """Return a job's metric history for the last hour."""
+        """Return each vertex's throughput, busy time and backpressure over the last hour."""
         return JSONResponse(job_responses.trends(self._job(request)))
 
     async def plan(self, request: Request) -> Response:
-        """Return the plan of a job."""
+        """Return a job's execution plan, which lists the vertices and their inputs."""
         return JSONResponse({"plan": job_responses.plan(self._job(request))})
 
     async def job_config(self, request: Request) -> Response:
-        """Return the configuration of a job."""
+        """Return a job's execution configuration, such as its parallelism and restart strategy."""
         return JSONResponse(job_responses.job_config(self._job(request), self._configuration))
 
     async def client_heartbeat(self, request: Request) -> Response:
-        """Record a heartbeat from a job's client.
-
-        Flink clients send an expiration time, which is ignored because their clocks may differ.
-        """
+        """Record a heartbeat from the client that is attached to a job."""
+        # Flink clients send an expiration time, which is ignored because their clocks may differ.
         self._jobs.client_alive(request.path_params["jobid"])
         return JSONResponse({}, status_code=202)
 
     async def execution_result(self, request: Request) -> Response:
-        """Return a job's result, or IN_PROGRESS if the job has not ended.
-
-        Waiting clients poll this endpoint, so the job details are only built after the job ends.
-        """
+        """Return a job's result, or the status `IN_PROGRESS` if the job has not ended."""
+        # Waiting clients poll this endpoint, so build the job details only after the job ends.
         status, job_id = self._status(request), request.path_params["jobid"].lower()
         if self._jobs.ends.outlives_us(job_id):
             awaited = self._jobs.successor_is_awaited
@@ -258,12 +261,15 @@ class JobHandlers:
         return JSONResponse(job_responses.execution_result(job))
 
     async def exceptions(self, request: Request) -> Response:
-        """Return the exception history of a job."""
+        """Return the exception history of a job.
+
+        The query parameter `maxExceptions` limits the number of entries, and defaults to 16.
+        """
         entries_max = number(request, "maxExceptions", EXCEPTIONS_MAX)
         return JSONResponse(job_responses.exceptions(self._job(request), entries_max))
 
     async def accumulators(self, request: Request) -> Response:
-        """Return empty lists, because the DataStream API has no accumulators."""
+        """Return a job's accumulators. The lists are empty, because flowyarn has none."""
         self._job(request)
         return JSONResponse(
             {
@@ -274,12 +280,19 @@ class JobHandlers:
         )
 
     async def job_metrics(self, request: Request) -> Response:
-        """Return the job-level metrics of a job."""
+        """Return the job-level metrics of a job.
+
+        The query parameter `get` selects the metrics.
+        """
         values = metrics.job_metrics(self._job(request))
         return JSONResponse(metrics.metric_values(values, requested_metrics(request)))
 
     async def jobs_metrics(self, request: Request) -> Response:
-        """Return metrics aggregated over the jobs listed in `jobs`, or over all jobs."""
+        """Return job-level metrics, aggregated over jobs.
+
+        The query parameter `jobs` lists job IDs, and defaults to all jobs. The query parameters
+        `get` and `agg` select the metrics and the aggregations.
+        """
         job_ids = query_list(request, "jobs")
         parts = [
             metrics.job_metrics(job)
@@ -293,11 +306,11 @@ class JobHandlers:
         return JSONResponse(checkpoint_responses.statistics(self._job(request).checkpoints))
 
     async def checkpoints_config(self, request: Request) -> Response:
-        """Return the checkpoint configuration of a job."""
+        """Return a job's checkpoint configuration, such as the interval and the timeout."""
         return JSONResponse(checkpoint_responses.config(self._job(request)))
 
     async def checkpoint(self, request: Request) -> Response:
-        """Return the per-vertex details of a recent checkpoint."""
+        """Return the statistics of a recent checkpoint, in total and for each vertex."""
         job = self._job(request)
         checkpoints, record = self._checkpoint(request, job)
         return JSONResponse(checkpoint_responses.details(checkpoints, record, job))
@@ -310,10 +323,13 @@ class JobHandlers:
         return JSONResponse(checkpoint_responses.subtasks(record, parts))
 
     async def collect(self, request: Request) -> Response:
-        """Return a collect sink's results, starting at the position in the request body.
+        """Return the next results of a collect sink, as `execute_and_collect()` fetches them.
 
-        The response body is a sequence of byte strings, each prefixed with its length.
+        The body field `position` is the position to read from. The response is binary, and its
+        header `X-Flow-Position` has the next position. The header `X-Flow-Finished` reports whether
+        the results are complete.
         """
+        # The response body is a sequence of byte strings, each prefixed with its length.
         job = self._job(request)
         position = await position_of(request)
         operator_id = request.path_params["operatorid"]
@@ -362,13 +378,20 @@ class JobHandlers:
         return JSONResponse(job_responses.watermarks(vertex))
 
     async def vertex_metrics(self, request: Request) -> Response:
-        """Return the metrics of a vertex, named `<subtask>.<name>`."""
+        """Return the metrics of all subtasks of a vertex, named `<subtask>.<name>`.
+
+        The query parameter `get` selects the metrics.
+        """
         _, vertex = self._vertex(request)
         values = metrics.vertex_metrics(vertex)
         return JSONResponse(metrics.metric_values(values, requested_metrics(request)))
 
     async def subtasks_metrics(self, request: Request) -> Response:
-        """Return metrics aggregated over the subtasks listed in `subtasks`, or over all."""
+        """Return a vertex's metrics, aggregated over its subtasks.
+
+        The query parameter `subtasks` lists indexes and ranges, such as `0,3-5`, and defaults to
+        all subtasks. The query parameters `get` and `agg` select the metrics and the aggregations.
+        """
         _, vertex = self._vertex(request)
         is_selected = subtask_filter(request)
         parts = [
@@ -379,7 +402,7 @@ class JobHandlers:
         return JSONResponse(combined_metrics(request, parts))
 
     async def operator_coordinator_metrics(self, request: Request) -> Response:
-        """Return an empty list, because no operator coordinator metrics are reported."""
+        """Return the metrics of a vertex's operator coordinators, which are always empty."""
         self._vertex(request)
         return JSONResponse([])
 
@@ -393,16 +416,25 @@ class JobHandlers:
         return JSONResponse(job_responses.attempt_accumulators(self._attempt(request)))
 
     async def flame_graph(self, request: Request) -> Response:
-        """Return the response that Flink sends when flame graphs are disabled."""
+        """Return the response that Flink sends when flame graphs are disabled.
+
+        Use `POST /jobs/{jobid}/profiles` to profile a job.
+        """
         self._vertex(request)
         return JSONResponse({"endTimestamp": -2})
 
     async def subtask(self, request: Request) -> Response:
-        """Return the requested execution attempt of a subtask, by default the current attempt."""
+        """Return the status, host and I/O counters of a subtask's execution attempt.
+
+        If the path has no attempt number, the current attempt is returned.
+        """
         return JSONResponse(job_responses.attempt(self._attempt(request)))
 
     async def subtask_metrics(self, request: Request) -> Response:
-        """Return the metrics of a subtask."""
+        """Return the task and operator metrics of a subtask.
+
+        The query parameter `get` selects the metrics.
+        """
         values = metrics.attempt_metrics(self._attempt(request))
         return JSONResponse(metrics.metric_values(values, requested_metrics(request)))
 

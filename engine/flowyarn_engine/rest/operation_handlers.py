@@ -39,7 +39,12 @@ class OperationHandlers:
         self._operations = job_manager.operations
 
     async def take(self, request: Request) -> Response:
-        """Trigger a savepoint, and cancel the job afterward if `cancel-job` is set."""
+        """Trigger a savepoint of a job. The result has the savepoint's path in `location`.
+
+        The body field `target-directory` is the parent directory, and defaults to
+        `execution.checkpointing.savepoint-dir`. If the body field `cancel-job` is true, the job is
+        canceled after the savepoint.
+        """
 
         def work(job_id: str, fields: Json) -> Awaitable[Json]:
             directory = _text(fields, "target-directory")
@@ -50,7 +55,12 @@ class OperationHandlers:
         return await self._begin(request, work)
 
     async def stop(self, request: Request) -> Response:
-        """Stop a job with a savepoint. With `drain`, event-time windows and timers fire first."""
+        """Stop a job with a savepoint. The result has the savepoint's path in `location`.
+
+        The body field `targetDirectory` is the parent directory, and defaults to
+        `execution.checkpointing.savepoint-dir`. If the body field `drain` is true, all event-time
+        windows and timers fire first. Poll `/jobs/{jobid}/savepoints/{triggerid}` for the result.
+        """
 
         def work(job_id: str, fields: Json) -> Awaitable[Json]:
             directory, drain = _text(fields, "targetDirectory"), _flag(fields, "drain")
@@ -59,7 +69,7 @@ class OperationHandlers:
         return await self._begin(request, work)
 
     async def checkpoint(self, request: Request) -> Response:
-        """Trigger a checkpoint."""
+        """Trigger a checkpoint of a job. The result has the checkpoint's ID in `checkpointId`."""
 
         async def work(job_id: str, _: Json) -> Json:
             return {"checkpointId": await self._savepoints.checkpoint(job_id)}
@@ -67,7 +77,10 @@ class OperationHandlers:
         return await self._begin(request, work)
 
     async def rescale(self, request: Request) -> Response:
-        """Rescale a job to the value of the `parallelism` query parameter."""
+        """Change a job's parallelism to the value of the query parameter `parallelism`.
+
+        The job takes a checkpoint and restarts from it with the same job ID.
+        """
         parallelism = number(request, "parallelism", 0)
         if not 1 <= parallelism <= MAX_PARALLELISM_MAX:
             raise RestError(400, f"'parallelism' must be between 1 and {MAX_PARALLELISM_MAX}.")
@@ -78,9 +91,10 @@ class OperationHandlers:
         return await self._begin(request, work)
 
     async def profile(self, request: Request) -> Response:
-        """Profile a job for the duration in the request body's `seconds` field.
+        """Sample the call stacks of a job's tasks. The result has a flame graph in `profile`.
 
-        The optional `vertex` field restricts the profile to one job vertex.
+        The required body field `seconds` is the sampling duration, from 1 to 600. The optional body
+        field `vertex` restricts the profile to the vertex with that ID.
         """
 
         def work(job_id: str, fields: Json) -> Awaitable[Json]:
@@ -98,7 +112,7 @@ class OperationHandlers:
         return {"duration": duration_ms, "profile": tree}
 
     async def dispose(self, request: Request) -> Response:
-        """Delete a savepoint."""
+        """Delete the savepoint at the path in the required body field `savepoint-path`."""
 
         def work(_: str, fields: Json) -> Awaitable[Json]:
             path = _text(fields, "savepoint-path")
@@ -109,7 +123,7 @@ class OperationHandlers:
         return await self._begin(request, work)
 
     async def status(self, request: Request) -> Response:
-        """Return the status of an operation, and its result if it has completed."""
+        """Return the status of an asynchronous operation, and its result once it has completed."""
         key = (_job_id(request), request.path_params["triggerid"])
         if not self._operations.exists(key):
             of_job = f" for job {key[0]}" if key[0] else ""

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import JobNotFoundError
+from flowyarn.metrics.catalog import DESCRIPTIONS
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.monitoring.views import AttemptView, JobSummary, JobView, VertexView
 from flowyarn_engine.metrics.registry import sanitize_metric_name
@@ -53,7 +54,8 @@ class MetricsPage:
         for name, value in values.items():
             full_name = _INVALID_CHARACTER.sub("_", f"flink_{scope}_{name}")
             if full_name not in self._families:
-                self._families[full_name] = _Family(full_name, f"{name} (scope: {scope})")
+                description = DESCRIPTIONS.get(full_name, f"{name} (scope: {scope})")
+                self._families[full_name] = _Family(full_name, description)
             self._families[full_name].values[series] = value
 
     async def text(self) -> AsyncIterator[str]:

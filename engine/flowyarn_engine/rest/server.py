@@ -82,7 +82,10 @@ register_url_convertor("index", _Index())
 def routes(
     jobs: JobHandlers, cluster: ClusterHandlers, operations: OperationHandlers
 ) -> list[RouteSpec]:
-    """Return all routes, without the `/v1` prefix. The first matching route is used."""
+    """Return all routes, without the `/v1` prefix. The first matching route is used.
+
+    The handlers' docstrings are published in docs/reference/rest-api.md.
+    """
     h, c, o = jobs, cluster, operations
     job = "/jobs/{jobid}"
     vertex = f"{job}/vertices/{{vertexid}}"

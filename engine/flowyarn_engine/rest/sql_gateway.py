@@ -105,7 +105,7 @@ def create_gateway_app(
         token, token_for_all, page_host: See `server.create_app`.
     """
     return guarded_application(
-        _routes(_Handlers(gateway)),
+        gateway_routes(gateway),
         configuration,
         token=token,
         token_for_all=token_for_all,
@@ -115,7 +115,9 @@ def create_gateway_app(
     )
 
 
-def _routes(h: _Handlers) -> list[RouteSpec]:
+def gateway_routes(gateway: Gateway) -> list[RouteSpec]:
+    """Return the gateway's routes, without a version prefix."""
+    h = _Handlers(gateway)
     session = "/sessions/{session}"
     operation = f"{session}/operations/{{operation}}"
     access = Access.TOKEN
@@ -144,41 +146,51 @@ class _Handlers:
         self._gateway = gateway
 
     async def info(self, _: Request) -> Response:
-        """Return the product name and version. Clients expect Flink's product name."""
+        """Return the gateway's version and the product name `Apache Flink`, as clients expect."""
         return JSONResponse({"productName": "Apache Flink", "version": f"flowyarn {__version__}"})
 
     async def versions(self, _: Request) -> Response:
-        """Return the supported API versions."""
+        """Return the versions of the SQL Gateway API that the gateway supports."""
         return JSONResponse({"versions": VERSIONS})
 
     async def open(self, request: Request) -> Response:
-        """Open a session."""
+        """Open a SQL session and return its `sessionHandle`.
+
+        The optional body field `properties` is an object with the session's configuration options.
+        """
         properties = _string_map_field(await _fields(request), "properties")
         handle = await asyncio.to_thread(self._gateway.open, properties)
         return JSONResponse({"sessionHandle": handle})
 
     async def properties(self, request: Request) -> Response:
-        """Return the options of a session."""
+        """Return the configuration options that are set in a SQL session."""
         return JSONResponse({"properties": self._gateway.properties(_session(request))})
 
     async def close(self, request: Request) -> Response:
-        """Close a session."""
+        """Close a SQL session."""
         await asyncio.to_thread(self._gateway.close, _session(request))
         return JSONResponse({"status": "CLOSED"})
 
     async def heartbeat(self, request: Request) -> Response:
-        """Record a heartbeat from the session's client."""
+        """Keep a SQL session open by resetting its idle timeout."""
         self._gateway.touch(_session(request))
         return JSONResponse({})
 
     async def configure(self, request: Request) -> Response:
-        """Execute a statement that returns no rows, such as SET, USE or CREATE."""
+        """Execute a statement that returns no rows, such as SET, USE or CREATE, and wait for it.
+
+        The body field `statement` is the SQL statement.
+        """
         statement = _string_field(await _fields(request), "statement")
         await asyncio.to_thread(self._gateway.configure, _session(request), statement)
         return JSONResponse({})
 
     async def execute(self, request: Request) -> Response:
-        """Start a statement and return its operation handle."""
+        """Start the SQL statement in the body field `statement` and return its `operationHandle`.
+
+        The optional body field `executionConfig` is an object with configuration options for this
+        statement only.
+        """
         fields = await _fields(request)
         statement, properties = (
             _string_field(fields, "statement"),
@@ -189,7 +201,11 @@ class _Handlers:
         return JSONResponse({"operationHandle": handle})
 
     async def complete(self, request: Request) -> Response:
-        """Return the completion candidates at the cursor position in a statement."""
+        """Return completion candidates for the partial SQL in the body field `statement`.
+
+        The optional body field `position` is the cursor's offset, and defaults to the end of the
+        statement.
+        """
         fields = await _fields(request)
         statement, position = _string_field(fields, "statement"), fields.get("position")
         prefix = statement[:position] if isinstance(position, int) else statement
@@ -197,15 +213,15 @@ class _Handlers:
         return JSONResponse({"candidates": candidates})
 
     async def status(self, request: Request) -> Response:
-        """Return the status of an operation."""
+        """Return the status of a statement's operation, such as `RUNNING` or `FINISHED`."""
         return await self._status_response(request, self._gateway.status)
 
     async def cancel(self, request: Request) -> Response:
-        """Cancel an operation."""
+        """Cancel a statement's operation. A query's job is canceled, but an INSERT continues."""
         return await self._status_response(request, self._gateway.cancel)
 
     async def close_operation(self, request: Request) -> Response:
-        """Close an operation and discard its result."""
+        """Close a statement's operation and discard its result."""
         return await self._status_response(request, self._gateway.close_operation)
 
     async def _status_response(
@@ -215,7 +231,11 @@ class _Handlers:
         return JSONResponse({"status": status})
 
     async def result(self, request: Request) -> Response:
-        """Return a page of an operation's result."""
+        """Return a page of a statement's result.
+
+        Start with page 0, and follow `nextResultUri` until a response omits that field. The query
+        parameter `rowFormat` is `JSON` (the default) or `PLAIN_TEXT`.
+        """
         row_format = request.query_params.get("rowFormat", "JSON")
         if row_format not in ("JSON", "PLAIN_TEXT"):
             raise RestError(400, f"Unknown row format {row_format!r}. Use JSON or PLAIN_TEXT.")

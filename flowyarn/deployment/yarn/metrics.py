@@ -17,6 +17,7 @@ from flowyarn.deployment.yarn.resource_manager import ApplicationReport, Resourc
 from flowyarn.deployment.yarn.yarn_cluster import APPLICATION_TAG, YarnCluster, flowyarn_directory
 from flowyarn.errors import FlowyarnError
 from flowyarn.hadoop.job_records import JobRecords, lost_jobs
+from flowyarn.metrics.catalog import DESCRIPTIONS
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -49,9 +50,9 @@ class MergedPage:
                 name, _, rest = line.partition("{")
                 self._samples.setdefault(name, []).append(f"{name}{{{prefix},{rest}")
 
-    def add_gauge(self, name: str, help_text: str, labels: Mapping[str, str], value: int) -> None:
-        """Add one sample of the gauge `name`."""
-        comments = {"HELP": f"# HELP {name} {help_text}", "TYPE": f"# TYPE {name} gauge"}
+    def add_gauge(self, name: str, labels: Mapping[str, str], value: int) -> None:
+        """Add one sample of the built-in gauge `name`."""
+        comments = {"HELP": f"# HELP {name} {DESCRIPTIONS[name]}", "TYPE": f"# TYPE {name} gauge"}
         self._comments.setdefault(name, comments)
         self._samples.setdefault(name, []).append(f"{name}{{{_label_text(labels)}}} {value}")
 
@@ -88,7 +89,7 @@ def scrape(configuration: Mapping[str, str]) -> str:
         for report, text in zip(reports, pool.map(fetch, reports), strict=True):
             labels = {"application_id": report.application_id, "application_name": report.name}
             is_up = int(text is not None)
-            page.add_gauge("flowyarn_application_up", "1 if the JobManager answers", labels, is_up)
+            page.add_gauge("flowyarn_application_up", labels, is_up)
             page.add_page(text or "", labels)
     records = JobRecords(flowyarn_directory(Configuration(values), hadoop)).read()
     live = {report.application_id for report in reports}
@@ -98,8 +99,8 @@ def scrape(configuration: Mapping[str, str]) -> str:
             "job_id": job.record.job_id,
             "job_name": job.record.name,
         }
-        page.add_gauge("flowyarn_job_lost", "1 if the job's application has ended", labels, 1)
-        page.add_gauge("flink_jobmanager_job_runningState", "runningState", labels, 0)
+        page.add_gauge("flowyarn_job_lost", labels, 1)
+        page.add_gauge("flink_jobmanager_job_runningState", labels, 0)
     return str(page)
 
 

@@ -48,12 +48,7 @@ class TimestampAssigner(ABC):
 
 
 class WatermarkOutput(Protocol):
-    """The output to which a `WatermarkGenerator` emits watermarks and reports idleness.
-
-    Args:
-        *args: Forwarded to the next base class of a class that inherits from this protocol.
-        **kwargs: Forwarded in the same way.
-    """
+    """The output to which a `WatermarkGenerator` emits watermarks and reports idleness."""
 
     def emit_watermark(self, timestamp_ms: int) -> None:
         """Emit a watermark, declaring that no record at or before this time will follow.

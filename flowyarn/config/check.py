@@ -155,7 +155,7 @@ def _reject_unsupported(key: str, prefix: str) -> None:
 
 _REPORTER_HINT = (
     "remove the option and let Prometheus scrape /metrics on the REST server, which exposes all "
-    "metrics under the names that Flink's reporter uses (docs/guides/monitoring.md)"
+    "metrics under the names that Flink's reporter uses (docs/operations/monitoring.md)"
 )
 
 

@@ -3,7 +3,7 @@
 Options that also exist in Flink use Flink's keys and units. Unsupported Flink options are listed in
 `flink_keys.txt`, so that setting one is an error instead of being ignored (`config/check.py`).
 
-`python -m flowyarn.config.options` generates docs/reference/configuration.md.
+`scripts/generate` generates docs/reference/configuration.md.
 """
 
 from __future__ import annotations
@@ -265,7 +265,8 @@ CHECKPOINT_DIR: ConfigOption[str | None] = _option(
     old=("state.checkpoints.dir", "state.backend.fs.checkpointdir"),
     description="Checkpoint directory, as a path or URL (such as hdfs:// or s3://) that all "
     "machines can access. The default is `.flowyarn/checkpoints` in the user's HDFS "
-    "home directory on YARN, and a temporary directory on a single machine. On "
+    "home directory on YARN. A standalone cluster on one machine uses a directory under "
+    "`~/.flowyarn/jobs`, and an embedded job uses a temporary directory. On "
     "several machines without a shared directory, the JobManager stores up to 5 MiB "
     "of state per task.",
 )
@@ -1261,7 +1262,8 @@ _section = "Logs and directories"
 
 LOG_DIR: ConfigOption[str | None] = _option(
     "env.log.dir", _STRING, None,
-    description="Directory for log files. Defaults to `log` next to the installation.",
+    description="Directory for the log files of a standalone cluster. `$FLOW_LOG_DIR` takes "
+    "precedence. Defaults to `$FLOW_HOME/log`, or else `~/.flowyarn/log`.",
 )
 LOG_LEVEL: ConfigOption[str] = _option(
     "env.log.level", _ENUM, "INFO", choices=("DEBUG", "INFO", "WARN", "WARNING", "ERROR", "OFF"),
@@ -1408,9 +1410,3 @@ MINI_BATCH_SIZE: ConfigOption[int] = _option(
 def all_options() -> list[ConfigOption[Any]]:
     """Return all supported options, in the order of docs/reference/configuration.md."""
     return list(_all.values())
-
-
-if __name__ == "__main__":
-    from flowyarn.config.reference import write_page
-
-    write_page()

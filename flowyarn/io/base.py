@@ -104,10 +104,6 @@ class SourceSplit(Protocol):
     """A portion of a source's input that is read by a single reader.
 
     A split must be plain data, because it is pickled into checkpoints.
-
-    Args:
-        *args: Forwarded to the next base class of a class that inherits from this protocol.
-        **kwargs: Forwarded in the same way.
     """
 
     @property
@@ -158,10 +154,6 @@ class SplitEnumeratorContext(Protocol):
         batch: Whether the job runs in `RuntimeExecutionMode.BATCH`, where records may be emitted in
             any order.
         makes_watermarks: Whether the source's watermark strategy generates watermarks.
-
-    Args:
-        *args: Forwarded to the next base class of a class that inherits from this protocol.
-        **kwargs: Forwarded in the same way.
     """
 
     source_id: str
@@ -357,10 +349,6 @@ class SourceReaderContext(Protocol):
         fields_read: The names or positions of the `Row` fields that the job may read, or None for
             all fields. The other fields must be present but may have any value.
         metric_group: The group for custom source metrics, which are reported as operator metrics.
-
-    Args:
-        *args: Forwarded to the next base class of a class that inherits from this protocol.
-        **kwargs: Forwarded in the same way.
     """
 
     source_id: str
@@ -643,10 +631,6 @@ class SinkWriterContext(Protocol):
         metric_group: The group for custom sink metrics, which are reported as operator metrics.
         checkpoint_id: The ID of the current or most recent checkpoint, or 0 if this attempt has not
             taken part in a checkpoint yet.
-
-    Args:
-        *args: Forwarded to the next base class of a class that inherits from this protocol.
-        **kwargs: Forwarded in the same way.
     """
 
     job_id: str

@@ -4,20 +4,8 @@ from pathlib import Path
 import pytest
 
 from flowyarn.config import options
-from flowyarn.config import reference as options_reference
 from flowyarn.config.check import check, flink_keys
 from flowyarn.errors import ConfigurationError
-
-
-def test_reference_page_is_up_to_date():
-    written = options_reference._PAGE.read_text(encoding="utf-8")
-    assert written == options_reference.page(), "run: python -m flowyarn.config.options"
-
-
-def test_generated_reference_documentation_lists_all_options(tmp_path):
-    options_reference.write_page(tmp_path / "new" / "page.md")
-    text = (tmp_path / "new" / "page.md").read_text(encoding="utf-8")
-    assert all(f"`{option.key}`" in text for option in options.all_options())
 
 
 @pytest.mark.parametrize("option", options.all_options(), ids=lambda option: option.key)

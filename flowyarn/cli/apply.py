@@ -39,8 +39,8 @@ if TYPE_CHECKING:
 @click.option(
     "--rehearse",
     is_flag=True,
-    help="Rehearse changed jobs (`flow rehearse`) and show the rows that would differ. No job is "
-    "changed.",
+    help="Run the old and new code of each changed job with sinks disabled, as `flow rehearse` "
+    "does, and show the output rows that differ. No running job is changed.",
 )
 @click.option(
     "--prune",
@@ -63,9 +63,10 @@ def apply(
 ) -> int:
     """Deploys the jobs that a jobs.yaml file declares.
 
-    The command compares DIRECTORY/jobs.yaml with the jobs on the cluster. New jobs are started, and
-    unchanged jobs keep running. Changed jobs are stopped with a savepoint and restored from it. If
-    the new version fails to start, the job is rolled back to the old version.
+    The command compares the jobs that DIRECTORY/jobs.yaml declares with the jobs on the cluster.
+    New jobs are started, and unchanged jobs keep running. A job whose code or settings changed is
+    stopped with a savepoint and restarted from that savepoint with the changes. If the changed job
+    fails to start, its previous version is restarted.
     """
     from flowyarn.system.error_text import describe as describe_error
     from flowyarn.system.standard_streams import print_to_stderr

@@ -92,17 +92,21 @@ class _DebugCommand(FlowCommand):
     "--list",
     "lists",
     is_flag=True,
-    help="List the failed calls that are stored for the job and exit.",
+    help="List the job's failed calls and exit. A failed call is the saved input of a user "
+    "function that raised an exception.",
 )
 @click.option(
     "--number",
     type=click.IntRange(1),
     default=1,
     metavar="N",
-    help="Number of the failed call in the --list output. Default: the latest call.",
+    help="Debug the failed call that has this number in the --list output. Defaults to the latest "
+    "failed call.",
 )
 @click.option(
-    "--case", metavar="FILE", help="Use a failed call that was saved with --output instead of JOB."
+    "--case",
+    metavar="FILE",
+    help="Load the failed call from a file that --output wrote, instead of from a job.",
 )
 @click.option(
     "--output",
@@ -111,26 +115,31 @@ class _DebugCommand(FlowCommand):
     help="Save the failed call to a file instead of opening the debugger.",
 )
 @click.option(
-    "--test", metavar="FILE", help="Write a test that reproduces the failed call with PROGRAM."
+    "--test",
+    metavar="FILE",
+    help="Write a test to FILE that reproduces the failed call with the code in PROGRAM.",
 )
 @click.option(
     "--mask",
     "masked",
     metavar="FIELD",
     multiple=True,
-    help="Replace the value of this field throughout the failed call. Can be repeated.",
+    help="Hide a confidential field by replacing its value with a placeholder in the record, key "
+    "and state of the failed call. Can be repeated.",
 )
 @click.option(
     "--replay",
     "replays",
     is_flag=True,
-    help="Replay JOB from its latest checkpoint, with sinks disabled, until a function fails.",
+    help="Run JOB again from its latest checkpoint, with sinks disabled, until a user function "
+    "raises an exception.",
 )
 @allow_option
 @click.option(
     "--operator",
     metavar="NAME",
-    help="Send --record to the operator with this UID or name, using the state of JOB.",
+    help="Debug a record of your choice instead of a failed call. The operator with this UID or "
+    "name processes the record from --record, using the state of JOB.",
 )
 @click.option(
     "--record",
@@ -140,14 +149,16 @@ class _DebugCommand(FlowCommand):
 @click.option(
     "--key",
     metavar="JSON",
-    help="The record's key. By default, the program extracts it from the record.",
+    help="The key of the record from --record. By default, the program's key selector computes the "
+    "key.",
 )
 @click.option(
     "--timestamp",
     "timestamp_ms",
     type=click.IntRange(-(2**62), 2**62),
     metavar="MS",
-    help="The record's event time in milliseconds. Default: the earliest time that is not late.",
+    help="The event time of the record from --record, in milliseconds. Defaults to the earliest "
+    "timestamp at which the record is not late.",
 )
 @click.option(
     "--input",
@@ -155,7 +166,7 @@ class _DebugCommand(FlowCommand):
     type=click.IntRange(1, 2),
     default=1,
     metavar="1|2",
-    help="The input that receives the record, if the operator has two inputs.",
+    help="The input that receives the record from --record, if the operator has two inputs.",
 )
 @click.option(
     "-s",
@@ -168,7 +179,8 @@ class _DebugCommand(FlowCommand):
     "--listen",
     type=click.IntRange(0, 65535),
     metavar="PORT",
-    help="Wait for VS Code to attach on this port instead of opening pdb. VS Code suggests 5678.",
+    help="Wait for the VS Code debugger to attach on this port, such as 5678, instead of opening "
+    "pdb.",
 )
 @click.option(
     "--result",
@@ -201,13 +213,16 @@ def debug(
     cluster: ClusterOptions,
     yarn: YarnOptions,
 ) -> int:
-    """Opens pdb where a job's function failed, with the record and the state of its key.
+    """Reproduces an exception from a job's user function and opens it in the pdb debugger.
 
     JOB is a job ID, a job name or a job's checkpoint directory. It defaults to the job that failed
-    most recently on this machine. If a PROGRAM follows JOB, the program's current version of the
-    function is called, and pdb opens if it still fails.
+    most recently on this machine. To check a fix, pass your edited PROGRAM after JOB. The command
+    then calls the edited user function with the record that caused the failure, and opens pdb only
+    if the function still raises an exception.
 
-    A failed call is the recorded input of a user function that raised an exception.
+    When a user function raises an exception, flowyarn saves the input record and the state of the
+    record's key. This saved input is called a failed call. The command calls the function again
+    with the same input.
     """
     from flowyarn.client.failed_calls import calls_of
     from flowyarn.records.failed_call import FailedCall

@@ -73,11 +73,12 @@ def info(
 ) -> int:
     """Shows a program's execution plan or a job's status.
 
-    With a program, the command prints the execution plan as a diagram and as JSON. The program runs
-    in read-only mode, so it does not change catalogs or other systems.
+    If you pass a program, the command prints its execution plan as a diagram and as JSON. To build
+    the plan, the command runs the program in read-only mode, which blocks changes to catalogs and
+    other external systems.
 
-    With a job ID or ID prefix in place of PROGRAM, the command shows the job's status, diagnosed
-    problems and recent errors.
+    If you pass a job ID or ID prefix instead of a program, the command shows the job's status, its
+    recent errors and any problems that flowyarn has detected in the job.
     """
     program_or_job = program.program
     if program_or_job is not None and _is_job(program_or_job):

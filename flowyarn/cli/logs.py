@@ -110,9 +110,10 @@ def logs(
 ) -> None:
     """Shows the logs of a cluster's JobManager and TaskManagers, merged by time.
 
-    The logs include the output that jobs print. Use `--file .out` to show only that output. ID is
-    either a job ID, to show only that job's messages, or the ID of a running or terminated YARN
-    application.
+    The logs include the standard output of jobs, such as the output of print(). Pass `--file .out`
+    to show only the standard output. The optional ID is a job ID or a YARN application ID. A job ID
+    shows only that job's messages. An application ID shows the logs of that application, even if it
+    has terminated.
     """
     from flowyarn.client.logs.lines import parse_since
     from flowyarn.client.logs.processes import Processes, process_of_task_manager

@@ -107,9 +107,10 @@ class FlowGroup(GroupWithExamples):
     cls=FlowGroup,
     invoke_without_command=True,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
-    epilog="Without -m, -t or -yid, a command uses the cluster in the configuration, then your "
-    "latest YARN session, then the standalone cluster on this machine. If no cluster is found, "
-    "`flow run` runs the job in the program's own process.",
+    epilog="The options -m, -t and -yid select a cluster. Without them, a command uses the first "
+    "cluster that it finds, in this order: the cluster in the configuration, your latest YARN "
+    "session, and the standalone cluster on this machine. If no cluster is found, `flow run` runs "
+    "the job in the program's own process.",
     examples={
         "Run a program": "flow run job.py",
         "Show the options of a command": "flow run --help",

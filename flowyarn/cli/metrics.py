@@ -30,8 +30,9 @@ from flowyarn.tools.options import ClusterOptions
 def metrics(address: str | None, cluster: ClusterOptions) -> None:
     """Prints or serves the Prometheus metrics of all your YARN applications.
 
-    The metrics include lost jobs, which were still running when their YARN application ended. This
-    command rejects -m and -t, because it does not connect to a single cluster.
+    The metrics also report jobs that were still running when their YARN application ended. The
+    command covers all your applications at once, so it rejects the options -m and -t, which select
+    a single cluster.
     """
     from flowyarn.config.file import load_configuration
     from flowyarn.deployment.yarn.metrics import scrape

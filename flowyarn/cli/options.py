@@ -112,17 +112,17 @@ def target_options(function: F) -> F:
                 "--jobmanager",
                 metavar="HOST:PORT",
                 help="The JobManager's address, with its REST port (8081 by default) or RPC port "
-                "(6123 by default). The value `yarn-cluster` selects YARN instead.",
+                "(6123 by default). Pass `yarn-cluster` instead of an address to use YARN.",
             ),
             click.option(
                 "-t",
                 "--target",
                 metavar="TARGET",
-                help='The deployment target: "local" (in this process), "remote" (a running '
-                'cluster), "yarn-session" (the application in yarn.application.id), '
-                '"yarn-per-job" or "kubernetes-session" (the cluster in '
-                "kubernetes.cluster-id). `flow run-application` takes "
-                '"yarn-application" or "kubernetes-application".',
+                help='The deployment target. "local" runs the job in this process. "remote", '
+                '"yarn-session" and "kubernetes-session" use a running cluster, which -m, '
+                'yarn.application.id or kubernetes.cluster-id identifies. "yarn-per-job" starts '
+                'a YARN cluster for the job. `flow run-application` takes "yarn-application" or '
+                '"kubernetes-application".',
             ),
         )
     ):
@@ -147,8 +147,9 @@ def configuration_options(function: F) -> F:
                 "config_dir",
                 metavar="DIR",
                 callback=_use_directory,
-                help="The directory that contains flow-conf.yaml. By default, $FLOW_CONF_DIR, "
-                "$FLOW_HOME/conf and the installation are searched.",
+                help="The directory that contains flow-conf.yaml. By default, the file is looked "
+                "up in $FLOW_CONF_DIR, then in $FLOW_HOME/conf, then in flowyarn's installation "
+                "directory.",
             ),
             click.option("-v", "--verbose", is_flag=True, help="Show tracebacks of errors."),
         )
@@ -191,7 +192,8 @@ def program_options(function: F) -> F:
                 "--pyModule",
                 "module",
                 metavar="MODULE",
-                help="A module from -pyfs to run as the program.",
+                help="The name of a module to run as the program. The module must be in the files "
+                "passed to -pyfs.",
             ),
             click.option(
                 "-pyfs",
@@ -341,8 +343,9 @@ def allow_option(function: F) -> F:
         "allowed",
         metavar="TARGET",
         multiple=True,
-        help="Exempt a host, program, path or plug-in from read-only mode, which blocks changes to "
-        "external systems. Can be repeated.",
+        help="Allow your program to access TARGET, which is a host, an executable, a path or a "
+        "plug-in. By default, this command runs your program in read-only mode, which blocks "
+        "changes to external systems. Can be repeated.",
     )(function)
 
 

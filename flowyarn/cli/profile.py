@@ -35,7 +35,8 @@ _PICTURE, _STACKS = (".svg",), (".txt", ".folded")
 @click.option(
     "--vertex",
     metavar="NAME",
-    help="Profile only this vertex, specified by its ID or a part of its name.",
+    help="Profile only this job vertex (operator chain), specified by its ID or a part of its "
+    "name.",
 )
 @click.option(
     "--seconds",
@@ -48,7 +49,8 @@ _PICTURE, _STACKS = (".svg",), (".txt", ".folded")
     "-o",
     "--output",
     metavar="FILE",
-    help="Write a flame graph (.svg), or its stacks as text (.txt, .folded).",
+    help="Write a flame graph to an .svg file, or the sampled stack traces to a .txt or .folded "
+    "file.",
 )
 @json_option
 @cluster_options

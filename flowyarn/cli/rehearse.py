@@ -69,19 +69,21 @@ class _RehearseCommand(FlowCommand):
     "--fromSavepoint",
     "from_savepoint",
     metavar="PATH",
-    help="The savepoint or checkpoint that both versions start from. By default, a savepoint of "
-    "JOB is taken. If --against is a file, both versions start with empty state by default.",
+    help="The savepoint or checkpoint that both versions start from. By default, the command takes "
+    "a savepoint of the running job, or uses empty state if --against is a file.",
 )
 @click.option(
     "--duration",
     metavar="DURATION",
-    help="Time to wait for new input after taking the savepoint. Defaults to 1 min.",
+    help="Time to wait after taking the savepoint, so that new input accumulates for both versions "
+    "to process. Defaults to 1 min.",
 )
 @click.option(
     "--key",
     metavar="FIELDS",
     default="",
-    help="Comma-separated fields that identify an output row, such as `shop,day`.",
+    help="Comma-separated fields by which the output rows of the two versions are matched, such as "
+    "`shop,day`.",
 )
 @allow_option
 @click.option(
@@ -97,8 +99,9 @@ class _RehearseCommand(FlowCommand):
 @click.option(
     "--promote",
     is_flag=True,
-    help="After the rehearsal, stop JOB with a savepoint and start PROGRAM from it. If PROGRAM "
-    "fails to start, JOB is restored. Asks for confirmation if rows differ.",
+    help="After the comparison, replace the running job: stop it with a savepoint and start "
+    "PROGRAM from that savepoint. If PROGRAM fails to start, the old version is restarted. Asks "
+    "for confirmation if the output rows differ.",
 )
 @click.option("--yes", "agreed", is_flag=True, help="With --promote, do not ask for confirmation.")
 @timeout_option
@@ -122,9 +125,10 @@ def rehearse(
 ) -> int:
     """Shows how a new version of a job would change the job's results.
 
-    A rehearsal runs the old version (--against) and the new version (PROGRAM) with their sinks
-    disabled. Both versions start from the same state and read the same input. The exit code is 1 if
-    the output rows differ, unless --promote replaced the job.
+    The command runs two versions of a job and compares their output rows. The option --against
+    names the old version, and PROGRAM is the new version. Both versions start from the same state
+    and read the same input, and their sinks are disabled. The exit code is 1 if the rows differ,
+    unless you deployed the new version with --promote.
     """
     if duration is not None and (from_savepoint is not None or Path(against).is_file()):
         raise UsageError(

@@ -16,8 +16,9 @@ from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, Yar
     "run",
     cls=FlowCommand,
     context_settings={"allow_interspersed_args": False},
-    epilog="Arguments after PROGRAM are passed to the program. Without -d, the command waits "
-    "for the job. Ctrl-C does not cancel a job that runs on a cluster unless -sae is set.",
+    epilog="Arguments after PROGRAM are passed to the program. The command waits for the job to "
+    "finish unless you pass --detached. If the job runs on a cluster, Ctrl-C only stops the "
+    "waiting and the job keeps running. Pass --shutdownOnAttachedExit to cancel the job as well.",
     examples={
         "Run a program and pass arguments to it": "flow run job.py --input orders.csv",
         "Submit a job to its own YARN cluster and return": (
@@ -61,14 +62,15 @@ from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, Yar
     "--restoreMode",
     "claim_mode",
     metavar="MODE",
-    help="The claim mode for -s. Only NO_CLAIM is supported, in which the job does not modify "
-    "the savepoint or checkpoint that it restores.",
+    help="Whether the job takes ownership of the savepoint or checkpoint that it restores. Only "
+    "NO_CLAIM is supported, so the job never modifies or deletes that snapshot.",
 )
 @click.option(
     "--reprocess-dead-letters",
     metavar="JOB",
-    help="Reprocess the records that an earlier JOB sent to the dead-letter queue. Requires -s "
-    "with a savepoint of JOB.",
+    help="Process the records in the dead-letter queue of an earlier JOB again. The queue contains "
+    "the records on which a user function raised an exception. Requires -s with a savepoint of "
+    "JOB.",
 )
 def run(
     program: ProgramOptions,

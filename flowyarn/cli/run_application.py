@@ -14,8 +14,8 @@ from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, Yar
     cls=FlowCommand,
     context_settings={"allow_interspersed_args": False},
     epilog="Arguments after PROGRAM are passed to the program. The command returns once the "
-    "cluster is running. The application ends with the program, and its final status "
-    "reflects the outcome of its jobs.",
+    "cluster is running. The cluster shuts down when the program ends, and the application's final "
+    "status shows whether the program's jobs succeeded.",
     examples={
         "Run a program in the YARN queue etl": "flow run-application -yqu etl -p 4 job.py",
         "Ship a package and install the program's requirements": (
@@ -36,7 +36,7 @@ from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, Yar
 def run_application(
     program: ProgramOptions, cluster: ClusterOptions, yarn: YarnOptions, detached: bool
 ) -> int:
-    """Runs a program, including main(), on a dedicated cluster.
+    """Runs a program in application mode, where main() runs on a dedicated cluster.
 
     PROGRAM is a .py file, a package directory or .zip file, or a wheel. Use local:///path/job.py
     for a file that is already on the cluster. The target is "yarn-application" (the default) or

@@ -23,7 +23,8 @@ _detached = click.option(
     "-detached",
     "detached",
     is_flag=True,
-    help="Print the trigger ID and return without waiting for the savepoint.",
+    help="Print the ID of the savepoint request (the trigger ID) and return without waiting for "
+    "the savepoint.",
 )
 
 
@@ -92,8 +93,9 @@ def savepoint(
 ) -> None:
     """Takes, inspects or deletes a savepoint.
 
-    A savepoint is a snapshot of a running job's state that you own. It is written to a new
-    subdirectory of DIR, which defaults to execution.checkpointing.savepoint-dir.
+    A savepoint is a snapshot of a running job's state that is retained until you delete it. The
+    savepoint is written to a new subdirectory of DIR. DIR defaults to the value of
+    execution.checkpointing.savepoint-dir.
 
     `flow savepoint inspect PATH` shows the contents and state of a savepoint or checkpoint.
     """
@@ -162,8 +164,8 @@ def stop(
 ) -> None:
     """Stops a running job with a savepoint.
 
-    Resume the job with `flow run -s`. All results up to the savepoint are committed, and the job
-    emits nothing after the savepoint.
+    The job's sinks commit all results up to the savepoint, and the job emits nothing after it. To
+    resume the job later, pass the savepoint's path to `flow run -s`.
     """
     from flowyarn.client.operations import begin, run_operation
 
@@ -232,8 +234,9 @@ def rescale(
 ) -> None:
     """Changes the parallelism of a running job.
 
-    The job takes a checkpoint and restarts from it with the same ID. An attached client stays
-    attached. If the new parallelism is not possible, the job keeps its current parallelism.
+    The job takes a checkpoint and restarts from it with the new parallelism. The job ID does not
+    change, and a `flow run` command that is waiting for the job keeps waiting. If the job cannot
+    run with the new parallelism, it keeps its current parallelism.
     """
     from flowyarn.client.operations import wait_done
 

@@ -25,7 +25,8 @@ def timeout_option(function: F) -> F:
         default=300,
         show_default=True,
         metavar="SECONDS",
-        help="Maximum time in seconds for a job to complete its first checkpoint.",
+        help="Maximum time in seconds to wait for a newly deployed job to complete its first "
+        "checkpoint.",
     )(function)
 
 

@@ -30,8 +30,8 @@ from flowyarn.tools.targets import cluster_client
 def web(read_only: bool, cluster: ClusterOptions, yarn: YarnOptions) -> None:
     """Prints the URL of a cluster's web UI.
 
-    The URL contains an access token after `#token=`. The token grants your permissions, except for
-    submitting jobs, fetching their results and shutting down the cluster. REST clients send the
-    token as `Authorization: Bearer TOKEN`.
+    The URL contains an access token after `#token=`. Anyone with this token can view and manage the
+    cluster's jobs, but cannot submit jobs, fetch job results or shut down the cluster. REST clients
+    send the token in the header `Authorization: Bearer TOKEN`.
     """
     click.echo(cluster_client(cluster, yarn).web_address(view=read_only))

@@ -25,7 +25,8 @@ _NEW_CLUSTER: tuple[tuple[str, str, dict[str, Any], str], ...] = (
         "s",
         "slots",
         {"metavar": "N"},
-        "Number of slots per TaskManager. The default memory size grows with the number of slots.",
+        "Number of slots per TaskManager. Unless you set the TaskManager memory, it grows with the "
+        "number of slots.",
     ),
     (
         "jm",

@@ -24,9 +24,10 @@ if TYPE_CHECKING:
     "yarn-session",
     cls=FlowCommand,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
-    epilog="In attached mode (without -d), the command keeps running and reads `help` and `stop` "
-    "from standard input. `stop`, Ctrl-C, SIGTERM or closing the terminal shuts down the "
-    "cluster and its jobs. The cluster keeps running if standard input ends.",
+    epilog="Without -d, the command stays attached to the session cluster and accepts the commands "
+    "`help` and `stop` on standard input. To shut down the cluster and its jobs, type `stop`, "
+    "press Ctrl-C, send SIGTERM or close the terminal. Reaching the end of standard input does not "
+    "shut down the cluster.",
     examples={
         "Start a session with four slots and 4 GiB per TaskManager": (
             "yarn-session -d -nm analytics -s 4 -tm 4g"

@@ -49,8 +49,8 @@ CHECKPOINT_TIME_MIN_MS = 10
 
 # The definitions are formatted by hand, with one block per option.
 # fmt: off
-# ------------------------------------------------------------------------------------------- jobs
-_section = "Jobs"
+# ----------------------------------------------------------------------------------------- Pipeline
+_section = "Pipeline"
 
 PARALLELISM_DEFAULT: ConfigOption[int] = _option(
     "parallelism.default", _INTEGER, 1, minimum=1,
@@ -72,9 +72,9 @@ OPERATOR_CHAINING: ConfigOption[bool] = _option(
 )
 OBJECT_REUSE: ConfigOption[bool] = _option(
     "pipeline.object-reuse", _BOOLEAN, False,
-    description="Whether to skip copying records and state values. This is faster for mutable "
-    "records (dicts, lists, Rows, objects). Results are incorrect if a function "
-    "modifies a record or state value after receiving it or passing it on.",
+    description="Whether to skip the defensive copies of records and state values. Skipping them "
+    "is faster for mutable records (dicts, lists, Rows, objects). Enable this option only if your "
+    "functions never modify a record or state value after receiving, emitting or storing it.",
 )
 AUTO_WATERMARK_INTERVAL: ConfigOption[Duration] = _option(
     "pipeline.auto-watermark-interval", _DURATION, _ms(200),
@@ -87,21 +87,19 @@ GLOBAL_JOB_PARAMETERS: ConfigOption[dict[str, str] | None] = _option(
 )
 AUTO_GENERATE_UIDS: ConfigOption[bool] = _option(
     "pipeline.auto-generate-uids", _BOOLEAN, True,
-    description="Whether to derive the ID of an operator without a `uid` from its position in "
-    "the job graph. If false, such an operator is an error. State is restored by "
-    "operator ID.",
-)
-CLOSURE_CLEANER: ConfigOption[str] = _option(
-    "pipeline.closure-cleaner-level", _ENUM, "RECURSIVE",
-    choices=("NONE", "TOP_LEVEL", "RECURSIVE"),
-    no_effect="Python closures do not need cleaning",
-    description="Level of Flink's Java closure cleaner.",
+    description="Whether to generate IDs for operators that have no `uid`, based on their position "
+    "in the job graph. Operator IDs map the state in a savepoint to operators. If false, you must "
+    "set a `uid` on every operator.",
 )
 GENERIC_TYPES: ConfigOption[bool] = _option(
     "pipeline.generic-types", _BOOLEAN, True,
-    description="Whether operators may emit records of unknown type, which can only be pickled. "
-    "If false, such an operator is an error.",
+    description="Whether operators may emit records of unknown type, which are serialized with "
+    "pickle. If false, a job that contains such an operator is rejected.",
 )
+
+# ---------------------------------------------------------------------------------------- Execution
+_section = "Execution"
+
 RUNTIME_MODE: ConfigOption[str] = _option(
     "execution.runtime-mode", _ENUM, "STREAMING", choices=("STREAMING", "BATCH", "AUTOMATIC"),
     description="Execution mode. STREAMING emits every update of a result, and BATCH emits only "
@@ -110,8 +108,8 @@ RUNTIME_MODE: ConfigOption[str] = _option(
 SORTED_INPUTS: ConfigOption[bool] = _option(
     "execution.sorted-inputs.enabled", _BOOLEAN, True,
     description="Whether the input of a keyed operator is sorted by key and then by timestamp in "
-    "BATCH mode. If false (with the batch state backend also disabled), records are "
-    "processed in arrival order and timers fire at the end of the input.",
+    "BATCH mode. If false, records are processed in arrival order and timers fire at the end of "
+    "the input. To disable sorting, also set `execution.batch-state-backend.enabled` to false.",
 )
 SORTED_INPUTS_MEMORY: ConfigOption[int] = _option(
     "execution.sorted-inputs.memory", _MEMORY, 128 * _MB, minimum=1,
@@ -120,39 +118,59 @@ SORTED_INPUTS_MEMORY: ConfigOption[int] = _option(
 )
 BATCH_STATE_BACKEND: ConfigOption[bool] = _option(
     "execution.batch-state-backend.enabled", _BOOLEAN, True,
-    description="Whether to fire a key's timers and discard its state after its last record in "
-    "BATCH mode. Requires sorted inputs.",
+    description="Whether a keyed operator in BATCH mode holds the state of only one key at a time. "
+    "After the last record of a key, the operator fires the key's timers and discards the key's "
+    "state. Requires `execution.sorted-inputs.enabled`.",
 )
 INTERLEAVE_TIMERS: ConfigOption[bool] = _option(
     "execution.batch.interleave-timers", _BOOLEAN, False,
-    description="Whether a key's event-time timers fire between its records in BATCH mode, as in "
-    "a stream without late records. If false, they fire after the key's last record, "
-    "as in Flink.",
+    description="Whether event-time timers in BATCH mode fire in timestamp order between the "
+    "records of their key, as they would in STREAMING mode. If false, all timers of a key fire "
+    "after the key's last record, as in Flink.",
 )
 BUFFER_TIMEOUT_ENABLED: ConfigOption[bool] = _option(
     "execution.buffer-timeout.enabled", _BOOLEAN, True,
-    description="Whether to flush a partially filled batch after "
-    "`execution.buffer-timeout.interval`.",
+    description="Whether a task sends a partially filled batch of output records downstream once "
+    "`execution.buffer-timeout.interval` has elapsed.",
 )
 BUFFER_TIMEOUT: ConfigOption[Duration] = _option(
     "execution.buffer-timeout.interval", _DURATION, _ms(100), old=("execution.buffer-timeout",),
-    description="Maximum time that a record waits for its batch to fill. An idle task flushes "
-    "immediately.",
+    description="Maximum time that a task buffers output records to fill a batch before it sends "
+    "them downstream. A task that has no more input to process sends them without waiting for this "
+    "timeout.",
 )
+SINK_COMMIT_INTERVAL: ConfigOption[Duration] = _option(
+    "sink.commit-interval", _DURATION, _min(1),
+    description="Interval at which exactly-once sinks, such as the file sink, commit their output "
+    "if the stream is unbounded and checkpointing is disabled. With checkpointing, these sinks "
+    "commit when a checkpoint completes.",
+)
+VECTORIZATION: ConfigOption[bool] = _option(
+    "python.vectorization.enabled", _BOOLEAN, True,
+    description="Whether to run simple `map`, `filter` and `reduce` functions on whole columns of "
+    "a batch instead of once per record. This applies to functions without side effects, such as "
+    "`lambda r: (r[0], r[1] * 1.8 + 32)`, if their input is in columnar format. The results are "
+    "the same either way.",
+)
+
+# ------------------------------------------------------------------------------- Restart strategies
+_section = "Restart strategies"
+
 RESTART_STRATEGY: ConfigOption[str | None] = _option(
     "restart-strategy.type", _STRING, None,
     old=("restart-strategy",),
     choices=("none", "off", "disable", "fixed-delay", "failure-rate", "exponential-delay"),
-    description="Restart strategy for failed jobs. A job resumes from its latest checkpoint, or "
-    "from the beginning if it has none. By default, only jobs with checkpointing are "
-    "restarted, using exponential-delay. The job's setting overrides the cluster's "
-    "setting.",
+    description="Restart strategy for failed jobs. By default, a job with checkpointing uses "
+    "`exponential-delay`, and a job without checkpointing is not restarted. A restarted job "
+    "resumes from its latest checkpoint, or from the beginning if it has none. The job's setting "
+    "overrides the cluster's setting.",
 )
 FAILOVER_STRATEGY: ConfigOption[str] = _option(
     "jobmanager.execution.failover-strategy", _STRING, "region", choices=("region", "full"),
-    description="Tasks to restart after a failure. `region` restarts the tasks that exchange "
-    "records with the failed task, and `full` restarts the whole job. A job with "
-    "keyed streams or committing sinks is a single region.",
+    description="Selects the tasks to restart after a task fails. `full` restarts the whole job. "
+    "`region` restarts only the failover region, which consists of the tasks that are connected to "
+    "the failed task by data exchanges. If a job uses keyed streams or two-phase commit sinks, the "
+    "whole job is one region.",
 )
 RESTART_ATTEMPTS: ConfigOption[int] = _option(
     "restart-strategy.fixed-delay.attempts", _INTEGER, 1, minimum=0,
@@ -164,7 +182,8 @@ RESTART_DELAY: ConfigOption[Duration] = _option(
 )
 RESTART_RATE_FAILURES: ConfigOption[int] = _option(
     "restart-strategy.failure-rate.max-failures-per-interval", _INTEGER, 1, minimum=0,
-    description="Maximum number of failures per interval that `failure-rate` tolerates.",
+    description="Maximum number of failures per interval after which `failure-rate` still restarts "
+    "a job. With more failures, the job fails.",
 )
 RESTART_RATE_INTERVAL: ConfigOption[Duration] = _option(
     "restart-strategy.failure-rate.failure-rate-interval", _DURATION, _min(1),
@@ -174,6 +193,10 @@ RESTART_RATE_DELAY: ConfigOption[Duration] = _option(
     "restart-strategy.failure-rate.delay", _DURATION, _s(1),
     description="Delay before each restart with `failure-rate`.",
 )
+
+# --------------------------------------------------------------- Exponential delay restart strategy
+_section = "Exponential delay restart strategy"
+
 RESTART_BACKOFF: ConfigOption[Duration] = _option(
     "restart-strategy.exponential-delay.initial-backoff", _DURATION, _s(1),
     description="Delay before the first restart with `exponential-delay`.",
@@ -198,9 +221,13 @@ RESTART_JITTER: ConfigOption[float] = _option(
 )
 RESTART_BACKOFF_ATTEMPTS: ConfigOption[int | None] = _option(
     "restart-strategy.exponential-delay.attempts-before-reset-backoff", _INTEGER, None, minimum=0,
-    description="Number of times that `exponential-delay` restarts a job before the job fails. "
-    "Unlimited by default.",
+    description="Number of consecutive times that `exponential-delay` restarts a job before the "
+    "job fails. Unlimited by default.",
 )
+
+# ----------------------------------------------------------------------------------- State backends
+_section = "State backends"
+
 STATE_BACKEND: ConfigOption[str] = _option(
     "state.backend.type", _STRING, "hashmap", old=("state.backend",),
     choices=("hashmap", "rocksdb"),
@@ -209,8 +236,9 @@ STATE_BACKEND: ConfigOption[str] = _option(
 )
 ROCKSDB_MEMORY: ConfigOption[int] = _option(
     "state.backend.rocksdb.memory.fixed-per-slot", _MEMORY, 128 * _MB, minimum=8 * _MB,
-    description="Memory for the block cache and write buffers of all RocksDB databases in a "
-    "slot. The object cache in front of RocksDB uses up to 25% in addition.",
+    description="Memory for the block cache and write buffers of all RocksDB databases in a slot. "
+    "flowyarn also caches deserialized state values as Python objects, which takes up to 25% of "
+    "this size in addition.",
 )
 ROCKSDB_WRITE_BUFFER_RATIO: ConfigOption[float] = _option(
     "state.backend.rocksdb.memory.write-buffer-ratio", _FLOAT, 0.5,
@@ -222,14 +250,9 @@ ROCKSDB_LOCAL_DIR: ConfigOption[str | None] = _option(
     "round-robin and created if missing. Defaults to the slot's working directory. "
     "The files are deleted when the job ends.",
 )
-SINK_COMMIT_INTERVAL: ConfigOption[Duration] = _option(
-    "sink.commit-interval", _DURATION, _min(1),
-    description="Interval at which sinks that publish only complete results (files) commit the "
-    "output of an unbounded stream if checkpointing is disabled.",
-)
 
-# ------------------------------------------------------------------------------------ checkpoints
-_section = "Checkpoints"
+# ------------------------------------------------------------------------------------ Checkpointing
+_section = "Checkpointing"
 
 CHECKPOINT_INTERVAL: ConfigOption[Duration | None] = _option(
     "execution.checkpointing.interval", _DURATION, None, minimum=_ms(CHECKPOINT_TIME_MIN_MS),
@@ -239,8 +262,9 @@ CHECKPOINT_INTERVAL: ConfigOption[Duration | None] = _option(
 CHECKPOINT_MODE: ConfigOption[str] = _option(
     "execution.checkpointing.mode", _ENUM, "EXACTLY_ONCE",
     choices=("EXACTLY_ONCE", "AT_LEAST_ONCE"),
-    description="Consistency guarantee for state after a failure. With AT_LEAST_ONCE, no input "
-    "is blocked for barrier alignment.",
+    description="Consistency guarantee for state after a failure. EXACTLY_ONCE aligns checkpoint "
+    "barriers. AT_LEAST_ONCE skips the alignment, so a record can affect the state twice after a "
+    "recovery.",
 )
 CHECKPOINT_TIMEOUT: ConfigOption[Duration] = _option(
     "execution.checkpointing.timeout", _DURATION, _min(10), minimum=_ms(CHECKPOINT_TIME_MIN_MS),
@@ -255,33 +279,6 @@ CHECKPOINT_FAILURES: ConfigOption[int] = _option(
     "execution.checkpointing.tolerable-failed-checkpoints", _INTEGER, 0, minimum=0,
     description="Number of consecutive checkpoint failures to tolerate before the job fails.",
 )
-CHECKPOINT_PERMISSIONS: ConfigOption[str] = _option(
-    "execution.checkpointing.permissions", _ENUM, "700", choices=("700", "750", "755", "770"),
-    description="Octal permissions of the directories of a job's checkpoints, savepoints and "
-    "dead-letter records. Their files get the same read permissions. Object stores ignore this.",
-)
-CHECKPOINT_DIR: ConfigOption[str | None] = _option(
-    "execution.checkpointing.dir", _STRING, None,
-    old=("state.checkpoints.dir", "state.backend.fs.checkpointdir"),
-    description="Checkpoint directory, as a path or URL (such as hdfs:// or s3://) that all "
-    "machines can access. The default is `.flowyarn/checkpoints` in the user's HDFS "
-    "home directory on YARN. A standalone cluster on one machine uses a directory under "
-    "`~/.flowyarn/jobs`, and an embedded job uses a temporary directory. On "
-    "several machines without a shared directory, the JobManager stores up to 5 MiB "
-    "of state per task.",
-)
-CHECKPOINT_STORAGE: ConfigOption[str | None] = _option(
-    "execution.checkpointing.storage", _STRING, None, old=("state.checkpoint-storage",),
-    choices=("filesystem", "jobmanager"),
-    description="Checkpoint storage. With `jobmanager`, state is sent to the JobManager, which "
-    "stores up to 5 MiB per task "
-    "(`execution.checkpointing.jobmanager-max-state-size`).",
-)
-CHECKPOINT_JOBMANAGER_BYTES: ConfigOption[int] = _option(
-    "execution.checkpointing.jobmanager-max-state-size", _MEMORY, 5 * _MB, minimum=1,
-    description="Maximum state size per task if checkpoints are stored on the JobManager. Larger "
-    "state fails the checkpoint. The value is capped at 32 MiB.",
-)
 CHECKPOINTS_RETAINED: ConfigOption[int] = _option(
     "execution.checkpointing.num-retained", _INTEGER, 1, minimum=1,
     old=("state.checkpoints.num-retained",),
@@ -289,22 +286,32 @@ CHECKPOINTS_RETAINED: ConfigOption[int] = _option(
 )
 CHECKPOINTS_INCREMENTAL: ConfigOption[bool] = _option(
     "execution.checkpointing.incremental", _BOOLEAN, False, old=("state.backend.incremental",),
-    description="Whether a checkpoint stores only the RocksDB files that earlier checkpoints do "
-    "not contain. Savepoints, `hashmap` checkpoints, and checkpoints without a "
-    "configured shared directory always contain the full state.",
+    description="Whether checkpoints of the `rocksdb` state backend are incremental. An "
+    "incremental checkpoint uploads only the RocksDB files that earlier checkpoints do not "
+    "contain. Incremental checkpoints require a shared checkpoint directory to be configured. "
+    "Savepoints always contain the full state.",
 )
 CHECKPOINT_RETENTION: ConfigOption[str | None] = _option(
     "execution.checkpointing.externalized-checkpoint-retention", _ENUM, None,
     choices=("DELETE_ON_CANCELLATION", "RETAIN_ON_CANCELLATION", "NO_EXTERNALIZED_CHECKPOINTS"),
-    description="Retention of the latest checkpoints after a job ends. A canceled job retains "
-    "them only with RETAIN_ON_CANCELLATION. A failed job retains them unless "
-    "NO_EXTERNALIZED_CHECKPOINTS is set. A suspended job always retains them.",
+    description="Whether a job's latest checkpoints are retained after the job ends. A canceled "
+    "job retains them only with RETAIN_ON_CANCELLATION. A failed job retains them unless "
+    "NO_EXTERNALIZED_CHECKPOINTS is set. A suspended job (for example, one whose cluster was shut "
+    "down) always retains them.",
 )
-CHECKPOINTS_LEFT_MAX: ConfigOption[int] = _option(
-    "execution.checkpointing.default-dir.max-size", _MEMORY, 10 << 30, minimum=0,
-    description="Maximum total size of the checkpoints that terminated jobs leave on a local "
-    "disk if `execution.checkpointing.dir` is not set. The oldest checkpoints are "
-    "deleted first.",
+
+# ------------------------------------------------------------------------------- Checkpoint storage
+_section = "Checkpoint storage"
+
+CHECKPOINT_DIR: ConfigOption[str | None] = _option(
+    "execution.checkpointing.dir", _STRING, None,
+    old=("state.checkpoints.dir", "state.backend.fs.checkpointdir"),
+    description="Checkpoint directory, as a path or URL (such as hdfs:// or s3://) that all "
+    "machines can access. On YARN, the default is `.flowyarn/checkpoints` in the user's HDFS home "
+    "directory. A standalone cluster on one machine defaults to a directory under "
+    "`~/.flowyarn/jobs`, and a job that runs without a cluster defaults to a temporary directory. "
+    "Other clusters have no default directory and store checkpoints on the JobManager, which "
+    "limits the state to 5 MiB per task.",
 )
 SAVEPOINT_DIR: ConfigOption[str | None] = _option(
     "execution.checkpointing.savepoint-dir", _STRING, None,
@@ -313,28 +320,58 @@ SAVEPOINT_DIR: ConfigOption[str | None] = _option(
     "On YARN, it defaults to `.flowyarn/savepoints` in the user's HDFS home "
     "directory.",
 )
+CHECKPOINT_STORAGE: ConfigOption[str | None] = _option(
+    "execution.checkpointing.storage", _STRING, None, old=("state.checkpoint-storage",),
+    choices=("filesystem", "jobmanager"),
+    description="Location of checkpoint data. With `filesystem`, tasks write their state to the "
+    "checkpoint directory. With `jobmanager`, tasks send their state to the JobManager, up to the "
+    "size in `execution.checkpointing.jobmanager-max-state-size`.",
+)
+CHECKPOINT_JOBMANAGER_BYTES: ConfigOption[int] = _option(
+    "execution.checkpointing.jobmanager-max-state-size", _MEMORY, 5 * _MB, minimum=1,
+    description="Maximum state size per task if checkpoints are stored on the JobManager. Larger "
+    "state fails the checkpoint. The value is capped at 32 MiB.",
+)
 CHECKPOINT_INLINE_BYTES: ConfigOption[int] = _option(
     "execution.checkpointing.data-inline-threshold", _MEMORY, 20 * 1024, minimum=0, maximum=_MB,
     old=("state.storage.fs.memory-threshold", "state.backend.fs.memory-threshold"),
     description="Task state up to this size is stored in the checkpoint metadata instead of a "
     "separate file.",
 )
+CHECKPOINT_PERMISSIONS: ConfigOption[str] = _option(
+    "execution.checkpointing.permissions", _ENUM, "700", choices=("700", "750", "755", "770"),
+    description="Octal permissions of the directories that contain a job's checkpoints, savepoints "
+    "and dead-letter queue. The files in these directories get the same read permissions. Object "
+    "stores such as S3 ignore this option.",
+)
+CHECKPOINTS_LEFT_MAX: ConfigOption[int] = _option(
+    "execution.checkpointing.default-dir.max-size", _MEMORY, 10 << 30, minimum=0,
+    description="Maximum total size of the retained checkpoints of terminated jobs in the default "
+    "checkpoint directory on the local disk. Above this size, the oldest checkpoints are deleted. "
+    "The limit does not apply if `execution.checkpointing.dir` is set.",
+)
+
+# ----------------------------------------------------------------------------------- State recovery
+_section = "State recovery"
+
 RECOVERY_PATH: ConfigOption[str | None] = _option(
     "execution.state-recovery.path", _STRING, None, old=("execution.savepoint.path",),
-    description="Directory of the savepoint or checkpoint to restore a job from (`-s`). If it is "
-    "a job's checkpoint directory, the latest checkpoint is used.",
+    description="Path of the savepoint or checkpoint to restore a job from (`flow run -s`). If the "
+    "path is the directory that contains all checkpoints of a job, the latest checkpoint is used.",
 )
 LOST_JOB: ConfigOption[str] = _option(
     "execution.state-recovery.lost-job", _ENUM, "refuse", choices=("refuse", "resume", "ignore"),
-    description="Behavior of a new job if a job with the same name was lost with its YARN "
-    "application: fail, resume from that job's latest checkpoint, or start without "
-    "state.",
+    description="Action to take when you submit a job that has the same name as a lost job. A lost "
+    "job is a job that was still running when its YARN application ended. `refuse` rejects the "
+    "submission, `resume` restores the lost job's latest checkpoint, and `ignore` starts the new "
+    "job with empty state.",
 )
 DEAD_LETTER_PATH: ConfigOption[str | None] = _option(
     "execution.state-recovery.dead-letter-path", _STRING, None,
-    description="Directory with the dead letters of an earlier job. The job that resumes from "
-    "the earlier job's savepoint reprocesses them. Set by `flow run "
-    "--reprocess-dead-letters JOB`.",
+    description="Directory of an earlier job's dead-letter queue, which contains the records on "
+    "which a user function raised an exception. A job that is restored from the earlier job's "
+    "savepoint processes these records again. `flow run --reprocess-dead-letters JOB` sets this "
+    "option.",
 )
 IGNORE_UNCLAIMED_STATE: ConfigOption[bool] = _option(
     "execution.state-recovery.ignore-unclaimed-state", _BOOLEAN, False,
@@ -348,25 +385,36 @@ CLAIM_MODE: ConfigOption[str] = _option(
     no_effect="flowyarn never modifies the checkpoint that a job is restored from",
     description="Ownership of the checkpoint that a job is restored from (`-cm`).",
 )
-_UNALIGNED = ("barriers are always aligned, but pass quickly because little data is buffered for a "
-"slow task")
-for _name, _kind, _value, _reason, _old in (
-    ("max-concurrent-checkpoints", _INTEGER, 1,
-     "only one checkpoint runs at a time, so the limit is never exceeded", ()),
-    ("checkpoints-after-tasks-finish", _BOOLEAN, True,
-     "checkpointing always continues after some tasks have finished",
-     ("execution.checkpointing.checkpoints-after-tasks-finish.enabled",)),
-    ("unaligned.enabled", _BOOLEAN, False, _UNALIGNED, ("execution.checkpointing.unaligned",)),
-    ("unaligned.forced", _BOOLEAN, False, _UNALIGNED, ()),
-    ("aligned-checkpoint-timeout", _DURATION, _ms(0), _UNALIGNED,
-     ("execution.checkpointing.alignment-timeout",)),
-):
-    _option(f"execution.checkpointing.{_name}", _kind, _value, "See the Flink documentation.",
-            old=_old,
-            no_effect=_reason)
 
-# ---------------------------------------------------------------------------------------- scaling
-_section = "Scaling"
+# ------------------------------------------------------------------ Dead-letter queue and debugging
+_section = "Dead-letter queue and debugging"
+
+FAILED_RECORDS: ConfigOption[int] = _option(
+    "task.dead-letter.max-records", _INTEGER, 0, minimum=0,
+    description="Maximum number of records that each subtask may send to the dead-letter queue. If "
+    "a user function raises an exception, the record is stored in this queue and the job "
+    "continues. Once the limit is reached, the next exception fails the job, so 0 disables the "
+    "queue. Applies to `map`, `filter`, `flat_map` and process functions, including their timers. "
+    "Use `flow debug` to inspect the records.",
+)
+FAILED_RECORDS_DIR: ConfigOption[str | None] = _option(
+    "task.failed-records.dir", _STRING, None,
+    description="Directory of the dead-letter queue, as a path or URL that all machines can "
+    "access. flowyarn never deletes the records in it. Defaults to the subdirectory `dead-letters` "
+    "of `execution.checkpointing.dir` or `high-availability.storageDir`. If neither is set, the "
+    "default is `.flowyarn/dead-letters` in the user's home directory, which is on HDFS for a YARN "
+    "cluster. Other clusters that span several machines require an explicit directory.",
+)
+KEEP_FAILED_CALLS: ConfigOption[bool] = _option(
+    "task.failed-calls.capture.enabled", _BOOLEAN, True,
+    description="Whether to save the input of a user function that raises an exception, so that "
+    "`flow debug` can reproduce the failure. The saved data contains the record, the state and "
+    "timers of the record's key, and the program. Only the user who started the cluster can read "
+    "the data.",
+)
+
+# ------------------------------------------------------------------------------------ Reactive mode
+_section = "Reactive mode"
 
 SCHEDULER_MODE: ConfigOption[str | None] = _option(
     "scheduler-mode", _ENUM, None, choices=("REACTIVE",),
@@ -377,9 +425,14 @@ SCALING_INTERVAL_MIN: ConfigOption[Duration] = _option(
     "jobmanager.adaptive-scheduler.scaling-interval.min", _DURATION, _s(30),
     description="Minimum time between two rescales of a running job in REACTIVE mode.",
 )
+
+# --------------------------------------------------------------------------------------- Autoscaler
+_section = "Autoscaler"
+
 AUTOSCALER_ENABLED: ConfigOption[bool] = _option(
     "job.autoscaler.enabled", _BOOLEAN, False,
-    description="Whether to adjust a job's parallelism to its load. Requires checkpointing.",
+    description="Whether to enable the autoscaler, which adjusts a job's parallelism to its load. "
+    "Requires checkpointing.",
 )
 AUTOSCALER_WINDOW: ConfigOption[Duration] = _option(
     "job.autoscaler.metrics.window", _DURATION, _min(15),
@@ -392,7 +445,8 @@ AUTOSCALER_STABILIZATION: ConfigOption[Duration] = _option(
 )
 AUTOSCALER_TARGET: ConfigOption[float] = _option(
     "job.autoscaler.target.utilization", _FLOAT, 0.7, minimum=0.05, maximum=1,
-    description="Target fraction of time that the busiest subtask is busy.",
+    description="Utilization that the autoscaler aims for. Utilization is the fraction of time "
+    "that the job's busiest subtask spends processing records.",
 )
 AUTOSCALER_BOUNDARY: ConfigOption[float] = _option(
     "job.autoscaler.target.utilization.boundary", _FLOAT, 0.3, minimum=0, maximum=1,
@@ -409,13 +463,14 @@ AUTOSCALER_MAX: ConfigOption[int] = _option(
 )
 AUTOSCALER_GRACE: ConfigOption[Duration] = _option(
     "job.autoscaler.scale-up.grace-period", _DURATION, Duration.of_hours(1),
-    description="Time after a scale-up during which the job is not scaled down. If the slots for "
-    "a scale-up were not allocated, further scale-ups are also blocked for this time.",
+    description="Time after a scale-up during which the job is not scaled down. If the cluster "
+    "could not provide the slots for a scale-up, the autoscaler also waits this long before it "
+    "tries to scale up again.",
 )
 AUTOSCALER_UP_MAX: ConfigOption[float] = _option(
     "job.autoscaler.scale-up.max-factor", _FLOAT, 1.0, minimum=0.01,
-    description="Maximum increase in a single scale-up, as a fraction of the parallelism. 1.0 "
-    "doubles the parallelism. Flink has no limit by default.",
+    description="Maximum increase in a single scale-up, as a fraction of the current parallelism. "
+    "With 1.0, the parallelism can at most double.",
 )
 AUTOSCALER_DOWN_MAX: ConfigOption[float] = _option(
     "job.autoscaler.scale-down.max-factor", _FLOAT, 0.6, minimum=0.01, maximum=1,
@@ -423,24 +478,25 @@ AUTOSCALER_DOWN_MAX: ConfigOption[float] = _option(
 )
 AUTOSCALER_CATCH_UP: ConfigOption[Duration] = _option(
     "job.autoscaler.catch-up.duration", _DURATION, _min(30),
-    description="Target time for processing the backlog of records in Kafka. 0 ignores the "
-    "backlog.",
+    description="Time within which a job should catch up with its backlog of unread Kafka records. "
+    "The autoscaler adds capacity to meet this target. With 0, the autoscaler ignores the backlog.",
 )
 
-# ------------------------------------------------------------------------------------- submission
+# ---------------------------------------------------------------------------------- Submitting jobs
 _section = "Submitting jobs"
 
 TARGET: ConfigOption[str | None] = _option(
     "execution.target", _STRING, None,
-    description="Deployment target (`-t`). `local` runs the job in the program's process, "
-    "`remote` on the cluster at `rest.address`, and `yarn-session` in the "
-    "application `yarn.application.id`. `yarn-per-job` and `yarn-application` start "
-    "a dedicated cluster.",
+    description="Deployment target (`-t`). `local` runs the job in the program's process. `remote` "
+    "submits the job to the cluster at `rest.address`. `yarn-session` submits the job to the YARN "
+    "application in `yarn.application.id`. `yarn-per-job` and `yarn-application` start a dedicated "
+    "cluster on YARN.",
 )
 ATTACHED: ConfigOption[bool] = _option(
     "execution.attached", _BOOLEAN, False,
-    description="Whether `execute()` waits for the job to finish. `flow run` waits unless `-d` "
-    "is passed or this option is set to false. An embedded job always runs attached.",
+    description="Whether `execute()` waits for the job to finish. `flow run` ignores the default "
+    "value and waits, unless you pass `-d` or explicitly set this option to false. For a job that "
+    "runs in the program's own process, this option has no effect.",
 )
 SHUTDOWN_ON_ATTACHED_EXIT: ConfigOption[bool] = _option(
     "execution.shutdown-on-attached-exit", _BOOLEAN, False,
@@ -453,16 +509,18 @@ CLIENT_TIMEOUT: ConfigOption[Duration] = _option(
 )
 CLIENT_HEARTBEAT_INTERVAL: ConfigOption[Duration] = _option(
     "client.heartbeat.interval", _DURATION, _s(30),
-    description="Heartbeat interval of a client whose job ends when the client exits. This "
-    "applies to queries and to attached jobs with `-sae`.",
+    description="Interval at which a client sends heartbeats to the JobManager. A client sends "
+    "heartbeats only if its job must end when the client exits. This applies to queries that "
+    "return rows to the client, and to jobs with `execution.shutdown-on-attached-exit`.",
 )
 CLIENT_HEARTBEAT_TIMEOUT: ConfigOption[Duration] = _option(
     "client.heartbeat.timeout", _DURATION, _min(3),
-    description="Time without a client heartbeat after which the client's job is suspended. The "
-    "value in the JobManager's configuration applies.",
+    description="Time without a client heartbeat after which the JobManager considers the client "
+    "dead and stops the client's job with the status SUSPENDED. Set this option in the "
+    "JobManager's configuration.",
 )
 
-# ----------------------------------------------------------------------------------------- python
+# ------------------------------------------------------------------------------------------- Python
 _section = "Python"
 
 PYTHON_EXECUTABLE: ConfigOption[str | None] = _option(
@@ -494,131 +552,76 @@ PYTHON_PATH: ConfigOption[str | None] = _option(
     "python.pythonpath", _STRING, None,
     description="Colon-separated entries to add to the Python path of tasks (`-pypath`).",
 )
-VECTORIZATION: ConfigOption[bool] = _option(
-    "python.vectorization.enabled", _BOOLEAN, True,
-    description="Whether to vectorize purely computational `map`, `filter` and `reduce` "
-    "functions, such as `lambda r: (r[0], r[1] * 1.8 + 32)`, for columnar records. "
-    "The results are bit-for-bit identical.",
-)
-_TUNING = "flowyarn has no separate Python worker processes to tune"
-for _key, _type, _default in (
-    ("python.execution-mode", _STRING, "process"),
-    ("python.fn-execution.bundle.size", _INTEGER, 1000),
-    ("python.fn-execution.bundle.time", _INTEGER, 1000),
-    ("python.fn-execution.arrow.batch.size", _INTEGER, 1000),
-    ("python.fn-execution.memory.managed", _BOOLEAN, True),
-    ("python.operator-chaining.enabled", _BOOLEAN, True),
-    ("python.state.cache-size", _INTEGER, 1000),
-    ("python.map-state.read-cache-size", _INTEGER, 1000),
-    ("python.map-state.write-cache-size", _INTEGER, 1000),
-    ("python.map-state.iterate-response-batch-size", _INTEGER, 1000),
-    ("python.metric.enabled", _BOOLEAN, True),
-    ("python.systemenv.enabled", _BOOLEAN, True),
-):
-    _option(_key, _type, _default, "Tunes PyFlink's Python processes.", no_effect=_TUNING)
 
-# ------------------------------------------------------------------------------------- JobManager
-_section = "JobManager"
+# ----------------------------------------------------------------------------------- SQL and tables
+_section = "SQL and tables"
 
-JOBMANAGER_ADDRESS: ConfigOption[str | None] = _option(
-    "jobmanager.rpc.address", _STRING, None,
-    description="Host that TaskManagers and clients use to connect to the JobManager.",
+TABLE_TIME_ZONE: ConfigOption[str] = _option(
+    "table.local-time-zone", _STRING, "default",
+    description="Session time zone, such as `Europe/Berlin` or `UTC`. It determines day "
+    "boundaries and how TIMESTAMP_LTZ values are displayed. `default` is the time "
+    "zone of the machine that submits the query.",
 )
-JOBMANAGER_PORT: ConfigOption[int] = _option(
-    "jobmanager.rpc.port", _INTEGER, 6123, minimum=0, maximum=PORT_MAX,
-    description="Port for the JobManager's control connections. 0 selects a free port.",
+TABLE_PARALLELISM: ConfigOption[int] = _option(
+    "table.exec.resource.default-parallelism", _INTEGER, -1,
+    description="Parallelism of the jobs that queries and INSERT statements start. -1 uses "
+    "`parallelism.default`.",
 )
-JOBMANAGER_BIND_HOST: ConfigOption[str] = _option(
-    "jobmanager.bind-host", _STRING, "127.0.0.1",
-    description="Address that the JobManager binds to. Use 0.0.0.0 for all interfaces.",
+TABLE_DIALECT: ConfigOption[str] = _option(
+    "table.sql-dialect", _ENUM, "DEFAULT", choices=("DEFAULT",),
+    description="SQL dialect. Only Flink's default dialect is supported.",
 )
-HEARTBEAT_INTERVAL: ConfigOption[Duration] = _option(
-    "heartbeat.interval", _DURATION, _s(10),
-    description="Interval between heartbeats of the JobManager and the TaskManagers.",
+TABLE_NOT_NULL: ConfigOption[str] = _option(
+    "table.exec.sink.not-null-enforcer", _ENUM, "ERROR", choices=("ERROR", "DROP"),
+    description="Handling of rows that have NULL in a NOT NULL column. ERROR fails the job, and "
+    "DROP discards the rows.",
 )
-HEARTBEAT_TIMEOUT: ConfigOption[Duration] = _option(
-    "heartbeat.timeout", _DURATION, _s(50),
-    description="Time without a heartbeat after which a JobManager or TaskManager is considered "
-    "dead. A crashed process is detected immediately because its connection closes.",
+TABLE_STATE_TTL: ConfigOption[Duration] = _option(
+    "table.exec.state.ttl", _DURATION, _ms(0),
+    description="Time for which queries retain state that has not been updated. Expired state is "
+    "removed, which can change the results of aggregations and joins. 0 retains state "
+    "indefinitely.",
 )
-SLOT_REQUEST_TIMEOUT: ConfigOption[Duration] = _option(
-    "slot.request.timeout", _DURATION, _min(5),
-    description="Time that a job waits for slots before it fails. The job's setting overrides "
-    "the cluster's setting.",
+TABLE_IDLE_TIMEOUT: ConfigOption[Duration] = _option(
+    "table.exec.source.idle-timeout", _DURATION, _ms(0),
+    description="Time without rows after which a source is marked as idle and no longer holds "
+    "back the watermark. 0 disables the timeout.",
 )
-SLOTS_MAX: ConfigOption[int | None] = _option(
-    "slotmanager.number-of-slots.max", _INTEGER, None, minimum=1,
-    description="Maximum number of slots in a cluster. A TaskManager that would exceed the limit "
-    "is rejected.",
+TABLE_DML_SYNC: ConfigOption[bool] = _option(
+    "table.dml-sync", _BOOLEAN, False,
+    description="Whether an INSERT statement waits for its job to finish.",
 )
-WORKER_IDLE_TIMEOUT: ConfigOption[Duration] = _option(
-    "resourcemanager.taskmanager-timeout", _DURATION, _s(30),
-    description="Time after which an idle TaskManager on YARN is released, unless it is needed "
-    "for the configured minimum (`-n`).",
+TABLE_COLUMN_WIDTH: ConfigOption[int] = _option(
+    "table.display.max-column-width", _INTEGER, 30, minimum=1,
+    old=("sql-client.display.max-column-width",),
+    description="Maximum number of characters of a string to display when a result is printed.",
 )
-WORKER_REGISTRATION_TIMEOUT: ConfigOption[Duration | None] = _option(
-    "resourcemanager.taskmanager-registration.timeout", _DURATION, None,
-    description="Time that a TaskManager has to register after YARN starts its container, before "
-    "a replacement is requested. Defaults to `taskmanager.registration.timeout`.",
-)
-WORKER_FAILURE_RATE: ConfigOption[float] = _option(
-    "resourcemanager.start-worker.max-failure-rate", _FLOAT, 10.0, minimum=0.0,
-    description="Number of TaskManager start failures per minute after which further requests "
-    "are delayed.",
-)
-WORKER_RETRY_INTERVAL: ConfigOption[Duration] = _option(
-    "resourcemanager.start-worker.retry-interval", _DURATION, _s(3),
-    description="Delay before requesting TaskManagers after "
-    "`resourcemanager.start-worker.max-failure-rate` is reached.",
-)
-ATTEMPTS_HISTORY: ConfigOption[int] = _option(
-    "jobmanager.execution.attempts-history-size", _INTEGER, 16,
-    minimum=1,
-    old=("job-manager.max-attempts-history-size",),
-    description="Number of previous execution attempts to retain per subtask.",
-)
-JOBSTORE_MAX: ConfigOption[int] = _option(
-    "jobstore.max-capacity", _INTEGER, 100, minimum=1,
-    description="Maximum number of finished jobs that the JobManager retains.",
-)
-JOBSTORE_EXPIRATION_S: ConfigOption[int] = _option(
-    "jobstore.expiration-time", _INTEGER, 3600, minimum=1,
-    description="Time for which a finished job is retained, in seconds.",
+MINI_BATCH: ConfigOption[bool] = _option(
+    "table.exec.mini-batch.enabled", _BOOLEAN, True,
+    description="Whether GROUP BY may aggregate a batch of input rows at once and emit one update "
+    "per changed group, instead of one update per input row. This is faster and produces fewer "
+    "updates.",
 )
 
-ARCHIVE_DIRECTORY: ConfigOption[str | None] = _option(
-    "jobmanager.archive.fs.dir", _STRING, None,
-    description="Directory in which a cluster archives terminated jobs for the history server, "
-    "such as `hdfs:///flowyarn/ended`.",
+# ------------------------------------------------------------------------------------ Catalog store
+_section = "Catalog store"
+
+TABLE_CATALOG_STORE: ConfigOption[str] = _option(
+    "table.catalog-store.kind", _ENUM, "generic_in_memory", choices=("generic_in_memory", "file"),
+    description="Storage for CREATE CATALOG definitions: in the session's memory or in files.",
+)
+TABLE_CATALOG_PATH: ConfigOption[str | None] = _option(
+    "table.catalog-store.file.path", _STRING, None,
+    description="Directory in which the `file` catalog store saves catalog definitions. The "
+    "directory must exist. The saved files contain any passwords in the catalogs' options.",
+)
+TABLE_CATALOG_PERMISSIONS: ConfigOption[str] = _option(
+    "table.catalog-store.file.permissions", _ENUM, "600", choices=("600", "640", "644", "660"),
+    description="Octal permissions of the files that the `file` catalog store creates. Object "
+    "stores such as S3 ignore this option.",
 )
 
-# --------------------------------------------------------------------------------- history server
-_section = "History server"
-
-HISTORY_DIRECTORIES: ConfigOption[str | None] = _option(
-    "historyserver.archive.fs.dir", _STRING, None,
-    description="Comma-separated directories of archived jobs for the history server. Defaults "
-    "to `jobmanager.archive.fs.dir`. `flow list -a` also reads these directories.",
-)
-HISTORY_REFRESH: ConfigOption[Duration] = _option(
-    "historyserver.archive.fs.refresh-interval", _DURATION, _s(10), minimum=_s(1),
-    description="Interval at which the history server scans for new archives.",
-)
-HISTORY_RETAINED: ConfigOption[int] = _option(
-    "historyserver.archive.retained-jobs", _INTEGER, -1, minimum=-1,
-    description="Number of archives to retain in each directory. The history server deletes the "
-    "archives of the jobs that ended first. -1 retains all archives.",
-)
-HISTORY_ADDRESS: ConfigOption[str] = _option(
-    "historyserver.web.address", _STRING, "127.0.0.1",
-    description="Address that the history server binds to. Use 0.0.0.0 for all interfaces.",
-)
-HISTORY_PORT: ConfigOption[int] = _option(
-    "historyserver.web.port", _INTEGER, 8082, minimum=0, maximum=PORT_MAX,
-    description="Port that the history server listens on.",
-)
-
-# ------------------------------------------------------------------------------------ SQL gateway
+# -------------------------------------------------------------------------------------- SQL gateway
 _section = "SQL gateway"
 
 GATEWAY_ADDRESS: ConfigOption[str] = _option(
@@ -643,74 +646,97 @@ GATEWAY_SESSIONS_MAX: ConfigOption[int] = _option(
     description="Maximum number of sessions. 0 means no limit.",
 )
 
-# ------------------------------------------------------------------------------ high availability
-_section = "High availability"
+# --------------------------------------------------------------------------------------- JobManager
+_section = "JobManager"
 
-HA_TYPE: ConfigOption[str] = _option(
-    "high-availability.type", _ENUM, "NONE", old=("high-availability",),
-    choices=("NONE", "zookeeper", "kubernetes"),
-    description="Leader election service for JobManagers: `zookeeper`, or `kubernetes` (which "
-    "uses a Lease) on Kubernetes. The other JobManagers are on standby. On YARN, "
-    "jobs are recovered without either service, unless `NONE` is set explicitly.",
+JOBMANAGER_ADDRESS: ConfigOption[str | None] = _option(
+    "jobmanager.rpc.address", _STRING, None,
+    description="Host that TaskManagers and clients use to connect to the JobManager.",
 )
-HA_STORAGE_DIR: ConfigOption[str | None] = _option(
-    "high-availability.storageDir", _STRING, None,
-    description="Path or URL of the job store, from which the next JobManager recovers the jobs. "
-    "By default, a cluster that `flow cluster` starts uses `$FLOW_JOBS_DIR` (`~/.flowyarn/jobs`), "
-    "and a YARN application uses its staging directory. Other clusters have no job store.",
+JOBMANAGER_PORT: ConfigOption[int] = _option(
+    "jobmanager.rpc.port", _INTEGER, 6123, minimum=0, maximum=PORT_MAX,
+    description="Port for the JobManager's control connections. 0 selects a free port.",
 )
-HA_SKIP_JOB_RECOVERY: ConfigOption[bool] = _option(
-    "high-availability.skip-job-recovery", _BOOLEAN, False,
-    description="Whether a starting JobManager skips recovering the jobs of previous "
-    "JobManagers. These jobs are suspended, and their latest checkpoints are "
-    "retained.",
+JOBMANAGER_BIND_HOST: ConfigOption[str] = _option(
+    "jobmanager.bind-host", _STRING, "127.0.0.1",
+    description="Address that the JobManager binds to. Use 0.0.0.0 for all interfaces.",
 )
-HA_CLUSTER_ID: ConfigOption[str] = _option(
-    "high-availability.cluster-id", _STRING, "/default",
-    description="ID that distinguishes clusters that share a storage directory or a ZooKeeper "
-    "quorum.",
+HEARTBEAT_INTERVAL: ConfigOption[Duration] = _option(
+    "heartbeat.interval", _DURATION, _s(10),
+    description="Interval between heartbeats of the JobManager and the TaskManagers.",
 )
-HA_PORT: ConfigOption[int] = _option(
-    "high-availability.jobmanager.port", _INTEGER, 0, minimum=0, maximum=PORT_MAX,
-    description="Port that TaskManagers use to connect to the leader elected through ZooKeeper, "
-    "instead of `jobmanager.rpc.port`. 0 selects a free port.",
+HEARTBEAT_TIMEOUT: ConfigOption[Duration] = _option(
+    "heartbeat.timeout", _DURATION, _s(50),
+    description="Time without a heartbeat after which a JobManager or TaskManager is considered "
+    "dead. A crashed process is detected immediately because its connection closes.",
 )
-HA_ZOOKEEPER_QUORUM: ConfigOption[str | None] = _option(
-    "high-availability.zookeeper.quorum", _STRING, None,
-    description="ZooKeeper servers, such as `host1:2181,host2:2181`.",
+ATTEMPTS_HISTORY: ConfigOption[int] = _option(
+    "jobmanager.execution.attempts-history-size", _INTEGER, 16,
+    minimum=1,
+    old=("job-manager.max-attempts-history-size",),
+    description="Number of previous execution attempts to retain per subtask.",
 )
-HA_ZOOKEEPER_ROOT: ConfigOption[str] = _option(
-    "high-availability.zookeeper.path.root", _STRING, "/flowyarn",
-    description="Root path of flowyarn's nodes in ZooKeeper.",
+JOBSTORE_MAX: ConfigOption[int] = _option(
+    "jobstore.max-capacity", _INTEGER, 100, minimum=1,
+    description="Maximum number of finished jobs that the JobManager retains.",
 )
-HA_ZOOKEEPER_TIMEOUT: ConfigOption[Duration] = _option(
-    "high-availability.zookeeper.client.session-timeout", _DURATION, _s(10),
-    description="ZooKeeper session timeout, after which an unresponsive JobManager loses "
-    "leadership. The ZooKeeper servers may limit the value, typically to between 4 "
-    "and 40 s.",
+JOBSTORE_EXPIRATION_S: ConfigOption[int] = _option(
+    "jobstore.expiration-time", _INTEGER, 3600, minimum=1,
+    description="Time for which a finished job is retained, in seconds.",
+)
+ARCHIVE_DIRECTORY: ConfigOption[str | None] = _option(
+    "jobmanager.archive.fs.dir", _STRING, None,
+    description="Directory in which a cluster archives terminated jobs for the history server, "
+    "such as `hdfs:///flowyarn/ended`.",
 )
 
-HA_LEASE_DURATION: ConfigOption[Duration] = _option(
-    "high-availability.kubernetes.leader-election.lease-duration", _DURATION, _s(15),
-    description="Duration of the Kubernetes Lease, after which another JobManager replaces an "
-    "unresponsive leader.",
+# --------------------------------------------------------------------------------- Resource manager
+_section = "Resource manager"
+
+SLOT_REQUEST_TIMEOUT: ConfigOption[Duration] = _option(
+    "slot.request.timeout", _DURATION, _min(5),
+    description="Time that a job waits for slots before it fails. The job's setting overrides "
+    "the cluster's setting.",
 )
-HA_LEASE_DEADLINE: ConfigOption[Duration] = _option(
-    "high-availability.kubernetes.leader-election.renew-deadline", _DURATION, _s(15),
-    description="Time for which the leader continues without renewing its Lease.",
+SLOTS_MIN: ConfigOption[int] = _option(
+    "slotmanager.number-of-slots.min", _INTEGER, 0, minimum=0,
+    description="Minimum number of slots that a YARN cluster allocates at startup and never "
+    "releases. `yarn-session -n` specifies this minimum as a number of TaskManagers.",
 )
-HA_LEASE_RETRY: ConfigOption[Duration] = _option(
-    "high-availability.kubernetes.leader-election.retry-period", _DURATION, _s(5),
-    description="Interval between attempts to renew or acquire the Lease.",
+SLOTS_MAX: ConfigOption[int | None] = _option(
+    "slotmanager.number-of-slots.max", _INTEGER, None, minimum=1,
+    description="Maximum number of slots in a cluster. A TaskManager that would exceed the limit "
+    "is rejected.",
+)
+WORKER_IDLE_TIMEOUT: ConfigOption[Duration] = _option(
+    "resourcemanager.taskmanager-timeout", _DURATION, _s(30),
+    description="Time after which an idle TaskManager on YARN is released, unless it is needed to "
+    "provide the slots in `slotmanager.number-of-slots.min`.",
+)
+WORKER_REGISTRATION_TIMEOUT: ConfigOption[Duration | None] = _option(
+    "resourcemanager.taskmanager-registration.timeout", _DURATION, None,
+    description="Time that a TaskManager has to register after YARN starts its container, before "
+    "a replacement is requested. Defaults to `taskmanager.registration.timeout`.",
+)
+WORKER_FAILURE_RATE: ConfigOption[float] = _option(
+    "resourcemanager.start-worker.max-failure-rate", _FLOAT, 10.0, minimum=0.0,
+    description="Number of TaskManager start failures per minute after which further requests "
+    "are delayed.",
+)
+WORKER_RETRY_INTERVAL: ConfigOption[Duration] = _option(
+    "resourcemanager.start-worker.retry-interval", _DURATION, _s(3),
+    description="Delay before requesting TaskManagers after "
+    "`resourcemanager.start-worker.max-failure-rate` is reached.",
 )
 
-# ------------------------------------------------------------------------------------ TaskManager
+# -------------------------------------------------------------------------------------- TaskManager
 _section = "TaskManager"
 
 TASK_SLOTS: ConfigOption[int] = _option(
     "taskmanager.numberOfTaskSlots", _INTEGER, 1, minimum=1,
     description="Number of slots per TaskManager. Each slot is a separate process that can fully "
-    "use one core. If not set, a standalone TaskManager has one slot per core.",
+    "use one core. The default of 1 applies on YARN and Kubernetes. A standalone TaskManager "
+    "defaults to one slot per CPU core.",
 )
 TASKMANAGER_HOST: ConfigOption[str | None] = _option(
     "taskmanager.host", _STRING, None,
@@ -737,22 +763,37 @@ TASKMANAGER_REGISTRATION_TIMEOUT: ConfigOption[Duration] = _option(
     old=("taskmanager.maxRegistrationDuration",),
     description="Time that a TaskManager tries to connect to its JobManager before it exits.",
 )
-TASKMANAGER_MEMORY: ConfigOption[int | None] = _option(
-    "taskmanager.memory.process.size", _MEMORY, None, minimum=_MB,
-    description="Total memory of a TaskManager, including its slots. A slot whose processes "
-    "exceed their share is killed, and its job is notified. If not set, no limit is "
-    "enforced, and YARN and Kubernetes containers get 384 MiB per slot plus 256 MiB, "
-    "with a minimum of 1728 MiB.",
-)
 TMP_DIRS: ConfigOption[str | None] = _option(
     "io.tmp.dirs", _STRING, None, old=("taskmanager.tmp.dirs",),
     description="Directories for temporary files, separated by commas or colons. Defaults to the "
     "system's temporary directory.",
 )
+
+# ------------------------------------------------------------------------------------------- Memory
+_section = "Memory"
+
+JOBMANAGER_MEMORY: ConfigOption[int] = _option(
+    "jobmanager.memory.process.size", _MEMORY, 1024 * _MB, minimum=512 * _MB,
+    description="Memory of the JobManager's container (`yarn-session -jm`). On YARN, this includes "
+    "300 MiB for a helper JVM that communicates with YARN. Kubernetes needs no JVM, so the default "
+    "there is 512 MiB instead.",
+)
+TASKMANAGER_MEMORY: ConfigOption[int | None] = _option(
+    "taskmanager.memory.process.size", _MEMORY, None, minimum=_MB,
+    description="Total memory of a TaskManager, including its slot processes. If a slot exceeds "
+    "its share of this memory, the slot's processes are killed and its tasks fail. If not set, "
+    "flowyarn enforces no limit. YARN and Kubernetes containers are then sized at 256 MiB plus 384 "
+    "MiB per slot, with a minimum of 1728 MiB.",
+)
+
+# -------------------------------------------------------------------------------- Tasks and network
+_section = "Tasks and network"
+
 TIME_SLICE: ConfigOption[Duration] = _option(
     "task.time-slice", _DURATION, _ms(10),
-    description="Time that a task runs before it yields to timers, barriers and other tasks in "
-    "its slot. Batches are sized to fit this time.",
+    description="Time for which a task processes records before it pauses to let timers, "
+    "checkpoint barriers and the other tasks in its slot run. The task adjusts the number of "
+    "records per batch so that a batch takes about this long.",
 )
 BATCH_MAX_ROWS: ConfigOption[int] = _option(
     "task.batch.max-rows", _INTEGER, 1024, minimum=1,
@@ -762,56 +803,97 @@ CANCELLATION_GRACE: ConfigOption[Duration] = _option(
     "task.cancellation.grace", _DURATION, _ms(500),
     description="Time that a canceled task has to close before its process is killed.",
 )
-KEEP_FAILED_CALLS: ConfigOption[bool] = _option(
-    "task.failed-calls.capture.enabled", _BOOLEAN, True,
-    description="Whether to capture failed calls of user functions for `flow debug`. A capture "
-    "contains the record, the state and timers of its key, and the program. Only the "
-    "cluster's owner can read it.",
-)
-FAILED_RECORDS: ConfigOption[int] = _option(
-    "task.dead-letter.max-records", _INTEGER, 0, minimum=0,
-    description="Maximum number of records that each subtask may dead-letter when a user "
-    "function fails on them. The job continues until the limit is exceeded. Applies "
-    "to functions that process one record at a time: map, filter, flat_map and "
-    "process functions, including timers. Use `flow debug` to inspect the records.",
-)
-FAILED_RECORDS_DIR: ConfigOption[str | None] = _option(
-    "task.failed-records.dir", _STRING, None,
-    description="Directory for dead-letter records, as a path or URL that all machines can "
-    "access. flowyarn never deletes the records. Defaults to `dead-letters` in "
-    "`execution.checkpointing.dir` or `high-availability.storageDir`. If neither is "
-    "set, the default is `.flowyarn/dead-letters` in the user's home directory (on "
-    "HDFS for YARN). Other clusters with several machines require an explicit "
-    "directory.",
-)
-CANCELLATION_INTERVAL: ConfigOption[Duration] = _option(
-    "task.cancellation.interval", _DURATION, _s(30),
-    old=("task.cancellation-interval",),
-    no_effect="a canceled task is killed after task.cancellation.grace",
-    description="Interval between attempts to interrupt a task.",
-)
-CANCELLATION_TIMEOUT: ConfigOption[Duration] = _option(
-    "task.cancellation.timeout", _DURATION, _min(3),
-    no_effect="a canceled task is killed after task.cancellation.grace",
-    description="Time after which a task that cannot be canceled causes a fatal error.",
-)
 CHANNEL_CREDIT: ConfigOption[int] = _option(
     "network.channel.credit", _MEMORY, _MB, minimum=64 << 10,
-    description="Maximum number of in-flight bytes per channel, which is the receiver's buffer "
-    "capacity. The channels of a subtask share 2 MB, with a minimum of 64 kB each.",
+    description="Maximum number of bytes that a subtask may send on a network channel before the "
+    "receiving subtask has processed them. If the receiver has many input channels, each gets "
+    "less, because they share 2 MiB with a minimum of 64 KiB per channel.",
 )
 BUFFER_DEBLOAT: ConfigOption[bool] = _option(
     "taskmanager.network.memory.buffer-debloat.enabled", _BOOLEAN, True,
-    description="Whether to limit the buffered input of a task to what it processes in 200 ms, so "
-    "that checkpoint barriers pass slow operators quickly. Flink's default is false.",
+    description="Whether to enable buffer debloating, which limits the buffered input of a task to "
+    "the amount that the task processes in 200 ms. Checkpoint barriers then pass slow operators "
+    "quickly. Unlike in Flink, debloating is enabled by default.",
 )
 IDLE_LINGER: ConfigOption[Duration] = _option(
     "network.idle-linger", _DURATION, Duration.of_nanos(500_000),
-    description="Minimum time between two frames on a channel while a task is idle. It batches "
-    "records that arrive individually.",
+    description="Minimum time between two network messages that a lightly loaded task sends on a "
+    "channel. Records that are emitted within this time are sent together, instead of in one "
+    "message each.",
 )
 
-# ------------------------------------------------------------------------------------------- REST
+# -------------------------------------------------------------------------------- High availability
+_section = "High availability"
+
+HA_TYPE: ConfigOption[str] = _option(
+    "high-availability.type", _ENUM, "NONE", old=("high-availability",),
+    choices=("NONE", "zookeeper", "kubernetes"),
+    description="Service that elects the leader if a cluster runs several JobManagers. `zookeeper` "
+    "uses ZooKeeper, and `kubernetes` uses a Kubernetes Lease. YARN needs neither service, because "
+    "it restarts a failed JobManager. On YARN, jobs are therefore recovered by default, and only "
+    "an explicit `NONE` disables the recovery.",
+)
+HA_STORAGE_DIR: ConfigOption[str | None] = _option(
+    "high-availability.storageDir", _STRING, None,
+    description="Path or URL of the directory in which the JobManager persists its jobs, so that a "
+    "new JobManager can recover them after a failure. By default, a cluster that `flow cluster` "
+    "starts uses `$FLOW_JOBS_DIR` (`~/.flowyarn/jobs`), and a YARN application uses its staging "
+    "directory. Other clusters do not persist jobs unless this option is set.",
+)
+HA_SKIP_JOB_RECOVERY: ConfigOption[bool] = _option(
+    "high-availability.skip-job-recovery", _BOOLEAN, False,
+    description="Whether a new JobManager skips the recovery of the jobs that were running before "
+    "it started. The skipped jobs are marked as SUSPENDED, and their latest checkpoints are "
+    "retained.",
+)
+HA_CLUSTER_ID: ConfigOption[str] = _option(
+    "high-availability.cluster-id", _STRING, "/default",
+    description="ID that distinguishes clusters that share a storage directory or a ZooKeeper "
+    "quorum.",
+)
+
+# ----------------------------------------------------------------- High availability with ZooKeeper
+_section = "High availability with ZooKeeper"
+
+HA_ZOOKEEPER_QUORUM: ConfigOption[str | None] = _option(
+    "high-availability.zookeeper.quorum", _STRING, None,
+    description="ZooKeeper servers, such as `host1:2181,host2:2181`.",
+)
+HA_ZOOKEEPER_ROOT: ConfigOption[str] = _option(
+    "high-availability.zookeeper.path.root", _STRING, "/flowyarn",
+    description="Root path of flowyarn's nodes in ZooKeeper.",
+)
+HA_ZOOKEEPER_TIMEOUT: ConfigOption[Duration] = _option(
+    "high-availability.zookeeper.client.session-timeout", _DURATION, _s(10),
+    description="ZooKeeper session timeout, after which an unresponsive JobManager loses "
+    "leadership. The ZooKeeper servers may limit the value, typically to between 4 "
+    "and 40 s.",
+)
+HA_PORT: ConfigOption[int] = _option(
+    "high-availability.jobmanager.port", _INTEGER, 0, minimum=0, maximum=PORT_MAX,
+    description="RPC port of the JobManager with ZooKeeper high availability, where it replaces "
+    "`jobmanager.rpc.port`. 0 selects a free port.",
+)
+
+# ---------------------------------------------------------------- High availability with Kubernetes
+_section = "High availability with Kubernetes"
+
+HA_LEASE_DURATION: ConfigOption[Duration] = _option(
+    "high-availability.kubernetes.leader-election.lease-duration", _DURATION, _s(15),
+    description="Duration of the Kubernetes Lease, after which another JobManager replaces an "
+    "unresponsive leader.",
+)
+HA_LEASE_DEADLINE: ConfigOption[Duration] = _option(
+    "high-availability.kubernetes.leader-election.renew-deadline", _DURATION, _s(15),
+    description="Time after which the leading JobManager gives up leadership if it cannot renew "
+    "its Kubernetes Lease.",
+)
+HA_LEASE_RETRY: ConfigOption[Duration] = _option(
+    "high-availability.kubernetes.leader-election.retry-period", _DURATION, _s(5),
+    description="Interval between attempts to renew or acquire the Lease.",
+)
+
+# ---------------------------------------------------------------------------------- REST and web UI
 _section = "REST and web UI"
 
 REST_ADDRESS: ConfigOption[str | None] = _option(
@@ -855,7 +937,51 @@ WEB_CHECKPOINTS: ConfigOption[int] = _option(
     description="Number of checkpoints to retain in a job's checkpoint history.",
 )
 
-# --------------------------------------------------------------------------------------- security
+# ----------------------------------------------------------------------------------- History server
+_section = "History server"
+
+HISTORY_DIRECTORIES: ConfigOption[str | None] = _option(
+    "historyserver.archive.fs.dir", _STRING, None,
+    description="Comma-separated directories of archived jobs for the history server. Defaults "
+    "to `jobmanager.archive.fs.dir`. `flow list -a` also reads these directories.",
+)
+HISTORY_REFRESH: ConfigOption[Duration] = _option(
+    "historyserver.archive.fs.refresh-interval", _DURATION, _s(10), minimum=_s(1),
+    description="Interval at which the history server scans for new archives.",
+)
+HISTORY_RETAINED: ConfigOption[int] = _option(
+    "historyserver.archive.retained-jobs", _INTEGER, -1, minimum=-1,
+    description="Number of archives to retain in each directory. The history server deletes the "
+    "archives of the jobs that ended first. -1 retains all archives.",
+)
+HISTORY_ADDRESS: ConfigOption[str] = _option(
+    "historyserver.web.address", _STRING, "127.0.0.1",
+    description="Address that the history server binds to. Use 0.0.0.0 for all interfaces.",
+)
+HISTORY_PORT: ConfigOption[int] = _option(
+    "historyserver.web.port", _INTEGER, 8082, minimum=0, maximum=PORT_MAX,
+    description="Port that the history server listens on.",
+)
+
+# ------------------------------------------------------------------------------------------ Logging
+_section = "Logging"
+
+LOG_DIR: ConfigOption[str | None] = _option(
+    "env.log.dir", _STRING, None,
+    description="Directory for the log files of a standalone cluster. `$FLOW_LOG_DIR` takes "
+    "precedence. Defaults to `$FLOW_HOME/log`, or else `~/.flowyarn/log`.",
+)
+LOG_LEVEL: ConfigOption[str] = _option(
+    "env.log.level", _ENUM, "INFO", choices=("DEBUG", "INFO", "WARN", "WARNING", "ERROR", "OFF"),
+    description="Log level, unless overridden in `logging.yaml`.",
+)
+LOG_MAX: ConfigOption[int] = _option(
+    "env.log.max", _INTEGER, 10, minimum=1,
+    description="Number of rotated log files (100 MB each) that a process retains in addition to "
+    "the current file.",
+)
+
+# ----------------------------------------------------------------------------------------- Security
 _section = "Security"
 
 SECRET_FILE: ConfigOption[str | None] = _option(
@@ -874,58 +1000,66 @@ REST_VIEW_LOGS: ConfigOption[bool] = _option(
     description="Whether the read-only token (`flow web --read-only`) also grants access to "
     "logs, exceptions and checkpoints, which can contain record data.",
 )
-
-SSL_INTERNAL: ConfigOption[bool | None] = _option(
-    "security.ssl.internal.enabled", _BOOLEAN, None,
-    description="Whether to encrypt traffic between the JobManager, TaskManagers and slots. By "
-    "default, traffic is encrypted if they listen on a non-loopback address. On a "
-    "single machine, they use Unix sockets that belong to the cluster's owner. "
-    "Certificates are derived from the cluster's secret.",
-)
-SSL_INTERNAL_KEYSTORE: ConfigOption[str | None] = _option(
-    "security.ssl.internal.keystore", _STRING, None,
-    description="File with a custom private key and certificate (PEM or PKCS #12) to use instead "
-    "of those derived from the secret. All processes of the cluster must use the "
-    "same file.",
-)
 SSL_INTERNAL_KEYSTORE_PASSWORD: ConfigOption[str | None] = _option(
     "security.ssl.internal.keystore-password", _STRING, None,
-    description="Password of the internal keystore.",
+    description="Password of the file in `security.ssl.internal.keystore`.",
 )
 SSL_INTERNAL_KEY_PASSWORD: ConfigOption[str | None] = _option(
     "security.ssl.internal.key-password", _STRING, None,
-    description="Password of the key in the internal keystore, if it differs from the keystore "
-    "password.",
-)
-SSL_INTERNAL_TRUSTSTORE: ConfigOption[str | None] = _option(
-    "security.ssl.internal.truststore", _STRING, None,
-    description="File with the certificate that peers must present, or the certificate of its "
-    "certificate authority.",
+    description="Password of the private key in `security.ssl.internal.keystore`, if it differs "
+    "from the keystore password.",
 )
 SSL_INTERNAL_TRUSTSTORE_PASSWORD: ConfigOption[str | None] = _option(
     "security.ssl.internal.truststore-password", _STRING, None,
-    description="Password of the internal truststore.",
-)
-SSL_REST: ConfigOption[bool | None] = _option(
-    "security.ssl.rest.enabled", _BOOLEAN, None,
-    description="Whether the REST server uses HTTPS. By default, it does if it listens on a "
-    "non-loopback address. If false, clients send the token unencrypted to an "
-    "unverified server, so disable HTTPS only on a trusted network.",
-)
-SSL_REST_KEYSTORE: ConfigOption[str | None] = _option(
-    "security.ssl.rest.keystore", _STRING, None,
-    description="File with the REST server's private key and certificate (PEM or PKCS #12), so "
-    "that browsers can trust the server. By default, they are derived from the "
-    "cluster's secret. On a client, this file contains the client certificate.",
+    description="Password of the file in `security.ssl.internal.truststore`.",
 )
 SSL_REST_KEYSTORE_PASSWORD: ConfigOption[str | None] = _option(
     "security.ssl.rest.keystore-password", _STRING, None,
-    description="Password of the REST keystore.",
+    description="Password of the file in `security.ssl.rest.keystore`.",
 )
 SSL_REST_KEY_PASSWORD: ConfigOption[str | None] = _option(
     "security.ssl.rest.key-password", _STRING, None,
-    description="Password of the key in the REST keystore, if it differs from the keystore "
-    "password.",
+    description="Password of the private key in `security.ssl.rest.keystore`, if it differs from "
+    "the keystore password.",
+)
+SSL_REST_TRUSTSTORE_PASSWORD: ConfigOption[str | None] = _option(
+    "security.ssl.rest.truststore-password", _STRING, None,
+    description="Password of the file in `security.ssl.rest.truststore`.",
+)
+
+# ---------------------------------------------------------------------------------------------- SSL
+_section = "SSL"
+
+SSL_INTERNAL: ConfigOption[bool | None] = _option(
+    "security.ssl.internal.enabled", _BOOLEAN, None,
+    description="Whether to use TLS for traffic between the JobManager, TaskManagers and slot "
+    "processes. By default, TLS is used if these processes listen on a non-loopback address. "
+    "Unless you configure a keystore, the certificates are derived from the cluster's shared "
+    "secret (`security.internal.secret-file`).",
+)
+SSL_INTERNAL_KEYSTORE: ConfigOption[str | None] = _option(
+    "security.ssl.internal.keystore", _STRING, None,
+    description="File with a private key and certificate (PEM or PKCS #12) for traffic inside the "
+    "cluster. They replace the key and certificate that are derived from the cluster's shared "
+    "secret. All processes of the cluster must use the same file.",
+)
+SSL_INTERNAL_TRUSTSTORE: ConfigOption[str | None] = _option(
+    "security.ssl.internal.truststore", _STRING, None,
+    description="File with the certificate that the cluster's processes must present to each "
+    "other, or with the certificate authority that signed it.",
+)
+SSL_REST: ConfigOption[bool | None] = _option(
+    "security.ssl.rest.enabled", _BOOLEAN, None,
+    description="Whether the REST server uses HTTPS. By default, HTTPS is used if the server "
+    "listens on a non-loopback address. Without HTTPS, clients send their access token unencrypted "
+    "and cannot verify the server, so disable HTTPS only on a trusted network.",
+)
+SSL_REST_KEYSTORE: ConfigOption[str | None] = _option(
+    "security.ssl.rest.keystore", _STRING, None,
+    description="File with the REST server's private key and certificate (PEM or PKCS #12). Set "
+    "this option to use a certificate that browsers trust. By default, the key and certificate are "
+    "derived from the cluster's shared secret. In a client's configuration, this option specifies "
+    "the client certificate instead.",
 )
 SSL_REST_TRUSTSTORE: ConfigOption[str | None] = _option(
     "security.ssl.rest.truststore", _STRING, None,
@@ -933,21 +1067,21 @@ SSL_REST_TRUSTSTORE: ConfigOption[str | None] = _option(
     "Defaults to the system's certificate authorities. Certificates derived from the "
     "cluster's secret are always trusted.",
 )
-SSL_REST_TRUSTSTORE_PASSWORD: ConfigOption[str | None] = _option(
-    "security.ssl.rest.truststore-password", _STRING, None,
-    description="Password of the REST truststore.",
-)
 SSL_REST_AUTHENTICATION: ConfigOption[bool] = _option(
     "security.ssl.rest.authentication-enabled", _BOOLEAN, False,
-    description="Whether REST clients, including browsers, must present a certificate in "
-    "addition to the token. The certificate must be signed by an authority in "
-    "`security.ssl.rest.truststore`.",
+    description="Whether REST clients, including browsers, must present a client certificate "
+    "(mutual TLS) in addition to their access token. The certificate must be signed by an "
+    "authority in `security.ssl.rest.truststore`.",
 )
+
+# ----------------------------------------------------------------------------------------- Kerberos
+_section = "Kerberos"
 
 KERBEROS_KEYTAB: ConfigOption[str | None] = _option(
     "security.kerberos.login.keytab", _STRING, None,
-    description="Kerberos keytab to log in with, instead of a ticket obtained with `kinit`. With "
-    "a keytab, a YARN application can outlive its delegation tokens (7 days).",
+    description="Kerberos keytab to log in with, instead of a ticket obtained with `kinit`. A YARN "
+    "application needs a keytab to keep running after its Hadoop delegation tokens expire, which "
+    "is typically after 7 days.",
 )
 KERBEROS_PRINCIPAL: ConfigOption[str | None] = _option(
     "security.kerberos.login.principal", _STRING, None,
@@ -965,124 +1099,67 @@ KERBEROS_FILE_SYSTEMS: ConfigOption[list[str] | None] = _option(
     "the default file system, such as `hdfs://other:8020;hdfs://nameservice`.",
 )
 
-# ------------------------------------------------------------------------------------------- YARN
-_section = "YARN"
+# -------------------------------------------------------------------------------- YARN applications
+_section = "YARN applications"
 
-JOBMANAGER_MEMORY: ConfigOption[int] = _option(
-    "jobmanager.memory.process.size", _MEMORY, 1024 * _MB, minimum=512 * _MB,
-    description="Memory of the JobManager's container (`-jm`). On YARN, this includes 300 MiB "
-    "for the JVM that communicates with YARN. On Kubernetes, the default is 512 MiB.",
-)
 YARN_NAME: ConfigOption[str | None] = _option(
     "yarn.application.name", _STRING, None,
-    description="Name of the application (`-nm`).",
+    description="Name of the YARN application (`yarn-session -nm`).",
 )
 YARN_QUEUE: ConfigOption[str] = _option(
     "yarn.application.queue", _STRING, "default",
-    description="Queue to which the application is submitted (`-qu`).",
+    description="YARN queue to which the application is submitted (`yarn-session -qu`).",
 )
 YARN_APPLICATION_ID: ConfigOption[str | None] = _option(
     "yarn.application.id", _STRING, None,
     description="ID of the running application that a command targets (`-yid`).",
 )
-YARN_ATTEMPTS: ConfigOption[int] = _option(
-    "yarn.application-attempts", _INTEGER, 5, minimum=1,
-    description="Number of ApplicationMaster failures within the validity interval that end the "
-    "application. YARN lowers it to `yarn.resourcemanager.am.max-attempts`, which is 2 by default. "
-    "JobManager crashes do not count. 1 turns high availability off.",
-)
-YARN_MASTER_PORT: ConfigOption[list[int]] = _option(
-    "yarn.application-master.port", _PORTS, [0],
-    description="Port, list or range for the JobManager's RPC server. 0 means any free port.",
-)
-YARN_VIEW_ACLS: ConfigOption[str | None] = _option(
-    "yarn.view.acls", _STRING, None,
-    description="Users and groups that can see the application and its logs in YARN: "
-    "`user1,user2 group1,group2`, `, group1` for groups only, or `*`.",
-)
-YARN_MODIFY_ACLS: ConfigOption[str | None] = _option(
-    "yarn.modify.acls", _STRING, None,
-    description="Users and groups that can kill the application, in the format of "
-    "`yarn.view.acls`. These users, but not the groups, can also open the web UI and cancel jobs.",
-)
-YARN_TASKMANAGER_NODE_LABEL: ConfigOption[str | None] = _option(
-    "yarn.taskmanager.node-label", _STRING, None,
-    description="Node label of the TaskManagers. It overrides `yarn.application.node-label`.",
-)
-YARN_ARCHIVE_RETENTION: ConfigOption[Duration] = _option(
-    "yarn.staging.archive-retention", _DURATION, _min(30 * 24 * 60), minimum=_min(3 * 24 * 60),
-    description="How long an uploaded environment or archive is retained after its last use by a "
-    "client or a running application.",
-)
-MASTER_ENV: ConfigOption[str | None] = _option(
-    "containerized.master.env.<name>", _STRING, None,
-    description="An environment variable of the JobManager's container, on YARN or Kubernetes.",
-)
-TASKMANAGER_ENV: ConfigOption[str | None] = _option(
-    "containerized.taskmanager.env.<name>", _STRING, None,
-    description="An environment variable of the TaskManagers' containers, on YARN or Kubernetes.",
-)
-EXTERNAL_RESOURCES: ConfigOption[list[str] | None] = _option(
-    "external-resources", _LIST, None,
-    description="Names of the external resources of each TaskManager. Only GPUs on YARN are "
-    "supported.",
-)
-EXTERNAL_RESOURCE_AMOUNT: ConfigOption[int] = _option(
-    "external-resource.<name>.amount", _INTEGER, None, minimum=1,
-    description="Amount of the resource for each TaskManager.",
-)
-EXTERNAL_RESOURCE_YARN_KEY: ConfigOption[str | None] = _option(
-    "external-resource.<name>.yarn.config-key", _STRING, None, choices=("yarn.io/gpu",),
-    description="Name of the resource in YARN.",
-)
 YARN_TYPE: ConfigOption[str | None] = _option(
     "yarn.application.type", _STRING, None,
-    description="Application type displayed in YARN (`-at`). Defaults to `skein`.",
+    description="Application type displayed in YARN (`yarn-session -at`). If not set, the type is "
+    "`skein`, the name of the library that submits the application.",
 )
 YARN_PRIORITY: ConfigOption[int] = _option(
     "yarn.application.priority", _INTEGER, -1, minimum=-1,
     description="Priority of the application in its queue. Higher values are scheduled first. -1 "
     "uses the queue's default.",
 )
-YARN_ATTEMPTS_INTERVAL: ConfigOption[str] = _option(
-    "yarn.application-attempt-failures-validity-interval", _STRING, "1 min",
-    description="How long a failure counts toward `yarn.application-attempts`: a duration, or -1 "
-    "to count all failures.",
-)
-YARN_NODE_LABEL: ConfigOption[str | None] = _option(
-    "yarn.application.node-label", _STRING, None,
-    description="Node label of the application's containers (`-nl`).",
-)
 YARN_TAGS: ConfigOption[str | None] = _option(
     "yarn.tags", _STRING, None,
     description="Tags of the application, separated by commas.",
 )
+YARN_VIEW_ACLS: ConfigOption[str | None] = _option(
+    "yarn.view.acls", _STRING, None,
+    description="Users and groups that can see the application and its logs in YARN. Write the "
+    "users, a space, and then the groups, as in `user1,user2 group1,group2`. Write `, group1` to "
+    "list only groups, or `*` to allow everyone.",
+)
+YARN_MODIFY_ACLS: ConfigOption[str | None] = _option(
+    "yarn.modify.acls", _STRING, None,
+    description="Users and groups that can kill the application, in the format of "
+    "`yarn.view.acls`. Users who are listed by name can also open the web UI and cancel jobs.",
+)
 YARN_PROPERTIES_LOCATION: ConfigOption[str | None] = _option(
     "yarn.properties-file.location", _STRING, None,
-    description="Directory of the file that identifies the user's running session. Defaults to a "
-    "directory under `~/.flowyarn`.",
+    description="Directory of the properties file in which `yarn-session` stores the ID of your "
+    "latest session. `flow` commands read this file to find the session. Defaults to a directory "
+    "under `~/.flowyarn`.",
 )
-YARN_SHIP_FILES: ConfigOption[list[str] | None] = _option(
-    "yarn.ship-files", _LIST, None, old=("yarn.ship-directories",),
-    description="Files and directories to ship to every container (`-t`).",
+
+# ----------------------------------------------------------------------- YARN attempts and timeouts
+_section = "YARN attempts and timeouts"
+
+YARN_ATTEMPTS: ConfigOption[int] = _option(
+    "yarn.application-attempts", _INTEGER, 5, minimum=1,
+    description="Number of ApplicationMaster failures after which YARN fails the application. YARN "
+    "caps the value at its own setting `yarn.resourcemanager.am.max-attempts`, which is 2 by "
+    "default. A crash of only the JobManager process does not count, because that process is "
+    "restarted in the same container. A value of 1 disables high availability.",
 )
-YARN_SHIP_ARCHIVES: ConfigOption[list[str] | None] = _option(
-    "yarn.ship-archives", _LIST, None,
-    description="Archives to extract in every container, each into a directory named after the "
-    "archive.",
-)
-YARN_STAGING: ConfigOption[str | None] = _option(
-    "yarn.staging-directory", _STRING, None,
-    description="Directory on the cluster in which flowyarn creates `.flowyarn`. Defaults to the "
-    "user's home directory.",
-)
-YARN_APPMASTER_VCORES: ConfigOption[int] = _option(
-    "yarn.appmaster.vcores", _INTEGER, 1, minimum=1,
-    description="Virtual cores of the JobManager's container.",
-)
-YARN_CONTAINER_VCORES: ConfigOption[int | None] = _option(
-    "yarn.containers.vcores", _INTEGER, None, minimum=1,
-    description="Virtual cores of a TaskManager's container. Defaults to the number of slots.",
+YARN_ATTEMPTS_INTERVAL: ConfigOption[str] = _option(
+    "yarn.application-attempt-failures-validity-interval", _STRING, "1 min",
+    description="Time window in which ApplicationMaster failures count toward "
+    "`yarn.application-attempts`. Use -1 to count all failures.",
 )
 YARN_DEPLOYMENT_TIMEOUT: ConfigOption[Duration] = _option(
     "yarn.deployment.timeout", _DURATION, _min(5),
@@ -1091,16 +1168,85 @@ YARN_DEPLOYMENT_TIMEOUT: ConfigOption[Duration] = _option(
 )
 YARN_HDFS_RETRY_TIMEOUT: ConfigOption[Duration] = _option(
     "yarn.hdfs.failover-timeout", _DURATION, _min(3),
-    description="Time that processes in containers wait for HDFS while no NameNode is active. "
-    "Clients wait only a few seconds.",
-)
-SLOTS_MIN: ConfigOption[int] = _option(
-    "slotmanager.number-of-slots.min", _INTEGER, 0, minimum=0,
-    description="Minimum number of slots that a YARN cluster allocates at startup and never "
-    "releases. `-n` specifies this minimum as a number of TaskManagers.",
+    description="Time for which the JobManager and TaskManagers retry HDFS operations while no "
+    "NameNode is active, for example during a NameNode failover. Clients retry for only a few "
+    "seconds, regardless of this option.",
 )
 
-# ------------------------------------------------------------------------------------- Kubernetes
+# ---------------------------------------------------------------------------------- YARN containers
+_section = "YARN containers"
+
+YARN_APPMASTER_VCORES: ConfigOption[int] = _option(
+    "yarn.appmaster.vcores", _INTEGER, 1, minimum=1,
+    description="Virtual cores of the JobManager's container.",
+)
+YARN_CONTAINER_VCORES: ConfigOption[int | None] = _option(
+    "yarn.containers.vcores", _INTEGER, None, minimum=1,
+    description="Virtual cores of a TaskManager's container. Defaults to the number of slots.",
+)
+YARN_NODE_LABEL: ConfigOption[str | None] = _option(
+    "yarn.application.node-label", _STRING, None,
+    description="YARN node label of the nodes on which the application's containers run "
+    "(`yarn-session -nl`).",
+)
+YARN_TASKMANAGER_NODE_LABEL: ConfigOption[str | None] = _option(
+    "yarn.taskmanager.node-label", _STRING, None,
+    description="Node label of the TaskManagers. It overrides `yarn.application.node-label`.",
+)
+YARN_MASTER_PORT: ConfigOption[list[int]] = _option(
+    "yarn.application-master.port", _PORTS, [0],
+    description="Port, list or range for the JobManager's RPC server. 0 means any free port.",
+)
+MASTER_ENV: ConfigOption[str | None] = _option(
+    "containerized.master.env.<name>", _STRING, None,
+    description="Sets the environment variable `<name>` in the JobManager's container, on YARN or "
+    "Kubernetes.",
+)
+TASKMANAGER_ENV: ConfigOption[str | None] = _option(
+    "containerized.taskmanager.env.<name>", _STRING, None,
+    description="Sets the environment variable `<name>` in the TaskManagers' containers, on YARN "
+    "or Kubernetes.",
+)
+EXTERNAL_RESOURCES: ConfigOption[list[str] | None] = _option(
+    "external-resources", _LIST, None,
+    description="Names of the external resources of each TaskManager. Only GPUs on YARN are "
+    "supported.",
+)
+EXTERNAL_RESOURCE_AMOUNT: ConfigOption[int] = _option(
+    "external-resource.<name>.amount", _INTEGER, None, minimum=1,
+    description="Amount of the external resource `<name>`, such as the number of GPUs, for each "
+    "TaskManager.",
+)
+EXTERNAL_RESOURCE_YARN_KEY: ConfigOption[str | None] = _option(
+    "external-resource.<name>.yarn.config-key", _STRING, None, choices=("yarn.io/gpu",),
+    description="YARN resource type of the external resource `<name>`.",
+)
+
+# --------------------------------------------------------------------------- Shipping files to YARN
+_section = "Shipping files to YARN"
+
+YARN_SHIP_FILES: ConfigOption[list[str] | None] = _option(
+    "yarn.ship-files", _LIST, None, old=("yarn.ship-directories",),
+    description="Files and directories to ship to every container (`yarn-session -t`).",
+)
+YARN_SHIP_ARCHIVES: ConfigOption[list[str] | None] = _option(
+    "yarn.ship-archives", _LIST, None,
+    description="Archives to extract in every container, each into a directory named after the "
+    "archive.",
+)
+YARN_STAGING: ConfigOption[str | None] = _option(
+    "yarn.staging-directory", _STRING, None,
+    description="Directory on the cluster's file system (usually HDFS) to which application files "
+    "are uploaded, in the subdirectory `.flowyarn`. Defaults to the user's home directory on that "
+    "file system.",
+)
+YARN_ARCHIVE_RETENTION: ConfigOption[Duration] = _option(
+    "yarn.staging.archive-retention", _DURATION, _min(30 * 24 * 60), minimum=_min(3 * 24 * 60),
+    description="Time for which a Python environment or archive that was uploaded to the staging "
+    "directory is retained after its last use by a client or a running application.",
+)
+
+# --------------------------------------------------------------------------------------- Kubernetes
 _section = "Kubernetes"
 
 KUBERNETES_CLUSTER_ID: ConfigOption[str | None] = _option(
@@ -1135,30 +1281,69 @@ KUBERNETES_PULL_SECRETS: ConfigOption[list[str] | None] = _option(
     "kubernetes.container.image.pull-secrets", _LIST, None,
     description="Secrets for pulling the container image, such as `secret1;secret2`.",
 )
+KUBERNETES_SERVICE_TYPE: ConfigOption[str] = _option(
+    "kubernetes.rest-service.exposed.type", _ENUM, "ClusterIP",
+    choices=("ClusterIP", "NodePort", "LoadBalancer", "Headless_ClusterIP"),
+    description="Type of the Kubernetes Service `<cluster-id>-rest`, which exposes the REST API "
+    "and the web UI. `flow` commands and `kubectl port-forward` work with every type, because they "
+    "connect through the Kubernetes API server.",
+)
+KUBERNETES_SERVICE_ANNOTATIONS: ConfigOption[dict[str, str] | None] = _option(
+    "kubernetes.rest-service.annotations", _MAP, None,
+    description="Annotations of the REST service.",
+)
+KUBERNETES_UPLOAD_TARGET: ConfigOption[str | None] = _option(
+    "kubernetes.artifacts.local-upload-target", _STRING, None,
+    description="Directory to which the client uploads job dependencies, as an hdfs://, s3:// or "
+    "file:// URL that both the client and the pods can access. The program itself is shipped in a "
+    "Kubernetes Secret, and is uploaded to this directory only if it exceeds the Secret's size "
+    "limit of 1 MB.",
+)
+
+# ---------------------------------------------------------- Kubernetes service accounts and secrets
+_section = "Kubernetes service accounts and secrets"
+
 KUBERNETES_SERVICE_ACCOUNT: ConfigOption[str] = _option(
     "kubernetes.service-account", _STRING, "default",
-    description="Service account of the pods. The JobManager's account needs permission to "
-    "create pods (examples/kubernetes/rbac.yaml).",
+    description="Service account of the pods. The JobManager's account needs permission to create "
+    "pods. See `examples/kubernetes/rbac.yaml` for an example.",
 )
 KUBERNETES_JOBMANAGER_ACCOUNT: ConfigOption[str | None] = _option(
     "kubernetes.jobmanager.service-account", _STRING, None,
-    description="Service account for the JobManager only.",
+    description="Service account of the JobManager's pod. It overrides "
+    "`kubernetes.service-account`.",
 )
 KUBERNETES_TASKMANAGER_ACCOUNT: ConfigOption[str | None] = _option(
     "kubernetes.taskmanager.service-account", _STRING, None,
-    description="Service account of the TaskManagers, whose token is mounted in their pods. If "
-    "not set, the pods get no token, because they run user code.",
+    description="Service account of the TaskManager pods. A service account token is mounted in "
+    "these pods only if this option is set, so that user code has no access to the Kubernetes API "
+    "by default.",
+)
+KUBERNETES_SECRETS: ConfigOption[dict[str, str] | None] = _option(
+    "kubernetes.secrets", _MAP, None,
+    description="Secrets to mount as files in all pods, such as "
+    "`name:/directory,other:/directory2`.",
+)
+KUBERNETES_ENV_SECRETS: ConfigOption[list[str] | None] = _option(
+    "kubernetes.env.secretKeyRef", _LIST, None,
+    description="Secrets to expose as environment variables in all pods, separated by semicolons. "
+    "For example, `env:DB_PASSWORD,secret:db,key:password` sets `DB_PASSWORD` to the key "
+    "`password` of the Secret `db`.",
+)
+
+# ------------------------------------------------------------------------- Kubernetes pod resources
+_section = "Kubernetes pod resources"
+
+KUBERNETES_JOBMANAGER_REPLICAS: ConfigOption[int] = _option(
+    "kubernetes.jobmanager.replicas", _INTEGER, 1, minimum=1,
+    description="Number of JobManager pods. One pod is the leader, and the others are on standby. "
+    "More than one pod requires `high-availability.type: kubernetes`. If a single JobManager pod "
+    "fails, Kubernetes replaces it after a few seconds.",
 )
 KUBERNETES_JOBMANAGER_CPU: ConfigOption[float] = _option(
     "kubernetes.jobmanager.cpu.amount", _FLOAT, 1.0, minimum=0.001,
     old=("kubernetes.jobmanager.cpu",),
     description="CPU cores that the JobManager's pod requests.",
-)
-KUBERNETES_JOBMANAGER_REPLICAS: ConfigOption[int] = _option(
-    "kubernetes.jobmanager.replicas", _INTEGER, 1, minimum=1,
-    description="Number of JobManager pods. More than one requires `high-availability.type: "
-    "kubernetes`. Without standby JobManagers, a new pod takes over after a few "
-    "seconds.",
 )
 KUBERNETES_TASKMANAGER_CPU: ConfigOption[float | None] = _option(
     "kubernetes.taskmanager.cpu.amount", _FLOAT, None, minimum=0.001,
@@ -1183,6 +1368,10 @@ KUBERNETES_TASKMANAGER_MEMORY_LIMIT: ConfigOption[float] = _option(
     description="Memory limit of a TaskManager's pod, as a multiple of "
     "`taskmanager.memory.process.size`.",
 )
+
+# ------------------------------------------------ Kubernetes pod metadata, scheduling and templates
+_section = "Kubernetes pod metadata, scheduling and templates"
+
 KUBERNETES_JOBMANAGER_LABELS: ConfigOption[dict[str, str] | None] = _option(
     "kubernetes.jobmanager.labels", _MAP, None,
     description="Additional labels of the JobManager's pod, such as `team:data,stage:test`.",
@@ -1209,22 +1398,13 @@ KUBERNETES_TASKMANAGER_NODES: ConfigOption[dict[str, str] | None] = _option(
 )
 KUBERNETES_JOBMANAGER_TOLERATIONS: ConfigOption[list[str] | None] = _option(
     "kubernetes.jobmanager.tolerations", _LIST, None,
-    description="Taints that the JobManager's pod tolerates: "
-    "`key:gpu,operator:Exists,effect:NoSchedule;key:...`.",
+    description="Tolerations of the JobManager's pod, separated by semicolons. An example of one "
+    "toleration is `key:gpu,operator:Exists,effect:NoSchedule`.",
 )
 KUBERNETES_TASKMANAGER_TOLERATIONS: ConfigOption[list[str] | None] = _option(
     "kubernetes.taskmanager.tolerations", _LIST, None,
-    description="Taints that TaskManager pods tolerate.",
-)
-KUBERNETES_SECRETS: ConfigOption[dict[str, str] | None] = _option(
-    "kubernetes.secrets", _MAP, None,
-    description="Secrets to mount as files in all pods, such as "
-    "`name:/directory,other:/directory2`.",
-)
-KUBERNETES_ENV_SECRETS: ConfigOption[list[str] | None] = _option(
-    "kubernetes.env.secretKeyRef", _LIST, None,
-    description="Secrets to expose as environment variables in all pods, such as "
-    "`env:PASSWORD,secret:name,key:word;...`.",
+    description="Tolerations of TaskManager pods, in the format of "
+    "`kubernetes.jobmanager.tolerations`.",
 )
 KUBERNETES_TEMPLATE: ConfigOption[str | None] = _option(
     "kubernetes.pod-template-file.default", _STRING, None, old=("kubernetes.pod-template-file",),
@@ -1239,53 +1419,55 @@ KUBERNETES_TASKMANAGER_TEMPLATE: ConfigOption[str | None] = _option(
     "kubernetes.pod-template-file.taskmanager", _STRING, None,
     description="Pod template for TaskManagers.",
 )
-KUBERNETES_SERVICE_TYPE: ConfigOption[str] = _option(
-    "kubernetes.rest-service.exposed.type", _ENUM, "ClusterIP",
-    choices=("ClusterIP", "NodePort", "LoadBalancer", "Headless_ClusterIP"),
-    description="Type of the `<cluster-id>-rest` service. Commands and `kubectl port-forward` do "
-    "not need an exposed service, because they connect through the Kubernetes API "
-    "server.",
-)
-KUBERNETES_SERVICE_ANNOTATIONS: ConfigOption[dict[str, str] | None] = _option(
-    "kubernetes.rest-service.annotations", _MAP, None,
-    description="Annotations of the REST service.",
-)
-KUBERNETES_UPLOAD_TARGET: ConfigOption[str | None] = _option(
-    "kubernetes.artifacts.local-upload-target", _STRING, None,
-    description="Upload directory for job dependencies and for programs that are too large for a "
-    "Secret (1 MB). Both the client and the pods must be able to access it (hdfs://, "
-    "s3://, file://).",
-)
 
-# ----------------------------------------------------------------------------------- environment
-_section = "Logs and directories"
+# ------------------------------------------------------------- Checkpointing options without effect
+_section = "Checkpointing options without effect"
 
-LOG_DIR: ConfigOption[str | None] = _option(
-    "env.log.dir", _STRING, None,
-    description="Directory for the log files of a standalone cluster. `$FLOW_LOG_DIR` takes "
-    "precedence. Defaults to `$FLOW_HOME/log`, or else `~/.flowyarn/log`.",
-)
-LOG_LEVEL: ConfigOption[str] = _option(
-    "env.log.level", _ENUM, "INFO", choices=("DEBUG", "INFO", "WARN", "WARNING", "ERROR", "OFF"),
-    description="Log level, unless overridden in `logging.yaml`.",
-)
-LOG_MAX: ConfigOption[int] = _option(
-    "env.log.max", _INTEGER, 10, minimum=1,
-    description="Number of rotated log files (100 MB each) that a process retains in addition to "
-    "the current file.",
-)
-# ------------------------------------------------------------------------------- without effect
-_section = "Accepted without effect"
+_UNALIGNED = ("flowyarn has no unaligned checkpoints, and instead keeps barrier alignment short by "
+"buffering little data between tasks")
+for _name, _kind, _value, _reason, _old in (
+    ("max-concurrent-checkpoints", _INTEGER, 1,
+     "only one checkpoint runs at a time, so the limit is never exceeded", ()),
+    ("checkpoints-after-tasks-finish", _BOOLEAN, True,
+     "checkpointing always continues after some tasks have finished",
+     ("execution.checkpointing.checkpoints-after-tasks-finish.enabled",)),
+    ("unaligned.enabled", _BOOLEAN, False, _UNALIGNED, ("execution.checkpointing.unaligned",)),
+    ("unaligned.forced", _BOOLEAN, False, _UNALIGNED, ()),
+    ("aligned-checkpoint-timeout", _DURATION, _ms(0), _UNALIGNED,
+     ("execution.checkpointing.alignment-timeout",)),
+):
+    _option(f"execution.checkpointing.{_name}", _kind, _value, "A Flink checkpointing option.",
+            old=_old,
+            no_effect=_reason)
 
-WEB_SUBMIT: ConfigOption[bool] = _option(
-    "web.submit.enable", _BOOLEAN, True, old=("jobmanager.web.submit.enable",),
-    description="Whether programs can be uploaded in the web UI.",
-    no_effect="programs can only be submitted with `flow run`",
-)
-ASK_TIMEOUT: ConfigOption[Duration] = _option(
-    "pekko.ask.timeout", _DURATION, _s(10), old=("akka.ask.timeout",),
-    description="Timeout for RPC calls between Flink processes.",
-    no_effect="flowyarn does not use Pekko",
+# ------------------------------------------------------------------- PyFlink options without effect
+_section = "PyFlink options without effect"
+
+_TUNING = "flowyarn has no separate Python worker processes to tune"
+for _key, _type, _default in (
+    ("python.execution-mode", _STRING, "process"),
+    ("python.fn-execution.bundle.size", _INTEGER, 1000),
+    ("python.fn-execution.bundle.time", _INTEGER, 1000),
+    ("python.fn-execution.arrow.batch.size", _INTEGER, 1000),
+    ("python.fn-execution.memory.managed", _BOOLEAN, True),
+    ("python.operator-chaining.enabled", _BOOLEAN, True),
+    ("python.state.cache-size", _INTEGER, 1000),
+    ("python.map-state.read-cache-size", _INTEGER, 1000),
+    ("python.map-state.write-cache-size", _INTEGER, 1000),
+    ("python.map-state.iterate-response-batch-size", _INTEGER, 1000),
+    ("python.metric.enabled", _BOOLEAN, True),
+    ("python.systemenv.enabled", _BOOLEAN, True),
+):
+    _option(_key, _type, _default, "Tunes PyFlink's Python workers.", no_effect=_TUNING)
+
+# ---------------------------------------------------------------------- Java options without effect
+_section = "Java options without effect"
+
+CLOSURE_CLEANER: ConfigOption[str] = _option(
+    "pipeline.closure-cleaner-level", _ENUM, "RECURSIVE",
+    choices=("NONE", "TOP_LEVEL", "RECURSIVE"),
+    no_effect="Python closures do not need cleaning",
+    description="Level of Flink's Java closure cleaner.",
 )
 _JARS = "flowyarn has no JVM, and features that require a JAR are rejected when used"
 JARS: ConfigOption[list[str] | None] = _option(
@@ -1295,17 +1477,6 @@ CLASSPATHS: ConfigOption[list[str] | None] = _option(
     "pipeline.classpaths", _LIST, None, description="Classpaths of a job.", no_effect=_JARS,
 )
 _JAVA = "it configures Java serializers, and flowyarn has no JVM"
-EXECUTION_MODE: ConfigOption[str] = _option(
-    "execution-config.execution-mode", _ENUM, "PIPELINED",
-    choices=("PIPELINED", "PIPELINED_FORCED", "BATCH", "BATCH_FORCED"),
-    description="Value passed to `set_execution_mode`.",
-    no_effect="data exchanges are always pipelined",
-)
-INPUT_DEPENDENCY: ConfigOption[str] = _option(
-    "execution-config.input-dependency-constraint", _ENUM, "ANY", choices=("ANY", "ALL"),
-    description="Value passed to `set_default_input_dependency_constraint`.",
-    no_effect="the tasks of a job are scheduled together",
-)
 FORCE_KRYO: ConfigOption[bool] = _option(
     "pipeline.force-kryo", _BOOLEAN, False,
     description="Whether Kryo serializes POJOs.", no_effect=_JAVA,
@@ -1334,75 +1505,52 @@ AUTO_TYPE_REGISTRATION: ConfigOption[bool] = _option(
     "pipeline.auto-type-registration", _BOOLEAN, True,
     description="Whether types are registered with Kryo.", no_effect=_JAVA,
 )
-# ------------------------------------------------------------------------------------------- SQL
-_section = "SQL and tables"
 
-TABLE_TIME_ZONE: ConfigOption[str] = _option(
-    "table.local-time-zone", _STRING, "default",
-    description="Session time zone, such as `Europe/Berlin` or `UTC`. It determines day "
-    "boundaries and how TIMESTAMP_LTZ values are displayed. `default` is the time "
-    "zone of the machine that submits the query.",
+# --------------------------------------------------------------------- Other options without effect
+_section = "Other options without effect"
+
+WEB_SUBMIT: ConfigOption[bool] = _option(
+    "web.submit.enable", _BOOLEAN, True, old=("jobmanager.web.submit.enable",),
+    description="Whether programs can be uploaded in the web UI.",
+    no_effect="programs can only be submitted with `flow run`",
 )
-TABLE_PARALLELISM: ConfigOption[int] = _option(
-    "table.exec.resource.default-parallelism", _INTEGER, -1,
-    description="Parallelism of the jobs that queries and INSERT statements start. -1 uses "
-    "`parallelism.default`.",
+ASK_TIMEOUT: ConfigOption[Duration] = _option(
+    "pekko.ask.timeout", _DURATION, _s(10), old=("akka.ask.timeout",),
+    description="Timeout for RPC calls between Flink processes.",
+    no_effect="flowyarn does not use Pekko",
 )
-TABLE_DIALECT: ConfigOption[str] = _option(
-    "table.sql-dialect", _ENUM, "DEFAULT", choices=("DEFAULT",),
-    description="SQL dialect. Only Flink's default dialect is supported.",
+EXECUTION_MODE: ConfigOption[str] = _option(
+    "execution-config.execution-mode", _ENUM, "PIPELINED",
+    choices=("PIPELINED", "PIPELINED_FORCED", "BATCH", "BATCH_FORCED"),
+    description="Data exchange mode, as set by `ExecutionConfig.set_execution_mode()`.",
+    no_effect="data exchanges are always pipelined",
 )
-TABLE_NOT_NULL: ConfigOption[str] = _option(
-    "table.exec.sink.not-null-enforcer", _ENUM, "ERROR", choices=("ERROR", "DROP"),
-    description="Handling of rows that have NULL in a NOT NULL column. ERROR fails the job, and "
-    "DROP discards the rows.",
+INPUT_DEPENDENCY: ConfigOption[str] = _option(
+    "execution-config.input-dependency-constraint", _ENUM, "ANY", choices=("ANY", "ALL"),
+    description="Whether Flink schedules a task when any or all of its inputs are ready.",
+    no_effect="the tasks of a job are scheduled together",
 )
-TABLE_STATE_TTL: ConfigOption[Duration] = _option(
-    "table.exec.state.ttl", _DURATION, _ms(0),
-    description="Time for which queries retain idle state. 0 retains state indefinitely. "
-    "Otherwise, aggregations and joins expire older rows, which can change the "
-    "results.",
+CANCELLATION_INTERVAL: ConfigOption[Duration] = _option(
+    "task.cancellation.interval", _DURATION, _s(30),
+    old=("task.cancellation-interval",),
+    no_effect="flowyarn kills a canceled task after `task.cancellation.grace`",
+    description="Interval between attempts to interrupt a task.",
 )
-TABLE_IDLE_TIMEOUT: ConfigOption[Duration] = _option(
-    "table.exec.source.idle-timeout", _DURATION, _ms(0),
-    description="Time without rows after which a source is marked as idle and no longer holds "
-    "back the watermark. 0 disables the timeout.",
+CANCELLATION_TIMEOUT: ConfigOption[Duration] = _option(
+    "task.cancellation.timeout", _DURATION, _min(3),
+    no_effect="flowyarn kills a canceled task after `task.cancellation.grace`",
+    description="Time after which a task that cannot be canceled causes a fatal error.",
 )
-TABLE_DML_SYNC: ConfigOption[bool] = _option(
-    "table.dml-sync", _BOOLEAN, False,
-    description="Whether an INSERT statement waits for its job to finish.",
-)
-TABLE_COLUMN_WIDTH: ConfigOption[int] = _option(
-    "table.display.max-column-width", _INTEGER, 30, minimum=1,
-    old=("sql-client.display.max-column-width",),
-    description="Maximum number of characters of a string to display when a result is printed.",
-)
-TABLE_CATALOG_STORE: ConfigOption[str] = _option(
-    "table.catalog-store.kind", _ENUM, "generic_in_memory", choices=("generic_in_memory", "file"),
-    description="Storage for CREATE CATALOG definitions: in the session's memory or in files.",
-)
-TABLE_CATALOG_PATH: ConfigOption[str | None] = _option(
-    "table.catalog-store.file.path", _STRING, None,
-    description="Directory of the file catalog store, which must already exist. The files "
-    "include the catalogs' passwords.",
-)
-TABLE_CATALOG_PERMISSIONS: ConfigOption[str] = _option(
-    "table.catalog-store.file.permissions", _ENUM, "600", choices=("600", "640", "644", "660"),
-    description="Octal permissions of the files of new catalogs. Object stores ignore this.",
-)
-MINI_BATCH: ConfigOption[bool] = _option(
-    "table.exec.mini-batch.enabled", _BOOLEAN, True,
-    description="Whether GROUP BY may aggregate the rows of a batch together and emit one update "
-    "per changed group. This is faster and produces fewer updates.",
-)
-_BATCHES = "the batch size depends on how rows arrive"
+_BATCHES = "flowyarn aggregates the batches that it receives and does not wait for more rows"
 MINI_BATCH_LATENCY: ConfigOption[Duration] = _option(
     "table.exec.mini-batch.allow-latency", _DURATION, _ms(0),
-    description="Maximum time for which Flink's tasks buffer rows.", no_effect=_BATCHES,
+    description="In Flink, the maximum time for which rows are buffered for a mini-batch.",
+    no_effect=_BATCHES,
 )
 MINI_BATCH_SIZE: ConfigOption[int] = _option(
     "table.exec.mini-batch.size", _INTEGER, -1,
-    description="Maximum number of rows that Flink's tasks buffer.", no_effect=_BATCHES,
+    description="In Flink, the maximum number of rows in a mini-batch.",
+    no_effect=_BATCHES,
 )
 # fmt: on
 

@@ -25,13 +25,14 @@ _REGION: Final = re.compile(
 _HEAD: Final = """\
 # Connector and format options
 
-Set these options in the `WITH` clause of `CREATE TABLE`, or override them for one statement with a
-`/*+ OPTIONS('key' = 'value') */` hint. Unknown options and values of the wrong type are rejected.
+This page lists the options of the SQL connectors and formats. Set them in the `WITH` clause of
+`CREATE TABLE`, or override them for one statement with a `/*+ OPTIONS('key' = 'value') */` hint.
+Unknown options and values of the wrong type are rejected.
 
-Write durations as `10 s`, `1 min` or `500 ms`; the default unit is milliseconds. Write memory sizes
-as `64 mb`; the default unit is bytes, and units are powers of 1024. Separate list items with
-semicolons. Boolean and Enum values are case-insensitive. In a key, `*` is any suffix and `#` is a
-column name.
+Write durations as `10 s`, `1 min` or `500 ms`. A duration without a unit is in milliseconds. Write
+memory sizes as `64 mb`, where units are powers of 1024. A size without a unit is in bytes. Separate
+list items with semicolons. Boolean and Enum values are case-insensitive. In the option names on
+this page, `*` is a placeholder for any suffix, and `#` is a placeholder for a column name.
 
 ## Common options
 
@@ -41,9 +42,9 @@ Every connector accepts these options.
 _FORMATS_HEAD: Final = """\
 ## Formats
 
-The keys below apply to a format that is selected with `format`. If the format is selected with
-`key.format` or `value.format`, add the prefix `key.` or `value.`, as in
-`value.json.ignore-parse-errors`.
+Use the following option names unchanged if a table selects its format with the `format` option. If
+a table uses `key.format` or `value.format` instead, add the prefix `key.` or `value.` to the option
+name, as in `value.json.ignore-parse-errors`.
 """
 
 

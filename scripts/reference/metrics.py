@@ -27,15 +27,16 @@ Flink's PrometheusReporter. Every character other than an ASCII letter, a digit 
 becomes an underscore. For example, the TaskManager metric `Status.Slots.Free` is exported as
 `flink_taskmanager_Status_Slots_Free`.
 
-{scopes}
-A key-value metric group adds its key to the Prometheus name, and its value becomes a label. For
-example, the operator metric `currency.EUR.prices` from `add_group("currency", "EUR")` is exported
-as `flink_taskmanager_job_task_operator_currency_prices` with the label `currency="EUR"`. A label
-that conflicts with a built-in label gets the prefix `exported_`.
+{scopes} A key-value metric group adds its key to the Prometheus name, and its value becomes a
+label. For example, the operator metric `currency.EUR.prices` from `add_group("currency", "EUR")` is
+exported as `flink_taskmanager_job_task_operator_currency_prices` with the label `currency="EUR"`.
+If the key equals the name of a built-in label such as `host`, the label is renamed with the prefix
+`exported_`.
 
 All metrics have the Prometheus type `gauge`, including counters. The JobManager stops exporting a
-job's metrics when the job terminates. A failed job keeps its `runningState`, `restartingState` and
-`failedState` metrics for as long as the JobManager retains the job.
+job's metrics when the job terminates. The exceptions are the `runningState`, `restartingState` and
+`failedState` metrics of a failed job, which are exported for as long as the JobManager lists that
+job.
 """
 
 _TASK_LABELS: Final = "host tm_id job_id job_name task_id task_name subtask_index"
@@ -67,8 +68,8 @@ at `/taskmanagers/{taskmanagerid}/metrics`.
 ## Job metrics
 
 Job metrics describe the availability and the checkpoints of one job. The REST API serves them at
-`/jobs/{jobid}/metrics`. For the metrics of the latest checkpoint, a savepoint also counts as a
-checkpoint.
+`/jobs/{jobid}/metrics`. Metrics that describe the latest checkpoint report the latest savepoint
+instead if that savepoint is more recent.
 """,
     catalog.TASK: """\
 ## Task metrics
@@ -87,9 +88,9 @@ operator's name become underscores, as in `Source__orders.numRecordsOut`.
     catalog.KAFKA_SOURCE: """\
 ## Kafka source metrics
 
-The [Kafka source](../connectors/kafka.md) reports additional operator metrics for each subtask. In
-Prometheus, `<topic>` and `<partition>` are removed from the name and become the labels `topic` and
-`partition`.
+The [Kafka source](../connectors/kafka.md) reports additional operator metrics for each subtask.
+Some metric names contain the placeholders `<topic>` and `<partition>`. In Prometheus, the topic and
+the partition are exported as the labels `topic` and `partition` instead of as part of the name.
 """,
     catalog.KAFKA_SINK: """\
 ## Kafka sink metrics
@@ -100,9 +101,10 @@ Built-in connectors other than Kafka report only the standard operator metrics.
     catalog.YARN: """\
 ## YARN application metrics
 
-`flow metrics` merges the metrics of all your YARN applications, and adds the labels
-`application_id` and `application_name` to them. The command also exports two metrics of its own,
-which have no prefix. `flowyarn_job_lost` has the labels `application_id`, `job_id` and `job_name`.
+`flow metrics` collects the metrics of all your flowyarn applications on YARN and exports them
+together in Prometheus format. It adds the labels `application_id` and `application_name` to each
+metric. The command also exports the following two metrics, whose names do not start with `flink_`.
+The metric `flowyarn_job_lost` has the labels `application_id`, `job_id` and `job_name`.
 """,
 }
 

@@ -73,7 +73,7 @@ authentication can send the token as the password.
 | Access | Allows | Token |
 | --- | --- | --- |
 | Read | Reading the status and metrics of jobs and of the cluster. | From `flow web --read-only`. |
-| Logs | Reading logs, exceptions and checkpoint details, which can quote records. \
+| Logs | Reading logs, exceptions and checkpoint details, which can contain record data. \
 | From `flow web --read-only`, if `security.rest.view-logs` is true. |
 | Owner | Changing jobs, and reading thread dumps and the cluster configuration. \
 | From `flow web`. |
@@ -84,8 +84,8 @@ A REST server that listens on a loopback address, which is the default, grants R
 token. The server also grants Owner access without a token to processes of the user who started the
 cluster. Browsers need the URL from `flow web` for Owner access.
 
-A REST server that listens on any other address requires a token for every endpoint, and uses HTTPS
-by default. A direct connection to a JobManager on YARN always requires a token. See
+A REST server that listens on a non-loopback address requires a token for every endpoint, and uses
+HTTPS by default. A direct connection to a JobManager on YARN always requires a token. See
 [Security](../deployment/security.md) for certificates and secrets.
 
 ## Conventions
@@ -119,9 +119,9 @@ Endpoints that aggregate metrics also take the query parameter `agg`, as in
 
 A log endpoint returns at most {LOG_BYTES_MAX >> 20} MiB per request, by default from the end of \
 the file. The query
-parameter `start` sets the byte offset to read from, and a negative offset counts from the end. A
-response to `start` reports the actual offset in the header `X-Flow-Log-Start`, and the file size in
-`X-Flow-Log-Size`.
+parameter `start` sets the byte offset to read from, and a negative offset counts from the end. If
+you pass `start`, the response reports the actual offset in the header `X-Flow-Log-Start`, and the
+file size in `X-Flow-Log-Size`.
 
 ### Path parameters
 """
@@ -156,8 +156,8 @@ the JobManager, on port 8082 by default. `flow web -m localhost:8082` prints the
 URL with a token.
 
 A job archive contains the job's details, plan, configuration, exceptions, trends, metrics,
-checkpoint statistics and vertices. The endpoints for single subtasks and for backpressure are not
-available for an archived job.
+checkpoint statistics and vertices. The endpoints for individual subtasks and for backpressure are
+not available for an archived job.
 """
 
 _GATEWAY: Final = f"""\
@@ -167,9 +167,10 @@ The [SQL Gateway](../sql/sql-gateway.md) serves Flink's SQL Gateway REST API, on
 default. Every gateway path is also served with a version prefix:
 {", ".join(f"`/{version.lower()}`" for version in VERSIONS)}.
 
-The SQL Gateway has its own token, which `flow sql-gateway token` prints. Endpoints with Full access
-require the gateway's token even on a loopback address, because statements run as the gateway's
-user.
+The SQL Gateway has its own token, which `flow sql-gateway token` prints. Endpoints marked "Full" in
+the following table require that token even if the gateway listens on a loopback address. The reason
+is that SQL statements run with the permissions of the operating system user who started the
+gateway.
 """
 
 

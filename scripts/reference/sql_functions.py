@@ -21,14 +21,15 @@ In a function signature, square brackets mark optional parts, and `{ A | B }` is
 alternatives. The brackets are literal in `ARRAY[...]`, `MAP[...]` and the `[]` operator.
 
 Each example is followed by its result in a comment, with one line per row and commas between the
-columns. The results are those of batch mode with the session time zone UTC. Examples that depend on
-the clock, on random numbers or on a stream have no result. The table `orders` in some examples has
-the column `amount` and the event-time attribute `ts`.
+columns. The results were computed in batch mode with the session time zone set to UTC. No result is
+shown for examples that depend on the current time, on random numbers or on streaming input. The
+table `orders` in some examples has the column `amount` and the event-time attribute `ts`.
 
 `SHOW FUNCTIONS` lists function names in a SQL session. `DESCRIBE FUNCTION` prints the signature,
 description and examples of a built-in function, or the kind and docstring of a user-defined
-function. `EXTENDED` also reports whether the function is deterministic, and the declared argument
-types of a user-defined function. Enclose an operator such as `||` or `IS NULL` in backticks.
+function. `DESCRIBE FUNCTION EXTENDED` also reports whether the function is deterministic, and the
+declared argument types of a user-defined function. To describe an operator such as `||` or
+`IS NULL`, enclose its name in backticks.
 
 ```text
 { DESCRIBE | DESC } FUNCTION [EXTENDED] name

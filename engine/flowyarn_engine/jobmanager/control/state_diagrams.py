@@ -21,10 +21,11 @@ S = TypeVar("S", bound=Enum)
 PAGE: Final = Path("docs/internals/states.md")
 
 _HEAD: Final = """\
-# States
+# Lifecycle state diagrams
 
-Generated from the tables in `flowyarn_engine/jobmanager` by `scripts/generate`. Do not edit.
-The code rejects any transition that is not shown here (`states.move`, `enter`).
+These diagrams show the lifecycle states of jobs, subtask executions and task slots. The JobManager
+rejects any state transition that is not shown here. `scripts/generate` generates this page from the
+transition tables in `flowyarn_engine/jobmanager`, so do not edit the page by hand.
 """
 
 
@@ -48,26 +49,34 @@ def page() -> str:
         f"\n## {title}\n\n{about}\n\n```mermaid\n{drawn}\n```\n"
         for title, about, drawn in (
             (
-                "A job",
-                "The JobMaster tracks this state, which is `state` in the REST API. SUSPENDED "
-                "and RECONCILING are reserved for high availability.",
+                "Job states",
+                "The JobMaster tracks the state of each job, and the REST API reports it in the "
+                "`state` field. A job is SUSPENDED if it was stopped without being canceled, for "
+                "example by a cluster shutdown. RECONCILING is defined as in Flink, but no job "
+                "currently enters that state.",
                 diagram(JOB_MOVES),
             ),
             (
-                "An execution",
-                "An execution is one attempt to run a subtask. Its state is `status` in the REST "
-                "API. RECONCILING is reserved for high availability.",
+                "Execution states",
+                "An execution is one attempt to run a subtask. The REST API reports the state of "
+                "an execution in the `status` field. RECONCILING is defined as in Flink, but no "
+                "execution currently enters that state.",
                 diagram(EXECUTION_MOVES),
             ),
             (
-                "A slot in the JobMaster",
-                "An allocation in the SlotPool. A lost slot is requested again with a new "
-                "allocation ID.",
+                "Slot states in the JobMaster",
+                "The JobMaster's slot pool tracks each task slot that the job has requested. A "
+                "slot is REQUESTED until it is available to the job, ACTIVE while the job can "
+                "use it, and GONE after it has been released or lost. To replace a lost slot, "
+                "the JobMaster makes a new request with a new allocation ID.",
                 diagram(SLOT_MOVES),
             ),
             (
-                "A slot in the ResourceManager",
-                "An allocation ends when its TaskManager reports that the process has exited.",
+                "Slot states in the ResourceManager",
+                "flowyarn's ResourceManager tracks each task slot that it has allocated to a "
+                "job. Each slot runs as a separate process on a TaskManager. A released slot "
+                "remains in the FREEING state until the TaskManager reports that the slot's "
+                "process has exited.",
                 diagram(ALLOCATION_MOVES),
             ),
         )

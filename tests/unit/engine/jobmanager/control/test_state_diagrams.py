@@ -28,4 +28,4 @@ def test_diagram_has_one_line_per_transition() -> None:
 
 def test_state_diagram_page_is_written_to_the_docs_directory(tmp_path: Path) -> None:
     state_diagrams.write_page(tmp_path)
-    assert (tmp_path / "docs" / "internals" / "states.md").read_text().startswith("# States")
+    assert (tmp_path / "docs" / "internals" / "states.md").read_text().startswith("# Lifecycle")

@@ -10,7 +10,7 @@ jobmanager.rpc.port: 6123
 
 # Addresses that the processes bind to. By default, only this machine can connect. With 0.0.0.0, the
 # processes listen on all interfaces and encrypt their connections. Every machine in the cluster
-# then needs a copy of the cluster secret (~/.flowyarn/secret). See docs/guides/security.md.
+# then needs a copy of the cluster secret (~/.flowyarn/secret). See docs/deployment/security.md.
 jobmanager.bind-host: 127.0.0.1
 taskmanager.bind-host: 127.0.0.1
 

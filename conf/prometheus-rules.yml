@@ -1,4 +1,4 @@
-# Prometheus alerting rules. Add this file to `rule_files`. docs/guides/monitoring.md explains how
+# Prometheus alerting rules. Add this file to `rule_files`. docs/operations/monitoring.md explains how
 # to respond to each alert. The thresholds assume that jobs must always keep up with their input.
 # Adjust them if yours do not have to.
 groups:

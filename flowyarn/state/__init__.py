@@ -2,7 +2,8 @@
 
     from flowyarn.state import SavepointReader, SavepointWriter
 
-This package is the equivalent of Flink's State Processor API. See docs/guides/savepoints.md.
+This package is the equivalent of Flink's State Processor API. See
+docs/datastream/state-processor-api.md.
 """
 
 from flowyarn.state.savepoint_reader import SavepointReader

@@ -47,5 +47,5 @@ def no_jvm(feature: str) -> NoJvmError:
     """Return the error for a feature that requires a JVM."""
     return NoJvmError(
         f"{feature} is not supported: there is no JVM",
-        hint="see docs/concepts/differences.md for alternatives to Java features",
+        hint="see docs/project/flink-compatibility.md for alternatives to Java features",
     )

@@ -4,13 +4,14 @@ site_description: Stateful stream processing for Python, without a JVM
 docs_dir: ../../docs
 site_dir: ../../build/site
 hooks: [hooks.py]
+extra_css: [site.css]
 
 theme:
   name: material
   font: false  # use system fonts, so that pages make no third-party font requests
   features:
     - content.code.copy
-    - navigation.indexes
+    - navigation.footer
     - navigation.tabs
     - navigation.top
     - search.highlight
@@ -27,7 +28,8 @@ theme:
       toggle: {icon: material/weather-sunny, name: Light}
 
 plugins:
-  - search
+  - search:
+      separator: '[\s\-,:!=\[\]()"`/]+|\.(?!\d)|&[lg]t;'
   - mkdocstrings:
       handlers:
         python:
@@ -35,6 +37,7 @@ plugins:
           options:
             docstring_section_style: list
             docstring_style: google
+            extensions: [docstring_examples.py]
             heading_level: 2
             line_length: 90
             members_order: source
@@ -52,76 +55,178 @@ markdown_extensions:
   - tables
   - toc: {permalink: true}
 
+not_in_nav: /source/
+
 validation:
   anchors: warn
   links: {not_found: warn}
   nav: {not_found: warn}
 
 nav:
-  - Start: index.md
-  - Guides:
-      - Programs:
-          - guides/datastream-api.md
-          - guides/event-time.md
-          - guides/timers.md
-          - guides/state.md
-          - guides/sql.md
-          - guides/notebooks.md
-          - guides/testing.md
-          - guides/coming-from-pyflink.md
-      - Connectors:
-          - guides/files.md
-          - guides/kafka.md
-          - guides/databases.md
-          - guides/hive.md
-          - guides/lake-tables.md
-          - guides/database-changes.md
-          - guides/search.md
-          - guides/redis.md
-          - guides/writing-a-connector.md
-      - Operation:
-          - guides/fault-tolerance.md
-          - guides/savepoints.md
-          - guides/repository.md
-          - guides/sql-gateway.md
-          - guides/scaling.md
-          - guides/slow-jobs.md
-          - guides/debugging.md
-          - guides/rehearsing.md
-          - guides/read-only-mode.md
-          - guides/monitoring.md
-          - guides/security.md
-      - Clusters:
-          - guides/yarn.md
-          - guides/yarn-high-availability.md
-          - guides/company-hadoop.md
-          - guides/kubernetes.md
-  - Reference:
-      - concepts/differences.md
+  - Home: index.md
+  - Getting started:
+      - getting-started/installation.md
+      - getting-started/quickstart-datastream.md
+      - getting-started/quickstart-sql.md
+      - getting-started/migrating-from-pyflink.md
+  - Tutorials:
+      - tutorials/first-job-on-yarn.md
+      - tutorials/kafka-exactly-once.md
+      - tutorials/postgres-to-iceberg.md
+      - tutorials/savepoint-upgrade.md
+      - tutorials/debug-failed-record.md
+  - Concepts:
+      - concepts/architecture.md
+      - concepts/event-time.md
+      - concepts/state.md
+      - concepts/checkpoints.md
+      - concepts/dynamic-tables.md
+      - concepts/vectorization.md
       - concepts/glossary.md
-      - reference/configuration.md
-  - API:
-      - DataStream: reference/api/flowyarn.datastream.md
-      - Windows: reference/api/flowyarn.datastream.window.md
-      - State: reference/api/flowyarn.datastream.state.md
-      - Complex event processing: reference/api/flowyarn.cep.md
-      - Types and settings: reference/api/flowyarn.common.md
-      - Tables: reference/api/flowyarn.table.md
-      - Expressions: reference/api/flowyarn.table.expressions.md
-      - Tests: reference/api/flowyarn.testing.md
-      - Savepoints as tables: reference/api/flowyarn.state.md
-      - Sources and sinks: reference/api/flowyarn.io.base.md
-      - Source readers: reference/api/flowyarn.io.source_reader.md
-  - Internals:
-      - internals/first-day.md
-      - source/ARCHITECTURE.md
-      - internals/runtime.md
-      - internals/checkpoints.md
-      - internals/sql.md
-      - internals/deployment.md
-      - internals/tools.md
-      - internals/states.md
-      - decisions/libraries.md
-      - source/CONTRIBUTING.md
-      - source/benchmarks/RESULTS.md
+  - DataStream:
+      - datastream/overview.md
+      - datastream/transformations.md
+      - datastream/user-defined-functions.md
+      - datastream/data-types.md
+      - datastream/watermarks.md
+      - datastream/windows.md
+      - datastream/joins.md
+      - datastream/process-functions.md
+      - datastream/state.md
+      - datastream/broadcast-state.md
+      - datastream/side-outputs.md
+      - datastream/async-io.md
+      - datastream/cep.md
+      - datastream/state-processor-api.md
+      - datastream/testing.md
+  - SQL:
+      - sql/overview.md
+      - sql/sql-client.md
+      - sql/data-types.md
+      - sql/ddl.md
+      - sql/insert.md
+      - sql/queries.md
+      - sql/time-attributes.md
+      - sql/window-tvfs.md
+      - sql/aggregation.md
+      - sql/joins.md
+      - sql/top-n.md
+      - sql/deduplication.md
+      - sql/match-recognize.md
+      - sql/user-defined-functions.md
+      - sql/catalogs.md
+      - sql/table-api.md
+      - sql/notebooks.md
+      - sql/performance-tuning.md
+      - sql/sql-gateway.md
+  - Connectors:
+      - connectors/overview.md
+      - connectors/kafka.md
+      - connectors/upsert-kafka.md
+      - connectors/filesystem.md
+      - connectors/jdbc.md
+      - connectors/postgres-cdc.md
+      - connectors/mysql-cdc.md
+      - connectors/hive.md
+      - connectors/iceberg.md
+      - connectors/delta.md
+      - connectors/elasticsearch.md
+      - connectors/opensearch.md
+      - connectors/redis.md
+      - connectors/datagen.md
+      - connectors/print.md
+      - connectors/blackhole.md
+      - connectors/hybrid-source.md
+      - connectors/formats.md
+      - connectors/custom.md
+      - ClickHouse: source/plugins/flowyarn-clickhouse/README.md
+      - MongoDB: source/plugins/flowyarn-mongodb/README.md
+  - Deployment:
+      - deployment/overview.md
+      - deployment/standalone.md
+      - deployment/yarn.md
+      - deployment/kerberos.md
+      - deployment/kubernetes.md
+      - deployment/high-availability.md
+      - deployment/python-dependencies.md
+      - deployment/memory.md
+      - deployment/security.md
+      - deployment/production-checklist.md
+  - Operations:
+      - operations/web-ui.md
+      - operations/checkpointing.md
+      - operations/task-failure-recovery.md
+      - operations/state-backends.md
+      - operations/savepoints.md
+      - operations/declarative-deployments.md
+      - operations/elastic-scaling.md
+      - operations/monitoring.md
+      - operations/logging.md
+      - operations/history-server.md
+      - operations/dead-letter-queue.md
+      - operations/debugging.md
+      - operations/rehearsals.md
+      - operations/read-only-mode.md
+      - operations/performance-tuning.md
+      - operations/troubleshooting.md
+      - Airflow: source/plugins/flowyarn-airflow/README.md
+  - Reference:
+      - Configuration: reference/configuration.md
+      - SQL functions: reference/sql-functions.md
+      - Connector options: reference/connector-options.md
+      - Command-line interface: reference/cli.md
+      - REST API: reference/rest-api.md
+      - Metrics: reference/metrics.md
+      - Python API:
+          - DataStream: reference/api/flowyarn.datastream.md
+          - Windows: reference/api/flowyarn.datastream.window.md
+          - State: reference/api/flowyarn.datastream.state.md
+          - Complex event processing: reference/api/flowyarn.cep.md
+          - Types and settings: reference/api/flowyarn.common.md
+          - Table API: reference/api/flowyarn.table.md
+          - Expressions: reference/api/flowyarn.table.expressions.md
+          - User-defined functions: reference/api/flowyarn.table.udf.md
+          - Table windows: reference/api/flowyarn.table.window.md
+          - Catalogs: reference/api/flowyarn.table.catalog.md
+          - Metrics: reference/api/flowyarn.metrics.md
+          - Testing: reference/api/flowyarn.testing.md
+          - State Processor API: reference/api/flowyarn.state.md
+          - Sources and sinks: reference/api/flowyarn.io.base.md
+          - Source readers: reference/api/flowyarn.io.source_reader.md
+          - Connectors:
+              - Kafka: reference/api/flowyarn.datastream.connectors.kafka.md
+              - Files: reference/api/flowyarn.datastream.connectors.file_system.md
+              - JDBC: reference/api/flowyarn.datastream.connectors.jdbc.md
+              - CDC: reference/api/flowyarn.datastream.connectors.cdc.md
+              - Iceberg: reference/api/flowyarn.datastream.connectors.iceberg.md
+              - Delta Lake: reference/api/flowyarn.datastream.connectors.delta.md
+              - Elasticsearch: reference/api/flowyarn.datastream.connectors.elasticsearch.md
+              - OpenSearch: reference/api/flowyarn.datastream.connectors.opensearch.md
+              - Redis: reference/api/flowyarn.datastream.connectors.redis.md
+              - Hybrid source: reference/api/flowyarn.datastream.connectors.hybrid_source.md
+              - Number sequence: reference/api/flowyarn.datastream.connectors.number_seq.md
+          - Formats:
+              - Avro: reference/api/flowyarn.datastream.formats.avro.md
+              - Confluent Avro: reference/api/flowyarn.datastream.formats.avro_registry.md
+              - CSV: reference/api/flowyarn.datastream.formats.csv.md
+              - JSON: reference/api/flowyarn.datastream.formats.json.md
+              - ORC: reference/api/flowyarn.datastream.formats.orc.md
+              - Parquet: reference/api/flowyarn.datastream.formats.parquet.md
+              - Protobuf: reference/api/flowyarn.datastream.formats.protobuf.md
+  - Project:
+      - project/flink-compatibility.md
+      - project/comparison.md
+      - Benchmarks: source/benchmarks/RESULTS.md
       - source/CHANGELOG.md
+      - source/SECURITY.md
+      - source/CONTRIBUTING.md
+      - Internals:
+          - internals/first-day.md
+          - source/ARCHITECTURE.md
+          - internals/runtime.md
+          - internals/checkpoints.md
+          - internals/sql.md
+          - internals/deployment.md
+          - internals/tools.md
+          - internals/states.md
+          - decisions/libraries.md

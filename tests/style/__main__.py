@@ -14,20 +14,25 @@ from tests.style.terminology import nonstandard_terms, vague_names
 ROOT: Final = Path(__file__).parents[2]
 _PRODUCT: Final = ("flowyarn", "engine")
 _SUPPORT: Final = (
+    *sorted(path.name for path in ROOT.glob("*.md")),
     "benchmarks",
     "conf",
     "examples",
     "plugins",
     "scripts",
     "tests",
-    "docs/decisions",
+    "docs",
 )
-_SUFFIXES: Final = {"", *".css .html .java .js .proto .py .pyx .sh .toml .yaml .yml".split()}  # noqa: SIM905
+_SUFFIXES: Final = {"", *".css .html .java .js .md .proto .py .pyx .sh .toml .yaml .yml".split()}  # noqa: SIM905
 #: The rules quote the phrases that they forbid, and so do their tests.
 _SKIPPED_DIRECTORIES: Final = {"style", "__pycache__", "build", "savepoints", "sql_savepoints"}
+#: The historical record of measurements predates the style rules.
+_BENCHMARK_LOG: Final = ROOT / "benchmarks" / "RESULTS.md"
 
 
 def _files(top: str) -> Iterator[Path]:
+    if top.endswith(".md"):
+        yield ROOT / top
     for directory, children, names in os.walk(ROOT / top):
         children[:] = sorted(
             child
@@ -35,7 +40,7 @@ def _files(top: str) -> Iterator[Path]:
             if child not in _SKIPPED_DIRECTORIES and "." not in child.removesuffix(".d")
         )
         for path in (Path(directory, name) for name in sorted(names)):
-            if (path.suffix in _SUFFIXES or top.startswith("docs")) and "_pb2" not in path.name:
+            if path.suffix in _SUFFIXES and "_pb2" not in path.name and path != _BENCHMARK_LOG:
                 yield path
 
 

@@ -11,8 +11,6 @@ from typing import Any
 
 from flowyarn.io.filesystems import list_files
 
-_GUIDES = Path(__file__).parents[2] / "docs" / "guides"
-
 
 def flow(*arguments: object, code: int = 0, said: str = "") -> str:
     """Run `flow` with `said` as stdin, assert its exit code, and return stdout plus stderr."""
@@ -20,11 +18,6 @@ def flow(*arguments: object, code: int = 0, said: str = "") -> str:
     done = subprocess.run(command, input=said, capture_output=True, text=True, check=False)
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr
-
-
-def program_of(guide: str) -> str:
-    """Return the first Python code block of a guide."""
-    return (_GUIDES / guide).read_text().partition("```python\n")[2].partition("```")[0]
 
 
 def write(directory: Path, name: str, records: Iterable[Any]) -> None:

@@ -17,6 +17,7 @@ from decimal import Decimal
 from pathlib import Path
 
 import pytest
+from doc_pages import file_of
 from processes import await_condition
 from standalone import StandaloneCluster
 
@@ -320,8 +321,7 @@ def test_recordings_of_failed_function_calls_are_accessible_only_to_their_owner(
 @pytest.fixture
 def refunds() -> str:
     """The example program from the debugging guide."""
-    guide = Path(__file__).parents[3] / "docs" / "guides" / "debugging.md"
-    return guide.read_text().partition("```python\n")[2].partition("```")[0]
+    return file_of("operations/debugging.md", "refunds.py")
 
 
 def flow(*arguments: str, said: str = "") -> str:

@@ -16,8 +16,9 @@ from typing import Any
 
 import psutil
 import pytest
-from commands import TAKINGS, committed, flow, program_of, sales, write
+from commands import TAKINGS, committed, flow, sales, write
 from deadline import DEADLINE_S
+from doc_pages import file_of
 from processes import await_condition
 from standalone import StandaloneCluster
 
@@ -37,7 +38,7 @@ def test_flow_debug_processes_records_with_the_state_of_the_running_job(
 ) -> None:
     """The checkpoints consist of native RocksDB files, and each is deleted after 100 ms."""
     program, source, sink = (tmp_path / name for name in ("balances.py", "payments", "balances"))
-    program.write_text(program_of("rehearsing.md"))
+    program.write_text(file_of("operations/rehearsals.md", "balances.py"))
     rng = random.Random(1)
     some = [{"id": n, "account": rng.randrange(9), "amount": rng.randrange(99)} for n in range(999)]
     balances = [sum(one["amount"] for one in some if one["account"] == n) for n in range(9)]
@@ -101,7 +102,7 @@ def test_failed_job_stores_its_source_code_with_its_checkpoints_for_later_debugg
 ) -> None:
     """An embedded job can be debugged even after its run directory is lost, as in a pod."""
     program, source, sink = (tmp_path / name for name in ("balances.py", "payments", "balances"))
-    text = program_of("rehearsing.md")
+    text = file_of("operations/rehearsals.md", "balances.py")
     program.write_text(text.replace('execute("balances")', 'execute("gone")'))
     write(source, "a", [{"id": 1, "account": "a7", "amount": 5}])
     options = [
@@ -191,7 +192,7 @@ class Editor:
 
 def test_ide_debugger_attached_to_flow_debug_stops_at_the_failing_line(tmp_path: Path) -> None:
     program = tmp_path / "refunds.py"
-    program.write_text(program_of("debugging.md"))
+    program.write_text(file_of("operations/debugging.md", "refunds.py"))
     subprocess.run([sys.executable, program], capture_output=True, check=False)
     with socket.create_server(("127.0.0.1", 0)) as taken:
         told = flow("debug", "--listen", taken.getsockname()[1], "refund-alerts", code=1)

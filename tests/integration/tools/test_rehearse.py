@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 from commands import TAKINGS, committed, flow, sales, write
+from doc_pages import file_of
 from kafka_server import KafkaServer
 from processes import await_condition
 from standalone import StandaloneCluster
@@ -25,14 +26,15 @@ from flowyarn.datastream.connectors.kafka import KafkaSource
 
 pytestmark = pytest.mark.integration
 
-_GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "rehearsing.md"
+_GUIDE = "operations/rehearsals.md"
 
 
 def programs(directory: Path) -> tuple[Path, Path]:
     """Write the old and new versions of the guide's program, and return their paths."""
-    old, change = re.findall("```python\n(.*?)```", _GUIDE.read_text(), re.DOTALL)
-    key_by = "stream = stream.key_by"
-    new = old.replace(key_by, change + key_by)
+    old = file_of(_GUIDE, "balances.py")
+    diff = file_of(_GUIDE, "Changes in balances_v2.py")
+    before, added, after = (line[1:] for line in diff.splitlines(keepends=True))
+    new = old.replace(before + after, before + added + after)
     assert new != old
     paths = directory / "old.py", directory / "new.py"
     for path, text in zip(paths, (old, new), strict=True):
@@ -42,7 +44,7 @@ def programs(directory: Path) -> tuple[Path, Path]:
 
 def payments(rng: random.Random, start: int, count: int) -> list[dict[str, Any]]:
     return [
-        {"id": n, "account": rng.randrange(20), "amount": n, "cancelled": rng.random() < 0.02}
+        {"id": n, "account": rng.randrange(20), "amount": n, "canceled": rng.random() < 0.02}
         for n in range(start, start + count)
     ]
 
@@ -99,7 +101,7 @@ def test_dry_run_compares_the_output_of_a_new_version_with_that_of_the_running_j
 
     state: dict[int, int] = {}
     balances(before, state)
-    expected = balances([one for one in after if not one["cancelled"]], dict(state))
+    expected = balances([one for one in after if not one["canceled"]], dict(state))
     was = balances(after, state)
     runs = [(kept / name / "balances.rows").read_text().splitlines() for name in ("old", "new")]
     assert [rows(map(ast.literal_eval, lines)) for lines in runs] == [was, expected]
@@ -209,11 +211,11 @@ def test_deploying_after_a_dry_run_replaces_the_job_or_keeps_the_old_version_on_
     expected: dict[int, int] = {}
     state: dict[int, int] = {}
 
-    def feed(start: int, *, cancelled: bool) -> None:
-        """Write 500 payments and await their balances, counting canceled ones if `cancelled`."""
+    def feed(start: int, *, canceled: bool) -> None:
+        """Write 500 payments and await their balances, counting canceled ones if `canceled`."""
         some = payments(rng, start, 500)
         write(source, str(start), some)
-        counted = [one for one in some if cancelled or not one["cancelled"]]
+        counted = [one for one in some if canceled or not one["canceled"]]
         expected.update(balances(counted, state))
         await_condition(lambda: written(sink) == expected)
 
@@ -222,17 +224,17 @@ def test_deploying_after_a_dry_run_replaces_the_job_or_keeps_the_old_version_on_
         return flow("rehearse", *options, *against, version, source, sink, code=code)
 
     flow("run", "-d", *options, old, source, sink)
-    feed(0, cancelled=True)
+    feed(0, canceled=True)
     told = promote(bad, "--duration", "0 s", code=1)
     assert "KeyError" in told
     job_id = told.partition("the old version is running as job ")[2][:32]
     told = flow("savepoint", *options[:2], job_id, tmp_path)
     savepoint = told.partition("Path: ")[2].splitlines()[0]
-    feed(500, cancelled=True)
+    feed(500, canceled=True)
     assert "Not promoted" in promote(new, "--fromSavepoint", savepoint, code=1)
-    feed(1000, cancelled=True)
+    feed(1000, canceled=True)
     promote(new, "--fromSavepoint", savepoint, "--yes")
-    feed(1500, cancelled=False)
+    feed(1500, canceled=False)
 
 
 PINGS = """

@@ -1,21 +1,20 @@
-"""Tests that the connector checks detect common bugs and pass the guide's connector."""
+"""Tests that the connector checks detect common bugs and pass the documented connector."""
 
 from __future__ import annotations
 
-import re
 import runpy
 import tomllib
 from pathlib import Path
 from typing import Any
 
 import pytest
+from doc_pages import DOCS, blocks_of, run_page
 
 from flowyarn.io.base import Sink, SinkWriter
 from flowyarn.io.number_seq import NumberSequenceSource, _NumberReader
-from flowyarn.table import connectors
 from flowyarn.testing import check_sink, check_source
 
-GUIDE = Path(__file__).parents[4] / "docs" / "guides" / "writing-a-connector.md"
+PAGE = DOCS / "connectors" / "custom.md"
 
 
 class ReadNotGiven(_NumberReader):
@@ -70,34 +69,36 @@ def test_sink_checker_detects_a_sink_that_does_not_flush_at_checkpoints(tmp_path
             check_sink(Late(path), range(100), lambda path=path: lines(path), seed)
 
 
-def test_connector_guide_example_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    blocks = re.findall(r'```\w+ title="(.*?)"\n(.*?)```', GUIDE.read_text(), re.S)
-    for name, text in blocks:
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).write_text(text.replace("/tmp/mail", str(tmp_path)))
+@pytest.fixture
+def package(tmp_path: Path) -> Path:
+    """Write the files of the page's package, with the metadata that pip would install."""
+    for block in blocks_of(PAGE):
+        if block.is_file:
+            (tmp_path / block.title).parent.mkdir(exist_ok=True)
+            (tmp_path / block.title).write_text(block.text)
     project = tomllib.loads((tmp_path / "pyproject.toml").read_text())["project"]
-    info = tmp_path / "flowyarn_mail-0.1.0.dist-info"
+    info = tmp_path / "flowyarn_lines-0.1.0.dist-info"
     info.mkdir()
     (info / "METADATA").write_text(f"Name: {project['name']}\nVersion: {project['version']}\n")
-    lines = [
-        f"[{group}]\n{name} = {place}\n"
+    sections = [
+        f"[{group}]\n{name} = {target}\n"
         for group, entries in project["entry-points"].items()
-        for name, place in entries.items()
+        for name, target in entries.items()
     ]
-    (info / "entry_points.txt").write_text("".join(lines))
-    monkeypatch.syspath_prepend(tmp_path)
+    (info / "entry_points.txt").write_text("".join(sections))
+    return tmp_path
 
-    inbox, urgent = tmp_path / "inbox", tmp_path / "urgent"
-    inbox.mkdir()
-    urgent.mkdir()
-    test = runpy.run_path(str(tmp_path / "tests" / "test_mail.py"))["test_no_mail_is_lost"]
+
+def test_documented_connector_passes_its_checks(
+    package: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.syspath_prepend(package)
+    tests = runpy.run_path(str(package / "tests" / "test_lines.py"))
     for seed in range(5):
-        directory = tmp_path / str(seed)
+        directory = package / str(seed)
         directory.mkdir()
-        test(directory, seed)
-    (inbox / "0.mbox").write_text(
-        "From a\nTo: b\nSubject: Now!\n\nFrom a\nTo: b\nSubject: Soon\n\n"
-    )
-    runpy.run_path(str(tmp_path / "job.py"))
-    assert re.findall("subject: .*", (urgent / "0.mbox").read_text()) == ["subject: Now!"]
-    connectors._connector.cache_clear()
+        tests["test_lines_are_written_and_read_exactly_once"](directory, seed)
+
+
+def test_documented_connector_and_format_work_in_sql(package: Path) -> None:
+    run_page(PAGE, package, available=["flowyarn-lines"])

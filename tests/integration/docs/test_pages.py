@@ -1,0 +1,37 @@
+"""Runs the code blocks of the documentation pages that need only Python."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from doc_pages import DOCS, ROOT, blocks_of, run_page
+
+pytestmark = pytest.mark.integration
+
+SECTIONS = ("concepts", "connectors", "datastream", "deployment", "operations", "project", "sql")
+FIRST_PAGES = [ROOT / "README.md", DOCS / "index.md", *sorted(DOCS.glob("getting-started/*.md"))]
+GUIDES = [
+    page
+    for section in SECTIONS
+    for page in sorted((DOCS / section).glob("*.md"))
+    if any(
+        block.language in ("python", "sql") and not (block.is_skipped or block.needs)
+        for block in blocks_of(page)
+    )
+]
+
+
+def name_of(page: Path) -> str:
+    return str(page.relative_to(ROOT))
+
+
+@pytest.mark.parametrize("page", FIRST_PAGES, ids=name_of)
+def test_introductory_examples_print_their_documented_output(page: Path, tmp_path: Path) -> None:
+    run_page(page, tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("page", GUIDES, ids=name_of)
+def test_guide_examples_print_their_documented_output(page: Path, tmp_path: Path) -> None:
+    run_page(page, tmp_path)

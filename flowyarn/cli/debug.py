@@ -220,9 +220,10 @@ def debug(
     then calls the edited user function with the record that caused the failure, and opens pdb only
     if the function still raises an exception.
 
-    When a user function raises an exception, flowyarn saves the input record and the state of the
-    record's key. This saved input is called a failed call. The command calls the function again
-    with the same input.
+    When a user function raises an exception in a running job, flowyarn saves the record that the
+    function was processing, together with the keyed state for that record's key. The saved record
+    and state are called a failed call. `flow debug` reproduces the exception by calling the same
+    function with that record and state.
     """
     from flowyarn.client.failed_calls import calls_of
     from flowyarn.records.failed_call import FailedCall

@@ -60,8 +60,9 @@ KIND: ConfigOption[str] = ConfigOption(
     OptionType.ENUM,
     default="random",
     choices=("random", "sequence"),
-    description="Generator of the column `#`. A `sequence` counts from `start` to `end`, and the "
-    "table ends with its shortest sequence.",
+    description="Generator for a column. Replace `#` with the column's name. `random` generates "
+    "random values. `sequence` counts from `fields.#.start` to `fields.#.end`, and the source "
+    "finishes as soon as any sequence column reaches its end.",
 )
 MIN: ConfigOption[str | None] = ConfigOption(
     "fields.#.min",
@@ -79,20 +80,22 @@ MAX_PAST: ConfigOption[Duration] = ConfigOption(
     "fields.#.max-past",
     OptionType.DURATION,
     default=Duration.of_millis(0),
-    description="Maximum time by which a random timestamp precedes the current time.",
+    description="How far in the past a random timestamp can be, relative to the current time.",
 )
 LENGTH: ConfigOption[int | None] = ConfigOption(
     "fields.#.length",
     OptionType.INTEGER,
     description="Length of a random string or binary value, or number of elements generated for a "
-    "collection. The default is the declared length up to 100, or 3 for a collection. For nested "
-    "values, `#` is `column.field`, `column.element`, `column.key` or `column.value`.",
+    "collection. By default, a string or binary value has the length of its declared type, but at "
+    "most 100, and a collection has 3 elements. To configure a nested value, replace `#` with its "
+    "path, such as `address.city` for a ROW field, `tags.element` for array elements, or "
+    "`prices.key` and `prices.value` for a map.",
 )
 VAR_LEN: ConfigOption[str] = ConfigOption(
     "fields.#.var-len",
     default="false",
-    description="With `true`, a string or binary value has a random length between 1 and `length`. "
-    "With any other value, the length is fixed.",
+    description="Whether string and binary values vary in length. If `true`, each value has a "
+    "random length between 1 and `fields.#.length`.",
 )
 START: ConfigOption[int | None] = ConfigOption(
     "fields.#.start",

@@ -80,13 +80,14 @@ JOB_MANAGER: Final = Scope(
         _gauge(
             "Status.JVM.Memory.Heap.Used",
             "bytes",
-            "Resident memory of the JobManager process, under Flink's name for the used JVM heap.",
+            "Same value as `Status.Process.ResidentBytes`. flowyarn has no JVM, and provides this "
+            "name for Flink dashboards.",
         ),
         _gauge(
             "Status.JVM.Memory.Heap.Committed",
             "bytes",
-            "Resident memory of the JobManager process, under Flink's name for the committed JVM "
-            "heap.",
+            "Same value as `Status.Process.ResidentBytes`. flowyarn has no JVM, and provides this "
+            "name for Flink dashboards.",
         ),
         _gauge(
             "Status.JVM.Memory.Heap.Max",
@@ -108,19 +109,20 @@ TASK_MANAGER: Final = Scope(
         _gauge(
             "Status.Process.ResidentBytes",
             "bytes",
-            "Resident memory of the TaskManager process and its slot processes.",
+            "Total resident memory of the TaskManager process and the child processes that run "
+            "its task slots.",
         ),
         _gauge(
             "Status.JVM.Memory.Heap.Used",
             "bytes",
-            "Resident memory of the TaskManager and its slots, under Flink's name for the used "
-            "JVM heap.",
+            "Same value as `Status.Process.ResidentBytes`. flowyarn has no JVM, and provides this "
+            "name for Flink dashboards.",
         ),
         _gauge(
             "Status.JVM.Memory.Heap.Committed",
             "bytes",
-            "Resident memory of the TaskManager and its slots, under Flink's name for the "
-            "committed JVM heap.",
+            "Same value as `Status.Process.ResidentBytes`. flowyarn has no JVM, and provides this "
+            "name for Flink dashboards.",
         ),
         _gauge(
             "Status.JVM.Memory.Heap.Max",
@@ -222,14 +224,14 @@ JOB: Final = Scope(
         _gauge(
             "lastCheckpointProcessedData",
             "bytes",
-            "Placeholder for Flink's metric of the data processed during barrier alignment. The "
-            "value is 0 after the first checkpoint, and -1 before.",
+            "In Flink, the amount of data processed during barrier alignment. flowyarn does not "
+            "measure it, and reports 0, or -1 if no checkpoint has completed.",
         ),
         _gauge(
             "lastCheckpointPersistedData",
             "bytes",
-            "Placeholder for Flink's metric of the in-flight data in a checkpoint. The value is 0 "
-            "after the first checkpoint, and -1 before.",
+            "In Flink, the amount of in-flight data stored in the latest checkpoint. flowyarn "
+            "always reports 0, or -1 if no checkpoint has completed.",
         ),
         _gauge(
             "lastCheckpointRestoreTimestamp",
@@ -252,8 +254,8 @@ TASK: Final = Scope(
         _counter(
             "numRecordsOut",
             "records",
-            "Number of records that the task has sent to downstream tasks. A task without "
-            "downstream tasks counts the records that its sink has received.",
+            "Number of records that the task has sent to downstream tasks. A sink task counts the "
+            "records that it has passed to the sink.",
         ),
         _counter(
             "numBytesIn",
@@ -361,9 +363,9 @@ TASK: Final = Scope(
         _gauge(
             "watermarkLag",
             "ms",
-            "Wall-clock time minus the task's input watermark, or minus its output watermark if "
-            "it has no input watermark. The metric is absent before the first watermark and after "
-            "the input has ended.",
+            "Time by which the task's input watermark lags behind the wall clock. A task without "
+            "an input watermark, such as a source task, uses its output watermark. The metric is "
+            "absent before the first watermark and after the input has ended.",
         ),
         _gauge(
             "slotMemoryUsed",
@@ -455,13 +457,14 @@ KAFKA_SINK: Final = Scope(
         _counter(
             "numRecordsSend",
             "records",
-            "Number of records that the sink has passed to its client for sending.",
+            "Number of records that the sink has passed to the external system's client, such as "
+            "the Kafka producer.",
         ),
         _counter(
             "numBytesSend",
             "bytes",
-            "Amount of data that the sink has passed to its client for sending. The Kafka sink "
-            "counts message values, but not keys or headers.",
+            "Amount of data that the sink has passed to the external system's client, such as the "
+            "Kafka producer. The Kafka sink counts message values, but not keys or headers.",
         ),
     ),
 )

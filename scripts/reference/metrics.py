@@ -27,7 +27,8 @@ Flink's PrometheusReporter. Every character other than an ASCII letter, a digit 
 becomes an underscore. For example, the TaskManager metric `Status.Slots.Free` is exported as
 `flink_taskmanager_Status_Slots_Free`.
 
-{scopes} A key-value metric group adds its key to the Prometheus name, and its value becomes a
+{scopes}
+A key-value metric group adds its key to the Prometheus name, and its value becomes a
 label. For example, the operator metric `currency.EUR.prices` from `add_group("currency", "EUR")` is
 exported as `flink_taskmanager_job_task_operator_currency_prices` with the label `currency="EUR"`.
 If the key equals the name of a built-in label such as `host`, the label is renamed with the prefix

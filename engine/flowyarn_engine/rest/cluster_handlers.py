@@ -104,7 +104,7 @@ class ClusterHandlers:
         return JSONResponse({"address": str(request.base_url).rstrip("/"), "files": []})
 
     async def reject_jars(self, _: Request) -> Response:
-        """Reject a request to upload or run a JAR with status 400. Use `flow run` instead."""
+        """Always respond with status 400, because flowyarn runs no JARs. Use `flow run` instead."""
         raise RestError(
             400,
             "Jobs are Python programs and cannot be submitted as JARs. Use: flow run PROGRAM.py",
@@ -118,7 +118,10 @@ class ClusterHandlers:
         return JSONResponse([{"key": k, "value": v} for k, v in sorted(masked.items())])
 
     async def job_manager_environment(self, _: Request) -> Response:
-        """Return the JobManager's Python version and import path, in Flink's JVM fields."""
+        """Return the JobManager's Python version and import path.
+
+        They are reported in the fields that Flink uses for the JVM version and the classpath.
+        """
         return JSONResponse(cluster_responses.environment())
 
     async def job_manager_threads(self, _: Request) -> Response:
@@ -212,7 +215,10 @@ class ClusterHandlers:
         return JSONResponse(metrics.metric_values(values, requested_metrics(request)))
 
     async def task_manager_threads(self, request: Request) -> Response:
-        """Return a thread dump of the TaskManager process, without its slot processes."""
+        """Return a thread dump of the TaskManager process.
+
+        Task slots run in separate processes, so their threads are not included.
+        """
         chunk = await self._jobs.connections.threads(self._task_manager(request).id)
         return JSONResponse(cluster_responses.thread_dump(json.loads(chunk.data)))
 

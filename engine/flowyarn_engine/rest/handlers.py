@@ -81,7 +81,7 @@ class JobHandlers:
         return JSONResponse({"jobs": jobs})
 
     async def jobs_overview(self, _: Request) -> Response:
-        """Return a summary of every job, with running jobs first as in Flink."""
+        """Return a summary of every job. Running jobs are listed first."""
         jobs = sorted(self._summaries(), key=lambda job: job["end-time"] >= 0)
         restarts = {"jobmanager-restarts": self._jobs.restarts} if self._jobs.restarts else {}
         return JSONResponse({"jobs": jobs, **restarts})
@@ -123,10 +123,11 @@ class JobHandlers:
         return respond
 
     async def take_failed_calls(self, request: Request) -> Response:
-        """Return a zip archive with a job's program and its failed calls, for `flow debug`.
+        """Return a zip archive with which `flow debug` reproduces a job's exceptions.
 
-        A failed call is the recorded input of a user function that raised an exception. The input
-        may contain sensitive data, so the JobManager logs who downloads the archive.
+        The archive contains the job's program and the saved inputs on which user functions raised
+        exceptions. These inputs may contain sensitive data, so the JobManager logs who downloads
+        the archive.
         """
         job_id = request.path_params["jobid"].lower()
         self._jobs.job_status(job_id)  # raises an error if there is no such job
@@ -242,7 +243,7 @@ class JobHandlers:
         return JSONResponse(job_responses.job_config(self._job(request), self._configuration))
 
     async def client_heartbeat(self, request: Request) -> Response:
-        """Record a heartbeat from the client that is attached to a job."""
+        """Notify the JobManager that the client that submitted a job is still alive."""
         # Flink clients send an expiration time, which is ignored because their clocks may differ.
         self._jobs.client_alive(request.path_params["jobid"])
         return JSONResponse({}, status_code=202)
@@ -269,7 +270,10 @@ class JobHandlers:
         return JSONResponse(job_responses.exceptions(self._job(request), entries_max))
 
     async def accumulators(self, request: Request) -> Response:
-        """Return a job's accumulators. The lists are empty, because flowyarn has none."""
+        """Return a job's accumulators.
+
+        The lists are always empty, because flowyarn does not support accumulators.
+        """
         self._job(request)
         return JSONResponse(
             {
@@ -323,11 +327,11 @@ class JobHandlers:
         return JSONResponse(checkpoint_responses.subtasks(record, parts))
 
     async def collect(self, request: Request) -> Response:
-        """Return the next results of a collect sink, as `execute_and_collect()` fetches them.
+        """Return the next batch of a job's results to a client of `execute_and_collect()`.
 
-        The body field `position` is the position to read from. The response is binary, and its
-        header `X-Flow-Position` has the next position. The header `X-Flow-Finished` reports whether
-        the results are complete.
+        The body field `position` is the offset in the results at which to start reading. The
+        response body is binary. The response header `X-Flow-Position` contains the offset for the
+        next request, and `X-Flow-Finished` indicates whether the results are complete.
         """
         # The response body is a sequence of byte strings, each prefixed with its length.
         job = self._job(request)
@@ -416,9 +420,9 @@ class JobHandlers:
         return JSONResponse(job_responses.attempt_accumulators(self._attempt(request)))
 
     async def flame_graph(self, request: Request) -> Response:
-        """Return the response that Flink sends when flame graphs are disabled.
+        """Report that this endpoint is disabled, as Flink does when flame graphs are off.
 
-        Use `POST /jobs/{jobid}/profiles` to profile a job.
+        To get a flame graph, use `POST /jobs/{jobid}/profiles` instead.
         """
         self._vertex(request)
         return JSONResponse({"endTimestamp": -2})

@@ -146,7 +146,10 @@ class _Handlers:
         self._gateway = gateway
 
     async def info(self, _: Request) -> Response:
-        """Return the gateway's version and the product name `Apache Flink`, as clients expect."""
+        """Return the gateway's version and product name.
+
+        The product name is `Apache Flink`, for compatibility with Flink's clients.
+        """
         return JSONResponse({"productName": "Apache Flink", "version": f"flowyarn {__version__}"})
 
     async def versions(self, _: Request) -> Response:
@@ -217,7 +220,10 @@ class _Handlers:
         return await self._status_response(request, self._gateway.status)
 
     async def cancel(self, request: Request) -> Response:
-        """Cancel a statement's operation. A query's job is canceled, but an INSERT continues."""
+        """Cancel the operation that executes a statement.
+
+        For a SELECT, this also cancels the job. The job of an INSERT keeps running.
+        """
         return await self._status_response(request, self._gateway.cancel)
 
     async def close_operation(self, request: Request) -> Response:

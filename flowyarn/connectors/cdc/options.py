@@ -57,44 +57,49 @@ CONNECT_RETRIES: ConfigOption[int] = ConfigOption(
     "connect.max-retries",
     OptionType.INTEGER,
     default=3,
-    description="Limit for retries of failed connection attempts. The source retries for this "
-    "number times `connect.timeout`.",
+    description="Controls how long the source retries a failed connection. The time limit is this "
+    "value multiplied by `connect.timeout`, so with the defaults the source retries for 3 x 30 = "
+    "90 seconds.",
 )
 SKIPPED_OPERATIONS: ConfigOption[str] = ConfigOption(
     "debezium.skipped.operations",
     OptionType.ENUM,
     default="none",
     choices=("none", "t"),
-    description="With `t`, the source ignores a TRUNCATE of a captured table. With `none`, a "
-    "TRUNCATE fails the job.",
+    description="Operations that the source skips. With `t` (Debezium's code for truncate), the "
+    "source ignores TRUNCATE statements on the tables that it reads. With `none`, such a "
+    "statement fails the job.",
 )
 _INCREMENTAL_SNAPSHOT: ConfigOption[str] = ConfigOption(
     "scan.incremental.snapshot.enabled",
     OptionType.ENUM,
     default="true",
     choices=("true",),
-    description="Whether the snapshot is read in chunks, which is always the case.",
+    description="Whether the source reads the snapshot incrementally, in chunks. This behavior "
+    "cannot be disabled.",
 )
 _CLOSE_IDLE_READERS: ConfigOption[str] = ConfigOption(
     "scan.incremental.close-idle-reader.enabled",
     OptionType.ENUM,
     default="true",
     choices=("true",),
-    description="Whether idle readers finish after the snapshot, which is always the case.",
+    description="Whether source readers that have no more work after the snapshot phase are "
+    "closed. This behavior cannot be disabled.",
 )
 _SKIP_BACKFILL: ConfigOption[str] = ConfigOption(
     "scan.incremental.snapshot.backfill.skip",
     OptionType.ENUM,
     default="false",
     choices=("false",),
-    description="Whether to skip reconciling the snapshot with concurrent changes, which is not "
-    "supported.",
+    description="Whether to skip the backfill, which applies changes made during the snapshot to "
+    "the snapshot's rows. The backfill cannot be skipped.",
 )
 _HEARTBEAT_OPTIONS: Final = [
     ConfigOption[str](
         key,
         description="In Flink CDC, the interval of heartbeat events.",
-        no_effect="the log position advances even for idle tables",
+        no_effect="the source advances its position in the database log even when its tables do "
+        "not change",
     )
     for key in ("heartbeat.interval", "heartbeat.interval.ms")
 ]

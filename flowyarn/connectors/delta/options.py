@@ -18,8 +18,8 @@ MODE: ConfigOption[str] = ConfigOption(
     OptionType.ENUM,
     default="batch",
     choices=("batch", "streaming"),
-    description="Whether the source reads one version and finishes, or continues to read new "
-    "versions.",
+    description="Read mode of the source. `batch` reads one version of the Delta table and "
+    "finishes. `streaming` continuously reads new versions as they are committed.",
 )
 VERSION_AS_OF: ConfigOption[int | None] = ConfigOption(
     "versionAsOf",
@@ -29,13 +29,15 @@ VERSION_AS_OF: ConfigOption[int | None] = ConfigOption(
 )
 TIMESTAMP_AS_OF: ConfigOption[str | None] = ConfigOption(
     "timestampAsOf",
-    description="Time as of which the source reads the table in `batch` mode, such as `2026-12-24 "
-    "18:00:00`. The default time zone is UTC. Cannot be combined with `versionAsOf`.",
+    description="Timestamp for time travel in `batch` mode, such as `2026-12-24 18:00:00`. The "
+    "source reads the table version that was current at that time. The default time zone is UTC. "
+    "Cannot be combined with `versionAsOf`.",
 )
 STARTING_VERSION: ConfigOption[str | None] = ConfigOption(
     "startingVersion",
-    description="First version whose added rows the source reads in `streaming` mode, as a number "
-    "or `latest`. By default, the source reads all current rows and then new versions.",
+    description="Table version at which the source starts to read appended rows in `streaming` "
+    "mode, as a version number or `latest`. By default, the source reads all current rows and "
+    "then new versions.",
 )
 STARTING_TIMESTAMP: ConfigOption[str | None] = ConfigOption(
     "startingTimestamp",
@@ -61,15 +63,16 @@ IGNORE_CHANGES: ConfigOption[bool] = ConfigOption(
     "ignoreChanges",
     OptionType.BOOLEAN,
     default=False,
-    description="Whether the source continues after a version that updates rows in `streaming` "
-    "mode, instead of failing the job. Rewritten rows are emitted again, and no rows are "
-    "retracted.",
+    description="Whether the source accepts table versions that update rows in `streaming` mode. "
+    "If `false`, such a version fails the job. If `true`, the source emits all rows of the "
+    "rewritten data files as inserts, which can produce duplicates.",
 )
 MERGE_SCHEMA: ConfigOption[bool] = ConfigOption(
     "mergeSchema",
     OptionType.BOOLEAN,
     default=False,
-    description="Whether the sink adds missing columns to the Delta table when the job starts.",
+    description="Whether the sink adds columns that exist in its input but not in the Delta "
+    "table. The columns are added when the job starts.",
 )
 UPSERT: ConfigOption[bool] = ConfigOption(
     "upsert-enabled",

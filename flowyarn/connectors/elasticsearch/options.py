@@ -22,9 +22,9 @@ HOSTS: ConfigOption[list[str]] = ConfigOption(
 )
 INDEX: ConfigOption[str] = ConfigOption(
     "index",
-    description="Name of the index. It can contain a column's value as `{column}`, and a formatted "
-    "time as `{column|yyyy-MM-dd}` or `{now()|yyyy-MM-dd}`. With `now()`, the sink accepts only "
-    "inserts.",
+    description="Name of the index. For a dynamic index, use the placeholder `{column}` for a "
+    "column's value, `{column|yyyy-MM-dd}` for a formatted time column, or `{now()|yyyy-MM-dd}` "
+    "for the current time. An index name with `now()` requires insert-only input.",
 )
 USERNAME: ConfigOption[str | None] = ConfigOption(
     "username",
@@ -64,23 +64,29 @@ BACKOFF_STRATEGY: ConfigOption[str] = ConfigOption(
     OptionType.ENUM,
     default="EXPONENTIAL",
     choices=("EXPONENTIAL", "CONSTANT", "DISABLED"),
-    description="Retry strategy for an unavailable or overloaded cluster. `EXPONENTIAL` doubles "
-    "the delay after each retry, up to 1 minute. If none of the three backoff options is set, the "
-    "sink instead retries for 1 minute at job start and for 5 minutes later on.",
+    description="Backoff strategy for retrying requests to an unavailable or overloaded cluster. "
+    "`EXPONENTIAL` doubles the delay after each retry, up to 1 minute. `CONSTANT` always uses the "
+    "same delay, and `DISABLED` turns retries off. If you set no `sink.bulk-flush.backoff.*` "
+    "option, retries are limited by time: the sink retries for up to 1 minute at job startup, and "
+    "for up to 5 minutes during a later outage.",
 )
 BACKOFF_RETRIES: ConfigOption[int] = ConfigOption(
     "sink.bulk-flush.backoff.max-retries",
     OptionType.INTEGER,
     default=8,
-    description="Maximum number of consecutive retries, which must be at least 1 unless the "
-    "strategy is `DISABLED`. The default applies only if another backoff option is set.",
+    description="Maximum number of consecutive retries of a request. Must be at least 1 unless "
+    "retries are disabled. The default of 8 is used if you set only the backoff strategy or "
+    "delay. If you set no backoff option at all, the sink retries any number of times, for up to "
+    "1 minute at job startup and up to 5 minutes during a later outage.",
 )
 BACKOFF_DELAY: ConfigOption[Duration] = ConfigOption(
     "sink.bulk-flush.backoff.delay",
     OptionType.DURATION,
     default=Duration.of_millis(50),
-    description="Delay before the first retry. The default applies only if another backoff option "
-    "is set.",
+    description="Delay before the first retry of a request. The default of 50 ms is used if you "
+    "set only the backoff strategy or the number of retries. If you set no backoff option at all, "
+    "the sink uses a built-in exponential backoff, for up to 1 minute at job startup and up to 5 "
+    "minutes during a later outage.",
 )
 FLUSH_ON_CHECKPOINT: ConfigOption[bool] = ConfigOption(
     "sink.flush-on-checkpoint",
@@ -94,21 +100,23 @@ DELIVERY_GUARANTEE: ConfigOption[str | None] = ConfigOption(
     OptionType.ENUM,
     choices=("at-least-once", "none"),
     description="Delivery guarantee of the sink. With `at-least-once`, a checkpoint waits until "
-    "all pending actions are written. If unset, `sink.flush-on-checkpoint` determines the "
-    "guarantee.",
+    "all pending actions are written. If unset, the guarantee is `at-least-once`, or `none` if "
+    "`sink.flush-on-checkpoint` is `false`.",
 )
 FAILURE_HANDLER: ConfigOption[str] = ConfigOption(
     "failure-handler",
     OptionType.ENUM,
     default="fail",
     choices=("fail", "ignore", "retry-rejected"),
-    description="Handling of a document that the cluster rejects. `ignore` drops the document, and "
-    "`fail` fails the job. `retry-rejected` is the same as `fail`, because the sink retries while "
-    "the cluster is busy regardless of this option.",
+    description="Handling of a document that the cluster rejects. `ignore` drops the document, "
+    "and `fail` fails the job. `retry-rejected` is accepted for compatibility with Flink and "
+    "behaves like `fail`. Retries for an overloaded cluster are controlled by the backoff options "
+    "instead.",
 )
 PATH_PREFIX: ConfigOption[str | None] = ConfigOption(
     "connection.path-prefix",
-    description="Prefix of all request paths, for a cluster that a proxy serves under a path.",
+    description="Prefix that is added to the path of every REST request, for example if the "
+    "cluster is behind a reverse proxy.",
 )
 CONNECT_TIMEOUT: ConfigOption[Duration] = ConfigOption(
     "connection.timeout",
@@ -127,7 +135,8 @@ FORMAT: ConfigOption[str] = ConfigOption(
     OptionType.ENUM,
     default="json",
     choices=("json",),
-    description="Format of the documents. The options of the `json` format are not supported.",
+    description="Format of the documents. Format options such as `json.timestamp-format.standard` "
+    "cannot be set.",
 )
 
 BACKOFF_OPTIONS: Final = (

@@ -28,14 +28,15 @@ PATH: ConfigOption[str] = ConfigOption(
 FIELD_DELIMITER: ConfigOption[str] = ConfigOption(
     "field-delimiter",
     default=",",
-    description="Separator between fields, in which `\\t`, `\\r` and `\\n` are decoded. The source "
-    "supports only a single-byte character.",
+    description="Separator between fields. You can use the escape sequences `\\t`, `\\r` and "
+    "`\\n`. For reading, the separator must be a single-byte character.",
 )
 LINE_DELIMITER: ConfigOption[str] = ConfigOption(
     "line-delimiter",
     default="\\n",
-    description="Separator between rows, in which `\\t`, `\\r` and `\\n` are decoded. The source "
-    "always accepts newlines, and supports only a single-byte character in addition.",
+    description="Separator between rows. You can use the escape sequences `\\t`, `\\r` and `\\n`. "
+    "For reading, the separator must be `\\r\\n` or a single-byte character. When a file is read, "
+    "a newline always ends a row, even if you set a different separator.",
 )
 QUOTE_CHARACTER: ConfigOption[str | None] = ConfigOption(
     "quote-character",

@@ -26,15 +26,15 @@ MONITOR_INTERVAL: ConfigOption[Duration | None] = ConfigOption(
     "source.monitor-interval",
     OptionType.DURATION,
     minimum=Duration.of_millis(1),
-    description="Interval at which the source checks for new files, which makes the table "
-    "unbounded. By default, the source reads the existing files and finishes.",
+    description="Interval at which the source checks for new files. Setting this option makes the "
+    "table unbounded. By default, the source reads the existing files and finishes.",
 )
 FILE_SIZE: ConfigOption[int] = ConfigOption(
     "sink.rolling-policy.file-size",
     OptionType.MEMORY,
     default=128 << 20,
-    description="Size at which the sink rolls a part file. Part files also roll at every "
-    "checkpoint.",
+    description="Size at which the sink rolls a part file, that is, closes the file and starts a "
+    "new one. Part files also roll at every checkpoint.",
 )
 ROLLOVER_INTERVAL: ConfigOption[Duration] = ConfigOption(
     "sink.rolling-policy.rollover-interval",
@@ -65,36 +65,38 @@ AUTO_COMPACTION: ConfigOption[bool] = ConfigOption(
     "auto-compaction",
     OptionType.BOOLEAN,
     default=False,
-    description="Whether the sink merges the small files of each checkpoint before it commits "
-    "them.",
+    description="Whether the sink compacts the small files written during a checkpoint interval "
+    "into larger files before committing them.",
 )
 COMPACTION_FILE_SIZE: ConfigOption[int | None] = ConfigOption(
     "compaction.file-size",
     OptionType.MEMORY,
-    description="Total size at which `auto-compaction` merges files. If unset, "
+    description="Target file size for `auto-compaction`. If unset, "
     "`sink.rolling-policy.file-size` applies.",
 )
 POLICY_KIND: ConfigOption[str | None] = ConfigOption(
     "sink.partition-commit.policy.kind",
-    description="Action that commits a complete partition. The only policy is `success-file`, "
-    "which writes an empty file to the partition directory. The other `sink.partition-commit.*` "
-    "and `partition.time-extractor.*` options require this option.",
+    description="Policy for notifying downstream applications that a partition is complete. The "
+    "only supported policy is `success-file`, which writes an empty marker file to the partition "
+    "directory. The other `sink.partition-commit.*` and `partition.time-extractor.*` options "
+    "require this option.",
 )
 COMMIT_TRIGGER: ConfigOption[str] = ConfigOption(
     "sink.partition-commit.trigger",
     OptionType.ENUM,
     default="process-time",
     choices=("process-time", "partition-time"),
-    description="Condition under which a partition is complete. `process-time` waits for the delay "
-    "after the partition's first row. `partition-time` waits until the watermark passes the "
-    "partition time plus the delay.",
+    description="Trigger for committing a partition. `process-time` commits once "
+    "`sink.partition-commit.delay` has elapsed since the partition received its first row. "
+    "`partition-time` commits once the watermark passes the partition time (the timestamp "
+    "extracted from the partition values) plus that delay.",
 )
 COMMIT_DELAY: ConfigOption[Duration] = ConfigOption(
     "sink.partition-commit.delay",
     OptionType.DURATION,
     default=Duration.of_millis(0),
-    description="Delay of the partition commit trigger. With `partition-time`, use the time span "
-    "of a partition, such as `1 h` for hourly partitions.",
+    description="Time to wait before a partition is committed. With the `partition-time` trigger, "
+    "set it to the time span of a partition, such as `1 h` for hourly partitions.",
 )
 WATERMARK_TIME_ZONE: ConfigOption[str] = ConfigOption(
     "sink.partition-commit.watermark-time-zone",
@@ -112,7 +114,8 @@ EXTRACTOR_KIND: ConfigOption[str] = ConfigOption(
     OptionType.ENUM,
     default="default",
     choices=("default",),
-    description="Extractor of the partition time. Custom extractors are not supported.",
+    description="Extractor that derives the partition time from the partition values. Custom "
+    "extractors are not supported.",
 )
 TIMESTAMP_PATTERN: ConfigOption[str | None] = ConfigOption(
     "partition.time-extractor.timestamp-pattern",

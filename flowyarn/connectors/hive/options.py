@@ -31,9 +31,9 @@ TABLE: ConfigOption[str] = ConfigOption(
 )
 FILTER: ConfigOption[str | None] = ConfigOption(
     "partition-filter",
-    description="Metastore filter expression that selects the partitions to read. The query's "
-    "conditions on partition columns are added automatically. If the Metastore rejects the filter, "
-    "all partitions are read.",
+    description="Metastore filter expression that selects the partitions to read. Conditions on "
+    "partition columns in a query's WHERE clause are pushed down into this filter automatically. "
+    "If the Metastore rejects the filter, all partitions are read.",
 )
 STREAMING: ConfigOption[bool] = ConfigOption(
     "streaming-source.enable",
@@ -59,9 +59,10 @@ PARTITION_INCLUDE: ConfigOption[str] = ConfigOption(
 )
 _POLICY_KIND: Final = replace(
     POLICY_KIND,
-    description="Comma-separated actions that commit a complete partition, in order. `metastore` "
-    "registers the partition, and `success-file` writes an empty file to its directory. A "
-    "partitioned table defaults to `metastore`.",
+    description="Comma-separated policies for notifying downstream applications that a partition "
+    "is complete, applied in the listed order. `metastore` adds the partition to the Hive "
+    "Metastore, and `success-file` writes an empty marker file to the partition directory. If "
+    "unset, a partitioned table uses `metastore`.",
 )
 
 _IDENTIFYING_OPTIONS: Final = (

@@ -16,7 +16,8 @@ CATALOG_TYPES: Final = ("hadoop", "hive", "jdbc", "rest")
 
 CATALOG_NAME: ConfigOption[str] = ConfigOption(
     "catalog-name",
-    description="Name of the Iceberg catalog. A `jdbc` catalog stores its tables under this name.",
+    description="Name of the Iceberg catalog. For a `jdbc` catalog, the name must match the "
+    "catalog name with which the tables were created.",
 )
 DATABASE: ConfigOption[str] = ConfigOption(
     "catalog-database",
@@ -78,7 +79,7 @@ _PROPERTY_VERSION: ConfigOption[str] = ConfigOption(
     "property-version",
     default="1",
     choices=("1",),
-    description="Version of the option syntax.",
+    description="Version of the catalog property format, accepted for compatibility with Flink.",
 )
 _CREDENTIAL: ConfigOption[str | None] = ConfigOption(
     "credential",
@@ -109,8 +110,8 @@ _JDBC: ConfigOption[str | None] = ConfigOption(
 )
 _S3: ConfigOption[str | None] = ConfigOption(
     "s3.*",
-    description="Rejected, because all S3 access shares one configuration. Set `AWS_ENDPOINT_URL`, "
-    "`AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY` instead.",
+    description="Not supported, because S3 cannot be configured per table. Set the environment "
+    "variables `AWS_ENDPOINT_URL`, `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY` instead.",
 )
 _HEADERS: ConfigOption[str | None] = ConfigOption(
     "header.*",
@@ -155,16 +156,18 @@ DISTRIBUTION_MODE: ConfigOption[str | None] = ConfigOption(
     "distribution-mode",
     OptionType.ENUM,
     choices=("none", "hash"),
-    description="Distribution of rows to sink subtasks. `hash` shuffles by the identity partition "
-    "columns, but upserts are always shuffled by key. If unset, the table property "
-    "`write.distribution-mode` applies, which defaults to `none`.",
+    description="How rows are distributed to sink subtasks. `none` does not shuffle rows. `hash` "
+    "shuffles rows by the partition columns that use the identity transform, so that one subtask "
+    "writes each partition. In upsert mode, rows are always shuffled by key. If unset, the table "
+    "property `write.distribution-mode` applies, which defaults to `none`.",
 )
 OVERWRITE: ConfigOption[bool] = ConfigOption(
     "overwrite-enabled",
     OptionType.BOOLEAN,
     default=False,
-    description="Whether the sink overwrites the partitions that receive rows, or all of an "
-    "unpartitioned table, as INSERT OVERWRITE does. Requires batch mode.",
+    description="Whether the sink overwrites existing data, like INSERT OVERWRITE. In a "
+    "partitioned table, only the partitions that receive new rows are replaced. An unpartitioned "
+    "table is replaced entirely. Requires batch mode.",
 )
 BRANCH: ConfigOption[str | None] = ConfigOption(
     "branch",
@@ -181,7 +184,8 @@ MERGE_SCHEMA: ConfigOption[bool] = ConfigOption(
     "merge-schema",
     OptionType.BOOLEAN,
     default=False,
-    description="Whether the sink adds missing columns to the Iceberg table when the job starts.",
+    description="Whether the sink adds columns that exist in its input but not in the Iceberg "
+    "table. The columns are added when the job starts.",
 )
 
 _FORMAT_VERSION: ConfigOption[int | None] = ConfigOption(
@@ -194,34 +198,40 @@ UPSERT_PROPERTY: ConfigOption[bool] = ConfigOption(
     "write.upsert.enabled",
     OptionType.BOOLEAN,
     default=False,
-    description="Table property that enables upserts if `upsert-enabled` is not set.",
+    description="Iceberg table property that enables upserts. The option `upsert-enabled` takes "
+    "precedence.",
 )
 _WRITE_PROPERTIES: ConfigOption[str | None] = ConfigOption(
     "write.*",
-    description="Iceberg table properties that are stored in a new table. For the sink, they also "
-    "override the properties of an existing table.",
+    description="Iceberg table properties for writing, which are stored in the table if the "
+    "connector creates it. If the table already exists, the sink uses these values instead of the "
+    "stored properties.",
 )
 _HISTORY_PROPERTIES: ConfigOption[str | None] = ConfigOption(
     "history.*",
-    description="Iceberg table properties that are stored in a new table. Snapshot expiry uses "
-    "`history.expire.max-snapshot-age-ms` (5 days by default), "
+    description="Iceberg table properties, which are stored in the table if the connector creates "
+    "it. Snapshot expiry uses `history.expire.max-snapshot-age-ms` (5 days by default), "
     "`history.expire.min-snapshots-to-keep` (1) and `history.expire.max-ref-age-ms` (no limit).",
 )
 _GC_PROPERTIES: ConfigOption[str | None] = ConfigOption(
     "gc.*",
-    description="Iceberg table properties that are stored in a new table. Setting `gc.enabled` to "
-    "`false` disables snapshot expiry.",
+    description="Iceberg table properties, which are stored in the table if the connector creates "
+    "it. Setting `gc.enabled` to `false` disables snapshot expiry.",
 )
 _OTHER_PROPERTIES: Final = [
-    ConfigOption[str](key, description="Iceberg table properties that are stored in a new table.")
+    ConfigOption[str](
+        key,
+        description="Iceberg table properties, which are stored in the table if the connector "
+        "creates it.",
+    )
     for key in ("read.*", "commit.*", "engine.*")
 ]
 _EXPIRE_SNAPSHOTS: ConfigOption[bool | None] = ConfigOption(
     EXPIRE_SNAPSHOTS,
     OptionType.BOOLEAN,
-    description="Table property that specifies whether the sink expires old snapshots. It is true "
-    "in tables that flowyarn creates. Without this property, expiry is enabled if the table has a "
-    "`history.expire.*` property.",
+    description="Table property that specifies whether the sink expires old snapshots. flowyarn "
+    "sets it to `true` in tables that it creates. In a table without this property, the sink "
+    "expires snapshots only if a `history.expire.*` property is set.",
 )
 
 #: The options that name the table and its catalog.

@@ -20,18 +20,19 @@ STREAMING: ConfigOption[bool] = ConfigOption(
 SNAPSHOT_ID: ConfigOption[int | None] = ConfigOption(
     "snapshot-id",
     OptionType.INTEGER,
-    description="Snapshot that a batch read scans. By default, the current snapshot is read. Set "
-    "at most one of `snapshot-id`, `as-of-timestamp`, `tag`, `branch`, `end-snapshot-id` and "
-    "`end-tag`.",
+    description="ID of the snapshot to read in a batch read. By default, the current snapshot is "
+    "read. Set at most one of `snapshot-id`, `as-of-timestamp`, `tag`, `branch`, "
+    "`end-snapshot-id` and `end-tag`.",
 )
 AS_OF_TIMESTAMP: ConfigOption[int | None] = ConfigOption(
     "as-of-timestamp",
     OptionType.INTEGER,
-    description="Time in epoch milliseconds as of which a batch read scans the table.",
+    description="Timestamp for time travel, in epoch milliseconds. A batch read uses the snapshot "
+    "that was current at that time.",
 )
 TAG: ConfigOption[str | None] = ConfigOption(
     "tag",
-    description="Tag of the snapshot that a batch read scans.",
+    description="Tag of the snapshot to read in a batch read.",
 )
 START_SNAPSHOT_ID: ConfigOption[int | None] = ConfigOption(
     "start-snapshot-id",
@@ -77,7 +78,8 @@ SPLIT_SIZE: ConfigOption[int | None] = ConfigOption(
     "split-size",
     OptionType.INTEGER,
     description="Approximate size of a source split in bytes, which must be at least 1024. By "
-    "default, each file is one split, except that batch mode divides files to use all subtasks.",
+    "default, each data file is one split. In batch mode, files are divided further if that is "
+    "needed to give every subtask a split.",
 )
 
 #: The options that select the last snapshot of a batch read.

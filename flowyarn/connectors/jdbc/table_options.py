@@ -35,8 +35,8 @@ RETRY_TIMEOUT: ConfigOption[Duration] = ConfigOption(
     OptionType.DURATION,
     default=Duration.of_seconds(CONNECTION_TIMEOUT_S),
     minimum=Duration.of_seconds(1),
-    description="Time for which lookups and the sink retry connecting to an unreachable database, "
-    "rounded down to whole seconds.",
+    description="Maximum time that lookup joins and the sink keep trying to connect to an "
+    "unreachable database, rounded down to whole seconds.",
 )
 PARTITION_COLUMN: ConfigOption[str | None] = ConfigOption(
     "scan.partition.column",
@@ -64,20 +64,21 @@ FETCH_SIZE: ConfigOption[int] = ConfigOption(
     "scan.fetch-size",
     OptionType.INTEGER,
     default=1024,
-    description="Number of rows that a scan fetches at a time. A scan requires at least 1.",
+    description="Number of rows that a scan fetches from the database at a time. Must be at least "
+    "1.",
 )
 AUTO_COMMIT: ConfigOption[str | None] = ConfigOption(
     "scan.auto-commit",
     description="In Flink, the auto-commit mode of the scan's connection.",
-    no_effect="only Java drivers need it to avoid fetching all rows at once",
+    no_effect="the source fetches rows in batches regardless of the auto-commit mode",
 )
 CACHE: ConfigOption[str] = ConfigOption(
     "lookup.cache",
     OptionType.ENUM,
     default="NONE",
     choices=("NONE", "PARTIAL"),
-    description="Cache of lookup joins. `PARTIAL` caches the rows of the keys that were looked up, "
-    "and is required by the `lookup.partial-cache.*` options.",
+    description="Cache strategy for lookup joins. `NONE` disables caching. `PARTIAL` caches the "
+    "rows of each key that is looked up. The `lookup.partial-cache.*` options require `PARTIAL`.",
 )
 CACHE_MAX_ROWS: ConfigOption[int] = ConfigOption(
     "lookup.partial-cache.max-rows",
@@ -88,14 +89,14 @@ CACHE_MAX_ROWS: ConfigOption[int] = ConfigOption(
 EXPIRE_AFTER_WRITE: ConfigOption[Duration | None] = ConfigOption(
     "lookup.partial-cache.expire-after-write",
     OptionType.DURATION,
-    description="Time after loading at which an entry of the lookup cache expires. By default, "
-    "entries do not expire by age.",
+    description="Time-to-live of a lookup cache entry, measured from when the entry was written "
+    "to the cache. By default, entries do not expire by age.",
 )
 EXPIRE_AFTER_ACCESS: ConfigOption[Duration | None] = ConfigOption(
     "lookup.partial-cache.expire-after-access",
     OptionType.DURATION,
-    description="Time after the last access at which an entry of the lookup cache expires. By "
-    "default, unused entries do not expire.",
+    description="Time-to-live of a lookup cache entry, measured from when the entry was last "
+    "accessed. By default, unused entries do not expire.",
 )
 CACHE_MISSING_KEY: ConfigOption[bool] = ConfigOption(
     "lookup.partial-cache.cache-missing-key",
@@ -114,8 +115,7 @@ BUFFER_MAX_ROWS: ConfigOption[int] = ConfigOption(
     "sink.buffer-flush.max-rows",
     OptionType.INTEGER,
     default=100,
-    description="Number of buffered rows at which the sink writes a batch. The sink requires at "
-    "least 1.",
+    description="Number of buffered rows at which the sink writes a batch. Must be at least 1.",
 )
 BUFFER_INTERVAL: ConfigOption[Duration] = ConfigOption(
     "sink.buffer-flush.interval",

@@ -25,18 +25,19 @@ BOOTSTRAP_SERVERS: ConfigOption[str] = ConfigOption(
 GROUP_ID: ConfigOption[str | None] = ConfigOption(
     "properties.group.id",
     description="Consumer group to which the source commits its offsets after each checkpoint. "
-    "Required to start or stop at `group-offsets`.",
+    "Required if the source's startup mode or bounded mode is `group-offsets`.",
 )
 OFFSET_RESET: ConfigOption[str] = ConfigOption(
     "properties.auto.offset.reset",
     default="none",
-    description="Start position in the `group-offsets` startup mode for a partition without a "
-    "committed offset: `earliest`, `latest`, or `none` to fail the job.",
+    description="Where to start reading a partition that has no committed offset, if "
+    "`scan.startup.mode` is `group-offsets`. Use `earliest` or `latest`. With `none`, a missing "
+    "offset fails the job.",
 )
 PROPERTIES: ConfigOption[str | None] = ConfigOption(
     "properties.*",
-    description="Kafka client properties, with the names of the Java client or of librdkafka. The "
-    "prefix `properties.` is removed.",
+    description="Properties that are passed to the Kafka client without the prefix `properties.`. "
+    "You can use the property names of either the Java client or librdkafka.",
 )
 FORMAT: ConfigOption[str | None] = ConfigOption(
     "format",
@@ -50,8 +51,8 @@ VALUE_FORMAT: ConfigOption[str | None] = ConfigOption(
 )
 KEY_FORMAT: ConfigOption[str | None] = ConfigOption(
     "key.format",
-    description="Format of message keys, which must not be a changelog format. The format's "
-    "options have the prefix `key.`, as in `key.csv.field-delimiter`.",
+    description="Format of message keys. Changelog formats such as `debezium-json` are not "
+    "allowed. The format's options have the prefix `key.`, as in `key.csv.field-delimiter`.",
 )
 KEY_FIELDS: ConfigOption[list[str] | None] = ConfigOption(
     "key.fields",
@@ -61,8 +62,9 @@ KEY_FIELDS: ConfigOption[list[str] | None] = ConfigOption(
 )
 KEY_FIELDS_PREFIX: ConfigOption[str | None] = ConfigOption(
     "key.fields-prefix",
-    description="Prefix that is removed from the names of the key columns to form the field names "
-    "in the message key. Use it if the key and the value have fields with the same name.",
+    description="Prefix of the key columns in the table schema, which avoids name clashes between "
+    "key fields and value fields. For example, with the prefix `k_`, the column `k_id` maps to "
+    "the field `id` in the message key.",
 )
 VALUE_FIELDS_INCLUDE: ConfigOption[str] = ConfigOption(
     "value.fields-include",
@@ -134,17 +136,20 @@ PARTITIONER: ConfigOption[str] = ConfigOption(
     OptionType.ENUM,
     default="default",
     choices=("default", "fixed", "round-robin"),
-    description="Assignment of messages to partitions. `default` lets the Kafka client choose, by "
-    "key if there is one, and `round-robin` does the same but rejects keys and changelog formats. "
-    "`fixed` maps each subtask to one partition, and is always used for a changelog format.",
+    description="Partitioning of messages across Kafka partitions. `default` uses the Kafka "
+    "client's partitioner, which hashes the message key if there is one. `round-robin` also uses "
+    "the client's partitioner, but is allowed only for insert-only messages without a key. With "
+    "`fixed`, each sink subtask writes to a single partition. A table that has a changelog "
+    "format, such as `debezium-json`, and no message key always uses `fixed`, so that changes "
+    "stay in order.",
 )
 BUFFER_MAX_ROWS: ConfigOption[int] = ConfigOption(
     "sink.buffer-flush.max-rows",
     OptionType.INTEGER,
     default=0,
-    description="Number of buffered rows at which the sink flushes. The buffer retains only the "
-    "latest row of each key. 0 disables buffering, and a positive value requires "
-    "`sink.buffer-flush.interval`.",
+    description="Maximum number of rows that the sink buffers before it flushes them to Kafka. "
+    "The buffer retains only the latest row of each key. 0 disables buffering, and a positive "
+    "value requires `sink.buffer-flush.interval`.",
 )
 BUFFER_INTERVAL: ConfigOption[Duration] = ConfigOption(
     "sink.buffer-flush.interval",

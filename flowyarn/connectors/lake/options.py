@@ -8,20 +8,21 @@ from flowyarn.connectors.lake.time_column import DEFAULT_UNIT, UNITS
 WATERMARK_COLUMN: ConfigOption[str | None] = ConfigOption(
     "watermark-column",
     description="TIMESTAMP, TIMESTAMP_LTZ or BIGINT column that contains the event time. The "
-    "source reads files in the order of this column's minimum, and derives watermarks from it. By "
-    "default, the column is taken from the WATERMARK clause.",
+    "source reads data files in ascending order of their minimum value in this column, and "
+    "derives watermarks from these minimum values. By default, the column is taken from the "
+    "WATERMARK clause.",
 )
 WATERMARK_UNIT: ConfigOption[str] = ConfigOption(
     "watermark-column-time-unit",
     OptionType.ENUM,
     default=DEFAULT_UNIT,
     choices=tuple(UNITS),
-    description="Unit of a BIGINT `watermark-column`, which counts from the epoch. Requires "
-    "`watermark-column`.",
+    description="Time unit of `watermark-column` if that column is a BIGINT with the time since "
+    "the Unix epoch. Requires `watermark-column`.",
 )
 FILTER: ConfigOption[str | None] = ConfigOption(
     "row-filter",
-    description="Predicate with which the source skips files that contain no matching rows, such "
-    "as `id > 100`. Use a WHERE clause to filter rows. Its supported conditions are added to this "
-    "option automatically.",
+    description="Predicate for skipping data files, such as `id > 100`. The source skips files "
+    "without matching rows, but does not filter individual rows. You rarely need to set this "
+    "option, because supported conditions of a query's WHERE clause are pushed down into it.",
 )

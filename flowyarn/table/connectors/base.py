@@ -22,16 +22,16 @@ from flowyarn.table.table_descriptor import TableDescriptor
 EMIT_STRATEGY: ConfigOption[str] = ConfigOption(
     "scan.watermark.emit.strategy",
     default="on-periodic",
-    description="When the source emits watermarks. `on-event` emits a watermark after each row "
-    "that advances event time. Any other value emits watermarks every "
-    "`pipeline.auto-watermark-interval`.",
+    description="Strategy for emitting watermarks. With `on-periodic`, the source emits a "
+    "watermark at the interval `pipeline.auto-watermark-interval`. With `on-event`, it emits a "
+    "watermark after each row that advances event time. Other values are treated as `on-periodic`.",
 )
 IDLE_TIMEOUT: ConfigOption[Duration | None] = ConfigOption(
     "scan.watermark.idle-timeout",
     OptionType.DURATION,
-    description="Time without rows after which a split of the source is idle and no longer holds "
-    "back the watermark. 0 disables the timeout. If unset, `table.exec.source.idle-timeout` "
-    "applies.",
+    description="If a source split, such as a Kafka partition, produces no rows for this long, it "
+    "is marked as idle and no longer holds back the watermark. 0 disables the timeout. If unset, "
+    "`table.exec.source.idle-timeout` applies.",
 )
 SINK_PARALLELISM: ConfigOption[int | None] = ConfigOption(
     "sink.parallelism",

@@ -109,8 +109,9 @@ SUBJECT: ConfigOption[str | None] = ConfigOption(
 )
 CREDENTIALS_SOURCE: ConfigOption[str | None] = ConfigOption(
     "basic-auth.credentials-source",
-    description="Source of the credentials for HTTP basic authentication. Only `USER_INFO` is "
-    "supported, which is also the behavior if the option is unset.",
+    description="Source of the credentials for HTTP basic authentication. The only supported "
+    "value is `USER_INFO`, which reads the credentials from `basic-auth.user-info`. Leaving the "
+    "option unset has the same effect.",
 )
 USER_INFO: ConfigOption[str | None] = ConfigOption(
     "basic-auth.user-info",

@@ -36,22 +36,23 @@ SERVER_ID: ConfigOption[str | None] = ConfigOption(
 )
 TIME_ZONE: ConfigOption[str | None] = ConfigOption(
     "server-time-zone",
-    description="Time zone in which MySQL TIMESTAMP values are converted for SQL TIMESTAMP "
-    "columns, such as `Europe/Berlin`. The default is the time zone of the machine that plans the "
-    "job.",
+    description="Time zone used to convert MySQL TIMESTAMP values to the table's TIMESTAMP "
+    "columns, such as `Europe/Berlin`. The default is the time zone of the machine on which the "
+    "query is planned.",
 )
 STARTUP_MODE: ConfigOption[str] = ConfigOption(
     "scan.startup.mode",
     OptionType.ENUM,
     default="initial",
     choices=tuple([mode.value for mode in MySqlDatabase.startup_modes]),
-    description="Position at which the source starts. `initial` reads a snapshot and then the "
-    "binlog, and `snapshot` finishes after the snapshot. The other modes read only the binlog.",
+    description="Position at which the source starts. `initial` reads a snapshot of the tables "
+    "and then their changes from the binlog. `snapshot` reads only the snapshot and finishes. The "
+    "other modes read only the binlog.",
 )
 OFFSET_FILE: ConfigOption[str | None] = ConfigOption(
     "scan.startup.specific-offset.file",
     description="Binlog file at which the `specific-offset` mode starts, such as `binlog.000003`. "
-    "The mode requires this option or a GTID set.",
+    "That mode requires either this option or `scan.startup.specific-offset.gtid-set`.",
 )
 OFFSET_POSITION: ConfigOption[int] = ConfigOption(
     "scan.startup.specific-offset.pos",
@@ -74,7 +75,8 @@ USE_TLS: ConfigOption[bool] = ConfigOption(
     "jdbc.properties.useSSL",
     OptionType.BOOLEAN,
     default=True,
-    description="Whether connections may use TLS. `false` overrides `jdbc.properties.sslMode`.",
+    description="Whether connections may use TLS. If `false`, TLS is disabled regardless of "
+    "`jdbc.properties.sslMode`.",
 )
 TLS_MODE: ConfigOption[str] = ConfigOption(
     "jdbc.properties.sslMode",
@@ -82,7 +84,7 @@ TLS_MODE: ConfigOption[str] = ConfigOption(
     default="PREFERRED",
     choices=("PREFERRED", "REQUIRED", "DISABLED"),
     description="Use of TLS. `PREFERRED` falls back to an unencrypted connection if the server "
-    "does not support TLS. No mode verifies the server's certificate.",
+    "does not support TLS. The server's certificate is not verified in any mode.",
 )
 _POOL_SIZE: ConfigOption[str | None] = ConfigOption(
     "connection.pool.size",
@@ -105,7 +107,7 @@ _UNBOUNDED_CHUNK_FIRST: ConfigOption[str | None] = ConfigOption(
 _PUBLIC_KEY_RETRIEVAL: ConfigOption[str | None] = ConfigOption(
     "jdbc.properties.allowPublicKeyRetrieval",
     description="In Flink CDC, whether the client may request the server's public key.",
-    no_effect="only the Java driver has this setting",
+    no_effect="this setting is specific to MySQL's Java driver, which flowyarn does not use",
 )
 
 OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (

@@ -30,60 +30,67 @@ SCHEMA_NAME: ConfigOption[str] = ConfigOption(
 )
 SLOT_NAME: ConfigOption[str] = ConfigOption(
     "slot.name",
-    description="Name of the replication slot, with 1 to 63 lowercase letters, digits or "
-    "underscores. Each source needs its own slot.",
+    description="Name of the PostgreSQL replication slot from which the source reads changes. The "
+    "name consists of 1 to 63 lowercase letters, digits or underscores. Each source needs its own "
+    "replication slot.",
 )
 SLOT_IF_EXISTS: ConfigOption[str] = ConfigOption(
     "slot.if-exists",
     OptionType.ENUM,
     default="fail",
     choices=("fail", "replace"),
-    description="Behavior of a job that starts without state if the slot of another job exists. "
-    "`replace` drops the slot if it is inactive.",
+    description="Action to take if the replication slot `slot.name` was already created by "
+    "another job, and this job is not restored from a checkpoint or savepoint. `fail` fails this "
+    "job. `replace` drops and recreates the replication slot, provided that no client is reading "
+    "from it.",
 )
 DROP_SLOT: ConfigOption[bool] = ConfigOption(
     "debezium.slot.drop.on.stop",
     OptionType.BOOLEAN,
     default=False,
-    description="Whether to drop the slot when the job is canceled and its last checkpoint is not "
-    "retained.",
+    description="Whether to drop the replication slot when the job is canceled or fails. If the "
+    "job retains its last checkpoint, the replication slot is not dropped, because restoring that "
+    "checkpoint requires it.",
 )
 PUBLICATION: ConfigOption[str | None] = ConfigOption(
     "debezium.publication.name",
-    description="Name of the publication, which the source creates or extends if necessary. The "
-    "default is `flowyarn_` followed by the slot name.",
+    description="Name of the PostgreSQL publication that lists the captured tables. The source "
+    "creates the publication or adds missing tables to it if necessary. The default is "
+    "`flowyarn_` followed by the slot name.",
 )
 STARTUP_MODE: ConfigOption[str] = ConfigOption(
     "scan.startup.mode",
     OptionType.ENUM,
     default="initial",
     choices=tuple([mode.value for mode in PostgresDatabase.startup_modes]),
-    description="Position at which the source starts. `initial` reads a snapshot and then the log, "
-    "and `snapshot` finishes after the snapshot. `latest-offset` reads the log from its end, and "
-    "`committed-offset` from the position that an earlier job confirmed for the slot.",
+    description="Position at which the source starts. `initial` reads a snapshot of the tables "
+    "and then their changes from the write-ahead log. `snapshot` reads only the snapshot and "
+    "finishes. `latest-offset` reads only changes made after the job starts. `committed-offset` "
+    "reads changes from the last position that an earlier job committed to the replication slot.",
 )
 COMMIT_DELAY: ConfigOption[int] = ConfigOption(
     "scan.lsn-commit.checkpoints-num-delay",
     OptionType.INTEGER,
     default=CONFIRMATION_DELAY,
-    description="Number of checkpoints before the latest completed checkpoint that remain "
-    "restorable. The slot retains the part of the log that these checkpoints need.",
+    description="Number of checkpoints by which the source delays committing its log sequence "
+    "number (LSN) to PostgreSQL. PostgreSQL can delete the write-ahead log before the committed "
+    "LSN, so this delay determines how many older checkpoints can still be restored. With the "
+    "default, you can restore the latest checkpoint and the three before it.",
 )
 _DECODING_PLUGIN: ConfigOption[str] = ConfigOption(
     "decoding.plugin.name",
     OptionType.ENUM,
     default="pgoutput",
     choices=("pgoutput",),
-    description="Logical decoding plugin. Only `pgoutput` is supported, which is included in "
-    "PostgreSQL 10 and later.",
+    description="Logical decoding plugin. `pgoutput` is included in PostgreSQL 10 and later.",
 )
 _CHANGELOG_MODE: ConfigOption[str] = ConfigOption(
     "changelog-mode",
     OptionType.ENUM,
     default="all",
     choices=("all",),
-    description="Changelog mode of the source. Changes always include the previous row, which "
-    "requires `ALTER TABLE ... REPLICA IDENTITY FULL` in PostgreSQL.",
+    description="Changelog mode of the source. Every update includes the row's old values "
+    "(UPDATE_BEFORE), which requires `ALTER TABLE ... REPLICA IDENTITY FULL` in PostgreSQL.",
 )
 #: Maps libpq parameter names to Debezium's TLS options.
 TLS_OPTIONS: Final = {

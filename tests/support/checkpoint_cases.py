@@ -154,15 +154,16 @@ def test_savepoint_is_independent_copy_of_checkpoint(place: Place) -> None:
     checkpoints = place.submitted()
     place.take(checkpoints, 1)
     checkpoints.make_directory(2)
-    place.files.create(join(checkpoints.path(2), "b.state"), b"state")
+    name = f"{'b' * 32}.state"
+    place.files.create(join(checkpoints.path(2), name), b"state")
     savepoint = SavepointDirectory(place.files, place.path("savepoints", "savepoint-1"))
     savepoint.make()
     content = metadata.write(CheckpointMetadata(checkpoint_id=2, savepoint=True))
     savepoint.write(place.files, checkpoints.path(2), content)
     savepoint.mark_committed()
     checkpoints.remove_job()
-    assert place.files.names(savepoint.path) == ["_committed", "_metadata", "b.state"]
-    assert place.files.read(join(savepoint.path, "b.state")) == b"state"
+    assert place.files.names(savepoint.path) == ["_committed", "_metadata", name]
+    assert place.files.read(join(savepoint.path, name)) == b"state"
     savepoint.dispose()
     assert place.files.names(place.path("savepoints")) == []
 

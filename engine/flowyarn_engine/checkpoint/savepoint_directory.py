@@ -12,6 +12,7 @@ from typing import Final
 
 from flowyarn.errors import StateError
 from flowyarn.io.filesystems import absolute, join
+from flowyarn.system.ids import is_id
 from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint.files import COPIES_MAX, PRIVATE, Files, copy_files, files_of
 from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata
@@ -90,9 +91,7 @@ class SavepointDirectory:
                 hint="delete the directory manually if no job still needs it",
             )
         names = self._files.names(self.path)
-        savepoint_files = {
-            name for name in names if name.endswith(".state") and name[:-6].isalnum()
-        }
+        savepoint_files = {name for name in names if name.endswith(".state") and is_id(name[:-6])}
         savepoint_files |= {METADATA, COMMITTED, *files_in(content)}
         if savepoint_files.issuperset(names):
             self._files.remove(self.path)

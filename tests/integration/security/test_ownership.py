@@ -366,9 +366,9 @@ def test_checkpoint_and_savepoint_cleanup_keeps_unrelated_files_in_their_directo
     }
     checkpoints, savepoint = stop_with_savepoint(tmp_path, **retention)
     await_condition(lambda: list(checkpoints.iterdir()) == [savepoint])
-    (savepoint / "notes.txt").write_text("mine")
+    (savepoint / "notes.state").write_text("mine")
     SavepointDirectory(LocalFiles(), str(savepoint)).dispose()
-    assert [path.name for path in savepoint.iterdir()] == ["notes.txt"]
+    assert [path.name for path in savepoint.iterdir()] == ["notes.state"]
 
 
 @pytest.mark.usefixtures("open_umask")

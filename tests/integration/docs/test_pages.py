@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import shlex
+import subprocess
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 from doc_pages import DOCS, ROOT, blocks_of, run_page
 
 pytestmark = pytest.mark.integration
@@ -35,3 +38,11 @@ def test_introductory_examples_print_their_documented_output(page: Path, tmp_pat
 @pytest.mark.parametrize("page", GUIDES, ids=name_of)
 def test_guide_examples_print_their_documented_output(page: Path, tmp_path: Path) -> None:
     run_page(page, tmp_path)
+
+
+def test_readme_install_block_runs_an_example_and_the_command_that_ci_runs() -> None:
+    [block] = [block for block in blocks_of(ROOT / "README.md") if block.is_skipped]
+    example, tests = block.text.splitlines()
+    output = subprocess.check_output(shlex.split(example), cwd=ROOT, text=True, timeout=DEADLINE_S)
+    assert "(the,99)" in output
+    assert f"\nstep {tests}\n" in (ROOT / ".ci" / "run").read_text()

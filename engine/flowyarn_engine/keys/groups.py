@@ -140,6 +140,7 @@ def _dataclass(key: Any) -> bytes:
 
 _ENCODERS: dict[type, Callable[[Any], bytes]] = {
     type(None): lambda key: b"n",
+    type(...): lambda key: b".",  # the canonical form of NaN in queries
     bool: _int,
     int: _int,
     float: _float,

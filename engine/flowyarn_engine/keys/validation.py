@@ -19,7 +19,8 @@ NAN_KEY: Final = float("nan")
 def normalize_key(key: Any) -> Any:
     """Normalize a key for use in a dict.
 
-    NaN becomes `NAN_KEY`. Lists become tuples, because PyFlink also accepts lists as keys.
+    NaN becomes `NAN_KEY`. Lists become tuples and a bytearray becomes bytes, because PyFlink also
+    accepts them as keys.
 
     Raises:
         TypeMismatchError: If the key contains a mutable value or a type that has no encoding.
@@ -29,6 +30,8 @@ def normalize_key(key: Any) -> Any:
         return key
     if key_class is tuple or isinstance(key, list):
         return tuple(map(normalize_key, key))
+    if key_class is bytearray:
+        return bytes(key)
     if isinstance(key, float | Decimal) and key != key:
         return NAN_KEY
     from flowyarn_engine.keys.groups import check_type

@@ -15,7 +15,7 @@ import click
 from flowyarn.cli.options import FlowCommand, allow_option, cluster_options
 from flowyarn.cli.upgrades import require_session_cluster, timeout_option
 from flowyarn.cli.yarn_options import application_options
-from flowyarn.errors import FlowyarnError, UsageError
+from flowyarn.errors import FlowyarnError, StateError, UsageError
 from flowyarn.system.read_only import EVERYTHING, with_absolute_paths
 from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
 
@@ -99,15 +99,24 @@ def apply(
         observed += _from_earlier_applications(manifest, observed, cluster, yarn)
         changes = decide([desired for desired, _ in built.values()], observed, prune=prune)
         click.echo("\n".join(describe(changes)))
+        rejected = set()
+        for change in changes:
+            try:
+                _check_state(upgrades, change, built)
+            except StateError as error:
+                rejected.add(change.name)
+                error.message = f"{change.name}: {error.message}"
+                print_to_stderr(describe_error(error, verbose=cluster.verbose))
         if dry_run:
-            return 0
+            return 1 if rejected else 0
         if rehearse:
             specs = {name: desired.spec for name, (desired, _) in built.items()}
             return _rehearse(changes, specs, cluster, yarn, allowed)
+        changes = [change for change in changes if change.name not in rejected]
         names = {change.name for change in changes if change.action is not Action.KEEP}
         changed = [spec for spec in manifest.jobs if spec.name in names]
         built = _build_all(manifest, changed, cluster, yarn, Path(scratch, "run"), None)
-        failed = 0
+        failed = len(rejected)
         for change in changes:
             if change.action is Action.KEEP:
                 continue
@@ -118,6 +127,37 @@ def apply(
                 error.message = f"{change.name}: {error.message}"
                 print_to_stderr(describe_error(error, verbose=cluster.verbose))
     return 1 if failed else 0
+
+
+def _check_state(
+    upgrades: Upgrades, change: Change, built: Mapping[str, tuple[DesiredJob, Submission]]
+) -> None:
+    """List the state that a change to a SQL job keeps, adds and drops.
+
+    Raises:
+        StateError: If the match is ambiguous, or the job definition does not allow dropping state.
+    """
+    from flowyarn.system.text import printable
+    from flowyarn.tools.apply.manifest import STATELESS
+    from flowyarn.tools.apply.plan import Action
+    from flowyarn_engine.entrypoint.savepoint_content import has_sql, preview_restore
+
+    if change.action not in (Action.START, Action.UPGRADE):
+        return
+    desired, submission = built[change.name]
+    if not has_sql(submission.graph):
+        return
+    match = None
+    if change.restore_path:
+        match = preview_restore(submission.graph, change.restore_path)
+    elif change.job is not None and desired.spec.upgrade_mode != STATELESS:
+        match = upgrades.preview(submission, change.job.job_id)
+    if match is None:
+        return
+    lines = [f"\nState of {change.name}:", *[f"  {line}" for line in match.lines()]]
+    click.echo(printable("\n".join(lines), lines=True))
+    if not desired.spec.allow_non_restored_state:
+        match.require_all_restored()
 
 
 def _from_earlier_applications(

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from flowyarn.client.listener import job_listener
 from flowyarn.client.packaging.import_hooks import pickle_program_by_value_if_hooked
 from flowyarn.client.packaging.package import package_cached_files, package_pipeline
 from flowyarn.common.configuration import Configuration
@@ -177,3 +178,4 @@ def _resolve_checkpoint_paths(graph: JobGraph) -> None:
         from flowyarn_engine.entrypoint.savepoint_content import check_classes
 
         check_classes(graph)
+        job_listener().restoring(graph)

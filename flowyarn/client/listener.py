@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
     from flowyarn.common.job_client import JobClient
     from flowyarn.datastream.executor import Pipeline
+    from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
 
 class JobListener(Protocol):
@@ -29,6 +30,13 @@ class JobListener(Protocol):
 
         `pipeline` is the job description that `execute()` created. Raising an exception aborts the
         submission.
+        """
+        ...
+
+    def restoring(self, graph: JobGraph) -> None:
+        """Handle a job that will start from `graph.savepoint_path`, before it is submitted.
+
+        Raising an exception aborts the submission.
         """
         ...
 
@@ -65,6 +73,9 @@ class JobListener(Protocol):
 
 class _NoListener:
     def before(self, pipeline: Pipeline) -> None:
+        """Do nothing."""
+
+    def restoring(self, graph: JobGraph) -> None:
         """Do nothing."""
 
     def submitted(self, job_id: str, *cluster: str) -> None:

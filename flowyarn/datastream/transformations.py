@@ -107,6 +107,25 @@ class PartitionerSpec(Struct, frozen=True):
 _ids = itertools.count(1)
 
 
+class StateMeaning(Struct, frozen=True, kw_only=True):
+    """The description of a SQL operator's state, by which a changed job finds that state.
+
+    Attributes:
+        digest: A digest of everything that determines the contents of the state.
+        label: The name of the state in messages. It contains no constants from the query.
+        filters: A digest of the filters upstream of the operator.
+        sink: The table name if the operator is part of a sink.
+        left_filters, right_filters: For a join, the digest of each filter upstream of an input.
+    """
+
+    digest: str
+    label: str
+    filters: str = ""
+    sink: str | None = None
+    left_filters: tuple[str, ...] = ()
+    right_filters: tuple[str, ...] = ()
+
+
 class Transformation(Struct, eq=False, kw_only=True):
     """Base class for the nodes of the transformation graph.
 
@@ -121,6 +140,8 @@ class Transformation(Struct, eq=False, kw_only=True):
         parallelism, max_parallelism: None to use the job's default.
         fixed_parallelism: Whether the parallelism must not be changed, as for non-parallel sources,
             whose parallelism is 1.
+        state_meaning: Set for the sources, sinks and stateful operators of SQL queries.
+        query_digest: A digest of the SQL query whose result this transformation emits, if any.
     """
 
     name: str
@@ -132,6 +153,8 @@ class Transformation(Struct, eq=False, kw_only=True):
     fixed_parallelism: bool = False
     uid: str | None = None
     uid_hash: str | None = None
+    state_meaning: StateMeaning | None = None
+    query_digest: str | None = None
     description: str | None = None
     slot_sharing_group: str | None = None
     chaining: ChainingStrategy = ChainingStrategy.ALWAYS

@@ -243,6 +243,7 @@ class SavepointWriter:
         """
         target = find_operator(self._content, operator)
         old_id, target.uid, target.id = target.id, uid, operator_id_from_uid(uid)
+        target.ClearField("identity")  # the state of a SQL operator is now matched by the uid
         if sum(entry.id == target.id for entry in self._content.operators) > 1:
             raise StateError(f"two operators would have the uid {uid}")
         self._new = {

@@ -1,3 +1,4 @@
+from flowyarn_engine.graph import job_graph_pb2 as _job_graph_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
@@ -41,7 +42,7 @@ class CheckpointMetadata(_message.Message):
     def __init__(self, flowyarn_version: _Optional[str] = ..., python_version: _Optional[str] = ..., job_id: _Optional[str] = ..., job_name: _Optional[str] = ..., checkpoint_id: _Optional[int] = ..., timestamp_ms: _Optional[int] = ..., savepoint: bool = ..., operators: _Optional[_Iterable[_Union[OperatorMetadata, _Mapping]]] = ...) -> None: ...
 
 class OperatorMetadata(_message.Message):
-    __slots__ = ("id", "uid", "name", "kind", "place", "parallelism", "max_parallelism", "coordinator", "subtasks")
+    __slots__ = ("id", "uid", "name", "kind", "place", "parallelism", "max_parallelism", "coordinator", "subtasks", "identity")
     ID_FIELD_NUMBER: _ClassVar[int]
     UID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -51,6 +52,7 @@ class OperatorMetadata(_message.Message):
     MAX_PARALLELISM_FIELD_NUMBER: _ClassVar[int]
     COORDINATOR_FIELD_NUMBER: _ClassVar[int]
     SUBTASKS_FIELD_NUMBER: _ClassVar[int]
+    IDENTITY_FIELD_NUMBER: _ClassVar[int]
     id: str
     uid: str
     name: str
@@ -60,7 +62,8 @@ class OperatorMetadata(_message.Message):
     max_parallelism: int
     coordinator: bytes
     subtasks: _containers.RepeatedCompositeFieldContainer[SubtaskMetadata]
-    def __init__(self, id: _Optional[str] = ..., uid: _Optional[str] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., place: _Optional[int] = ..., parallelism: _Optional[int] = ..., max_parallelism: _Optional[int] = ..., coordinator: _Optional[bytes] = ..., subtasks: _Optional[_Iterable[_Union[SubtaskMetadata, _Mapping]]] = ...) -> None: ...
+    identity: _job_graph_pb2.StateIdentity
+    def __init__(self, id: _Optional[str] = ..., uid: _Optional[str] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., place: _Optional[int] = ..., parallelism: _Optional[int] = ..., max_parallelism: _Optional[int] = ..., coordinator: _Optional[bytes] = ..., subtasks: _Optional[_Iterable[_Union[SubtaskMetadata, _Mapping]]] = ..., identity: _Optional[_Union[_job_graph_pb2.StateIdentity, _Mapping]] = ...) -> None: ...
 
 class SubtaskMetadata(_message.Message):
     __slots__ = ("ended", "watermark", "sections", "committables")

@@ -9,6 +9,7 @@ from flowyarn_engine.checkpoint.metadata_pb2 import (
     OperatorMetadata,
 )
 from flowyarn_engine.checkpoint.state_assignment import TaskStateAssignment, place
+from flowyarn_engine.checkpoint.state_matching import match_state
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph, JobVertex, OperatorDescriptor
 
@@ -23,7 +24,8 @@ class Restore:
             parallelism of their keyed state.
 
     Attributes:
-        operators: The operators in the checkpoint whose state the job restores, by ID.
+        operators: The operators in the checkpoint whose state the job restores, by the ID of the
+            job's operator.
 
     Raises:
         StateError: If some state would be lost or cannot be redistributed.
@@ -33,7 +35,11 @@ class Restore:
         self._checkpoint_id = metadata.checkpoint_id
         self._directory = directory
         self._placements: dict[str, list[TaskStateAssignment]] = {}
-        matched = self.operators = _match_operators(metadata, graph)
+        match = match_state(metadata.operators, graph)
+        if not graph.allow_non_restored_state:
+            match.require_all_restored()
+        matched = self.operators = match.restored
+        self._rewired = match.rewired
         for vertex in graph.vertices:
             for descriptor in vertex.operators:
                 operator = matched.get(descriptor.id)
@@ -64,10 +70,22 @@ class Restore:
         return ended
 
     def _had_ended(self, vertex: JobVertex, subtask_index: int) -> bool:
-        return all(
-            operator.id in self._placements and self._placements[operator.id][subtask_index].ended
-            for operator in vertex.operators
+        progress = self._progress(vertex, subtask_index)
+        # The stateless operators of a query have IDs that change with the other statements, so an
+        # identified head operator represents them.
+        head = vertex.operators[0]
+        required = [head] if head.HasField("identity") else vertex.operators
+        return all(operator.id in progress for operator in required) and all(
+            placement.ended for placement in progress.values()
         )
+
+    def _progress(self, vertex: JobVertex, subtask_index: int) -> dict[str, TaskStateAssignment]:
+        """Return the assignments whose watermark and end of input still apply, by operator ID."""
+        return {
+            operator.id: self._placements[operator.id][subtask_index]
+            for operator in vertex.operators
+            if operator.id in self._placements and operator.id not in self._rewired
+        }
 
     def for_subtask(self, vertex: JobVertex, subtask_index: int) -> TaskRestore | None:
         """Return the initial state of a subtask, or None if the checkpoint has none for it."""
@@ -82,9 +100,10 @@ class Restore:
         restore.ended = self._had_ended(vertex, subtask_index) and (
             not self._rescaled or vertex.id in self._all_ended
         )
-        watermarks = [placement.watermark for placement in placements.values()]
+        progress = self._progress(vertex, subtask_index)
+        watermarks = [placement.watermark for placement in progress.values()]
         known_watermarks = [watermark for watermark in watermarks if watermark is not None]
-        if len(known_watermarks) == len(watermarks):
+        if watermarks and len(known_watermarks) == len(watermarks):
             restore.watermark = min(known_watermarks)
         for operator_id, placement in placements.items():
             operator = restore.operators.add(operator_id=operator_id)
@@ -94,45 +113,6 @@ class Restore:
                     section=share.section, first_item=items.start, end_item=items.stop
                 )
         return restore
-
-
-def _match_operators(metadata: CheckpointMetadata, graph: JobGraph) -> dict[str, OperatorMetadata]:
-    """Return the operators of the checkpoint that match the job's operators by ID and kind.
-
-    The kind (the type of operator) is compared because IDs can collide. Without a uid, an ID
-    derives from the position in the graph, where another program may have a different operator.
-    State that was written from a table into a savepoint has no kind and matches any operator with
-    its ID.
-
-    Unmatched state would be lost, so it is an error unless the user allows non-restored state.
-    """
-    operators = {
-        candidate.id: candidate for vertex in graph.vertices for candidate in vertex.operators
-    }
-    matched = {
-        candidate.id: candidate
-        for candidate in metadata.operators
-        if candidate.id in operators and candidate.kind in ("", operators[candidate.id].kind)
-    }
-    unmatched = [
-        candidate
-        for candidate in metadata.operators
-        if candidate.id not in matched and _has_state(candidate)
-    ]
-    if not unmatched or graph.allow_non_restored_state:
-        return matched
-    new = [operator.name for operator in operators.values() if operator.id not in matched]
-    raise StateError(
-        "the checkpoint has state for operators that are not in the program: "
-        f"{_names([candidate.uid or candidate.name for candidate in unmatched])}",
-        detail=f"operators in the program but not in the checkpoint: {_names(new)}" if new else "",
-        hint="set a `uid` on operators to match them with their state, or use `flow run -n` to "
-        "start without that state",
-    )
-
-
-def _has_state(operator: OperatorMetadata) -> bool:
-    return bool(operator.coordinator) or any(subtask.sections for subtask in operator.subtasks)
 
 
 def _fit_key_groups(
@@ -161,8 +141,3 @@ def _fit_key_groups(
             detail="keys would map to different key groups, so their state would not be found",
             hint=f"call set_max_parallelism({operator.max_parallelism}) on the operator or the job",
         )
-
-
-def _names(names: list[str]) -> str:
-    more = f" and {len(names) - 5} more" if len(names) > 5 else ""
-    return ", ".join(names[:5]) + more

@@ -19,6 +19,7 @@ from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.checkpoint.metadata_pb2 import KEYED, OperatorMetadata, StateSection
 from flowyarn_engine.checkpoint.restore import Restore
 from flowyarn_engine.checkpoint.savepoint_directory import find_savepoint
+from flowyarn_engine.checkpoint.state_matching import StateMatch, expected_state, match_state
 from flowyarn_engine.graph.job_graph_pb2 import Environment, JobGraph
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.pickled_names import references_in
@@ -109,6 +110,33 @@ def check_state(graph: JobGraph) -> None:
     copy = JobGraph()
     copy.CopyFrom(graph)  # copy first, because `Restore` modifies the graph to match the state
     Restore(content, directory, copy)
+
+
+def has_sql(graph: JobGraph) -> bool:
+    """Return whether a job has operators of a SQL query."""
+    return any(node.HasField("identity") for vertex in graph.vertices for node in vertex.operators)
+
+
+def preview_restore(graph: JobGraph, path: str) -> StateMatch | None:
+    """Match a job with a savepoint, or return None if this machine cannot read the savepoint.
+
+    Raises:
+        StateError: If the match is ambiguous.
+    """
+    try:
+        content = find_savepoint(path)[1]
+    except FlowyarnError:
+        return None
+    return match_state(content.operators, graph)
+
+
+def preview_upgrade(graph: JobGraph, running: JobGraph) -> StateMatch:
+    """Match a job with the savepoint that the job `running` would take.
+
+    Raises:
+        StateError: If the match is ambiguous.
+    """
+    return match_state(expected_state(running), graph)
 
 
 def check_classes(graph: JobGraph) -> None:

@@ -41,6 +41,7 @@ from flowyarn_engine.graph.declared_types import (
 )
 from flowyarn_engine.graph.operator_ids import operator_ids
 from flowyarn_engine.graph.plan import job_plan
+from flowyarn_engine.graph.state_identities import state_identities
 
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
@@ -116,8 +117,9 @@ class _Builder(Struct, dict=True):
         self._declared = declared_outputs(self.stream_graph.nodes)
         if not self.stream_graph.settings.generic_types:
             check_types_known(self.stream_graph.nodes)
+        identities = state_identities(self.stream_graph, ids)
         for chain in chains:
-            graph.vertices.append(self._vertex(chain, ids))
+            graph.vertices.append(self._vertex(chain, ids, identities))
         self._add_edges(graph, chains, ids)
         # Record which blob contains each class that was pickled by value. Restored state may hold
         # instances of such a class even if the operator's own functions do not refer to it.
@@ -128,7 +130,9 @@ class _Builder(Struct, dict=True):
         graph.blobs.extend(sorted(self.blobs))
         return BuiltJob(graph=graph, blobs=self.blobs, collect_ids=self.collect_ids)
 
-    def _vertex(self, chain: Chain, ids: Mapping[int, str]) -> pb.JobVertex:
+    def _vertex(
+        self, chain: Chain, ids: Mapping[int, str], identities: Mapping[int, pb.StateIdentity]
+    ) -> pb.JobVertex:
         head = chain.head
         vertex = pb.JobVertex(
             id=ids[head.id],
@@ -153,6 +157,7 @@ class _Builder(Struct, dict=True):
                 parent_tag=operator.parent_tag,
                 has_coordinator=_has_coordinator(transformation.spec),
                 description=transformation.description or "",
+                identity=identities.get(node.id),
             )
             if isinstance(transformation.spec, CollectSpec):
                 self.collect_ids[node.id] = ids[node.id]

@@ -27,7 +27,7 @@ GLOBAL: Partitioner
 CUSTOM: Partitioner
 
 class OperatorDescriptor(_message.Message):
-    __slots__ = ("id", "uid", "name", "kind", "blob", "parent", "parent_tag", "has_coordinator", "description")
+    __slots__ = ("id", "uid", "name", "kind", "blob", "parent", "parent_tag", "has_coordinator", "description", "identity")
     ID_FIELD_NUMBER: _ClassVar[int]
     UID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -37,6 +37,7 @@ class OperatorDescriptor(_message.Message):
     PARENT_TAG_FIELD_NUMBER: _ClassVar[int]
     HAS_COORDINATOR_FIELD_NUMBER: _ClassVar[int]
     DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    IDENTITY_FIELD_NUMBER: _ClassVar[int]
     id: str
     uid: str
     name: str
@@ -46,7 +47,38 @@ class OperatorDescriptor(_message.Message):
     parent_tag: str
     has_coordinator: bool
     description: str
-    def __init__(self, id: _Optional[str] = ..., uid: _Optional[str] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., blob: _Optional[str] = ..., parent: _Optional[int] = ..., parent_tag: _Optional[str] = ..., has_coordinator: bool = ..., description: _Optional[str] = ...) -> None: ...
+    identity: StateIdentity
+    def __init__(self, id: _Optional[str] = ..., uid: _Optional[str] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., blob: _Optional[str] = ..., parent: _Optional[int] = ..., parent_tag: _Optional[str] = ..., has_coordinator: bool = ..., description: _Optional[str] = ..., identity: _Optional[_Union[StateIdentity, _Mapping]] = ...) -> None: ...
+
+class StateIdentity(_message.Message):
+    __slots__ = ("meaning", "label", "filters", "sinks", "outputs", "inputs", "is_sink", "left_filters", "right_filters")
+    MEANING_FIELD_NUMBER: _ClassVar[int]
+    LABEL_FIELD_NUMBER: _ClassVar[int]
+    FILTERS_FIELD_NUMBER: _ClassVar[int]
+    SINKS_FIELD_NUMBER: _ClassVar[int]
+    OUTPUTS_FIELD_NUMBER: _ClassVar[int]
+    INPUTS_FIELD_NUMBER: _ClassVar[int]
+    IS_SINK_FIELD_NUMBER: _ClassVar[int]
+    LEFT_FILTERS_FIELD_NUMBER: _ClassVar[int]
+    RIGHT_FILTERS_FIELD_NUMBER: _ClassVar[int]
+    meaning: str
+    label: str
+    filters: str
+    sinks: _containers.RepeatedScalarFieldContainer[str]
+    outputs: _containers.RepeatedScalarFieldContainer[str]
+    inputs: _containers.RepeatedCompositeFieldContainer[StateInput]
+    is_sink: bool
+    left_filters: _containers.RepeatedScalarFieldContainer[str]
+    right_filters: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, meaning: _Optional[str] = ..., label: _Optional[str] = ..., filters: _Optional[str] = ..., sinks: _Optional[_Iterable[str]] = ..., outputs: _Optional[_Iterable[str]] = ..., inputs: _Optional[_Iterable[_Union[StateInput, _Mapping]]] = ..., is_sink: bool = ..., left_filters: _Optional[_Iterable[str]] = ..., right_filters: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class StateInput(_message.Message):
+    __slots__ = ("index", "operator_id")
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    OPERATOR_ID_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    operator_id: str
+    def __init__(self, index: _Optional[int] = ..., operator_id: _Optional[str] = ...) -> None: ...
 
 class JobVertex(_message.Message):
     __slots__ = ("id", "name", "operators", "parallelism", "max_parallelism", "slot_sharing_group", "is_source", "is_sink", "pipeline", "parallelism_set", "max_parallelism_set")

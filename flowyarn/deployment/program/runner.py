@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from flowyarn.common.job_client import JobClient
     from flowyarn.datastream.context import ContextEnvironment
     from flowyarn.datastream.executor import Pipeline
+    from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
 #: Seconds to wait after Ctrl-C for the cluster to accept the cancellation.
 CANCEL_TIMEOUT_S = 5.0
@@ -138,6 +139,22 @@ class ProgramRun:
             show_plan(pipeline, as_json=self.plan_only == "json")
             raise PlanCaptured
         reject_write("run a job in an explicitly local or remote environment")
+
+    def restoring(self, graph: JobGraph) -> None:
+        """List the state that a SQL job keeps, adds and drops, and reject a restore that fails.
+
+        With `-d`, the command would otherwise exit before the JobManager rejects the job.
+        """
+        from flowyarn_engine.entrypoint.savepoint_content import has_sql, preview_restore
+
+        match = preview_restore(graph, graph.savepoint_path)
+        if match is None:
+            return
+        if has_sql(graph):
+            lines = [f"State in {graph.savepoint_path}:", *[f"  {line}" for line in match.lines()]]
+            print(printable("\n".join(lines), lines=True), flush=True)
+        if not graph.allow_non_restored_state:
+            match.require_all_restored()
 
     def submitted(self, job_id: str, *cluster: str) -> None:
         """Record the job ID and print "Job has been submitted with JobID ...".

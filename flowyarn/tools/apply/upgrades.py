@@ -29,10 +29,11 @@ from flowyarn.io.filesystems import absolute
 from flowyarn.system.ids import random_id
 from flowyarn.system.termination import graceful_termination
 from flowyarn.tools.launch import Submission
+from flowyarn_engine.entrypoint.savepoint_content import preview_upgrade
 from flowyarn_engine.graph.job_file import APPLIED, read_job
 
 if TYPE_CHECKING:
-    pass
+    from flowyarn_engine.checkpoint.state_matching import StateMatch
 
 #: The time in seconds that `flow apply` lets a new job run before it triggers the job's first
 #: checkpoint. A completed checkpoint shows that the job works.
@@ -120,6 +121,14 @@ class Upgrades:
                 if isinstance(error, FlowyarnError):
                     error.hint = f"{error.hint}; {hint}" if error.hint else hint
                 raise
+
+    def preview(self, new: Submission, old_id: str) -> StateMatch:
+        """Match the state of a running job with the operators of its new version.
+
+        Raises:
+            StateError: If the match is ambiguous.
+        """
+        return preview_upgrade(new.graph, self._submission(old_id).graph)
 
     def stop(self, name: str, job_id: str, *, stateless: bool = False) -> str | None:
         """Stop a job and return its savepoint path, or cancel it and return None if `stateless`.

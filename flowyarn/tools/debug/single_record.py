@@ -177,6 +177,8 @@ class SingleRecordRun:
             id=vertex.id, parallelism=groups, max_parallelism=groups, max_parallelism_set=True
         )
         local_vertex.operators.add().CopyFrom(operator)
+        # Match the state by ID, because the operator's inputs are not part of this graph.
+        local_vertex.operators[0].ClearField("identity")
         restore = Restore(content, directory, local_graph).for_subtask(local_vertex, group)
         if restore is None:
             print(

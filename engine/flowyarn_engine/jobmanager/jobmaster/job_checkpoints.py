@@ -447,6 +447,7 @@ class JobCheckpoints:
                 content.operators.add(
                     id=descriptor.id,
                     uid=descriptor.uid,
+                    identity=descriptor.identity if descriptor.HasField("identity") else None,
                     name=descriptor.name,
                     kind=descriptor.kind,
                     place=len(content.operators),

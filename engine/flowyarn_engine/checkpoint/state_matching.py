@@ -1,0 +1,415 @@
+"""Matching of a checkpoint's operators with a job's operators. The functions are pure.
+
+A DataStream operator is matched by its ID. A SQL operator has a `StateIdentity` and is matched with
+a saved operator of the same meaning. Several operators can have one meaning, for example if two
+statements differ only in a filter. They are distinguished by their consumers, sinks and filters.
+
+A SQL operator's state summarizes the rows that its sources have emitted. The state is therefore
+restored only if the operator's inputs restore the state of the saved operator's inputs. Sinks are
+exempt, because their pending transactions must be committed in any case.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, TypeAlias
+
+from msgspec import Struct
+
+from flowyarn.errors import StateError
+from flowyarn_engine.checkpoint.metadata_pb2 import OperatorMetadata
+from flowyarn_engine.graph.job_graph_pb2 import JobGraph, OperatorDescriptor, StateIdentity
+
+_Operator: TypeAlias = OperatorMetadata | OperatorDescriptor
+
+_NAMES_SHOWN_MAX: Final = 5
+_ALLOW: Final = (
+    "`flow run --allowNonRestoredState`, `allowNonRestoredState: true` in jobs.yaml, or the option "
+    "execution.state-recovery.ignore-unclaimed-state"
+)
+
+
+class StateMatch(Struct, frozen=True):
+    """The result of matching saved operators with a job's operators.
+
+    Attributes:
+        restored: The saved operator that each of the job's operators restores, by the latter's ID.
+        rewired: The IDs of the matched operators whose inputs may have changed. Their saved
+            watermark and end of input do not apply.
+        retained: The job's operators that restore state.
+        new: The job's operators that restore nothing.
+        dropped: The saved operators that have state that no operator restores.
+    """
+
+    restored: dict[str, OperatorMetadata]
+    rewired: set[str]
+    retained: list[OperatorDescriptor]
+    new: list[OperatorDescriptor]
+    dropped: list[OperatorMetadata]
+
+    def lines(self) -> list[str]:
+        """Return a line for each state that is kept, new or dropped."""
+        # The job graph does not record whether a DataStream operator or a sink has state.
+        new = [
+            operator
+            for operator in self.new
+            if operator.has_coordinator or (operator.uid and not operator.identity.is_sink)
+        ]
+        groups: dict[str, Sequence[_Operator]] = {
+            "kept": self.retained,
+            "new": new,
+            "dropped": self.dropped,
+        }
+        return [
+            f"{outcome:8} {label}"
+            for outcome, operators in groups.items()
+            for label in sorted(map(_label, operators))
+        ]
+
+    def require_all_restored(self) -> None:
+        """Raise `StateError` if some state would be lost."""
+        if not self.dropped:
+            return
+        is_sql = any(map(_is_identified, self.dropped))
+        new = [_label(operator) for operator in self.new if _is_identified(operator)]
+        hint = f"undo the change to the query, or discard that state with {_ALLOW}"
+        if new and not is_sql and not any(map(_is_identified, self.retained)):
+            hint = (
+                "the checkpoint has no state of a SQL query in a format that this version reads; "
+                f"start without the checkpoint, or discard that state with {_ALLOW}"
+            )
+        elif not is_sql:
+            new = [operator.name for operator in self.new]
+            hint = (
+                "set a `uid` on operators to match them with their state, or use `flow run -n` "
+                "(`allowNonRestoredState: true` in jobs.yaml) to start without that state"
+            )
+        raise StateError(
+            "the checkpoint has state for operators that are not in the program: "
+            f"{_names(map(_label, self.dropped))}",
+            detail=f"operators in the program but not in the checkpoint: {_names(new)}"
+            if new
+            else "",
+            hint=hint,
+        )
+
+
+def match_state(saved: Sequence[OperatorMetadata], graph: JobGraph) -> StateMatch:
+    """Match the operators of a checkpoint with the operators of a job.
+
+    The kind (the type of operator) is compared because IDs can collide. Without a uid, an ID
+    derives from the position in the graph, where another program may have a different operator.
+    State that was written from a table into a savepoint has no kind and matches any operator with
+    its ID.
+
+    Raises:
+        StateError: If the state of SQL operators can be assigned in several ways.
+    """
+    operators = [operator for vertex in graph.vertices for operator in vertex.operators]
+    matcher = _Matcher(saved, operators)
+    is_changed = _identities(saved) != _identities(operators)
+    matcher.match(by_meaning=is_changed)
+    restored = matcher.restored
+    # In a changed query, the ID of a stateless operator can belong to another statement.
+    by_position = {
+        operator.id
+        for vertex in graph.vertices
+        for operator in vertex.operators
+        if is_changed and not (vertex.is_source or operator.uid)
+    }
+    restored_ids = {operator.id for operator in restored.values()}
+    return StateMatch(
+        restored=restored,
+        rewired=matcher.rewired | by_position,
+        retained=[
+            operator
+            for operator in operators
+            if operator.id in restored
+            and (_is_stateful(operator) or _has_state(restored[operator.id]))
+        ],
+        new=[operator for operator in operators if operator.id not in restored],
+        dropped=[
+            operator
+            for operator in saved
+            if operator.id not in restored_ids and _has_state(operator)
+        ],
+    )
+
+
+def expected_state(graph: JobGraph) -> list[OperatorMetadata]:
+    """Return the operators of a savepoint that a running job has not taken yet.
+
+    SQL operators and operators with a coordinator are assumed to have state, and others to have
+    none.
+    """
+    return [
+        OperatorMetadata(
+            id=operator.id,
+            uid=operator.uid,
+            name=operator.name,
+            kind=operator.kind,
+            identity=operator.identity if _is_identified(operator) else None,
+            coordinator=b"?" if operator.has_coordinator or _is_stateful(operator) else b"",
+        )
+        for vertex in graph.vertices
+        for operator in vertex.operators
+    ]
+
+
+def _is_same_query(old: StateIdentity, new: StateIdentity) -> bool:
+    return (old.sinks, old.filters, old.outputs) == (new.sinks, new.filters, new.outputs)
+
+
+def _share_sink(old: StateIdentity, new: StateIdentity) -> bool:
+    return not set(old.sinks).isdisjoint(new.sinks)
+
+
+def _share_query(old: StateIdentity, new: StateIdentity) -> bool:
+    is_same_target = _share_sink(old, new) or old.sinks == new.sinks
+    return is_same_target and not set(old.outputs).isdisjoint(new.outputs)
+
+
+def _has_exchanged_inputs(old: StateIdentity, new: StateIdentity) -> bool:
+    """Return whether a join has the same filters as before, but on other inputs.
+
+    The inputs of a self-join differ only in their filters, so each would get the other's rows.
+    """
+    before, now = [sorted([*join.left_filters, *join.right_filters]) for join in (old, new)]
+    return before == now and old.left_filters != new.left_filters
+
+
+def _compete(first: StateIdentity, second: StateIdentity, old: StateIdentity) -> bool:
+    """Return whether the state `old` belongs to only one of two operators that both fit it."""
+    divide_sinks = all(_share_sink(old, new) for new in (first, second)) and not _share_sink(
+        first, second
+    )
+    return not (divide_sinks or _is_same_query(first, second))
+
+
+#: The tests that distinguish operators of one meaning, from the strictest to the weakest.
+_TIE_BREAKERS: Final[tuple[Callable[[StateIdentity, StateIdentity], bool], ...]] = (
+    _is_same_query,
+    _share_query,
+    lambda old, new: old.filters == new.filters and _share_sink(old, new),
+    lambda old, new: old.filters == new.filters or _share_sink(old, new),
+    lambda old, new: True,
+)
+
+
+class _Matcher:
+    """The progress of `match_state`. `operators` must be in topological order."""
+
+    def __init__(
+        self, saved: Sequence[OperatorMetadata], operators: Sequence[OperatorDescriptor]
+    ) -> None:
+        self._saved = {operator.id: operator for operator in saved}
+        self._operators = {operator.id: operator for operator in operators}
+        #: Saved operator ID -> the sinks of the operators that restore its state.
+        self._claims: dict[str, set[str]] = {}
+        self.restored: dict[str, OperatorMetadata] = {}
+        self.rewired: set[str] = set()
+
+    def match(self, *, by_meaning: bool) -> None:
+        """Match the operators. Unless `by_meaning` is set, SQL operators are matched by ID too."""
+        for key, operator in self._operators.items():
+            saved = self._saved.get(key)
+            if saved is None or saved.kind not in ("", operator.kind):
+                continue
+            if not (by_meaning and _is_identified(saved) and _is_identified(operator)):
+                self._assign(operator, saved)
+        if by_meaning:
+            for group in self._groups():
+                self._match_group(group)
+            self._unmatch_inconsistent()
+
+    def _assign(self, operator: OperatorDescriptor, saved: OperatorMetadata) -> None:
+        self.restored[operator.id] = saved
+        self._claims.setdefault(saved.id, set()).update(operator.identity.sinks)
+
+    def _groups(self) -> list[list[OperatorDescriptor]]:
+        """Return the unmatched SQL operators grouped by meaning, with consumers first."""
+        depths: dict[str, int] = {}
+        groups: defaultdict[tuple[str, str], list[OperatorDescriptor]] = defaultdict(list)
+        for key, operator in self._operators.items():
+            inputs = operator.identity.inputs
+            depths[key] = 1 + max([depths[origin.operator_id] for origin in inputs], default=0)
+            if _is_identified(operator) and key not in self.restored:
+                groups[_meaning(operator)].append(operator)
+        return sorted(groups.values(), key=lambda group: -max([depths[op.id] for op in group]))
+
+    def _match_group(self, group: Sequence[OperatorDescriptor]) -> None:
+        saved = [old for old in self._saved.values() if _meaning(old) == _meaning(group[0])]
+        required = {operator.id: self._required_by_consumers(operator, saved) for operator in group}
+
+        def fitting(operator: OperatorDescriptor) -> list[OperatorMetadata]:
+            return [
+                old
+                for old in required[operator.id] or saved
+                if not _has_exchanged_inputs(old.identity, operator.identity)
+            ]
+
+        for operator in group:
+            if len(required[operator.id]) == 1 and fitting(operator):
+                self._assign(operator, required[operator.id][0])
+
+        def candidates() -> dict[str, list[OperatorMetadata]]:
+            return {
+                operator.id: [old for old in fitting(operator) if self._is_available(old, operator)]
+                for operator in group
+                if operator.id not in self.restored
+            }
+
+        for test in _TIE_BREAKERS:
+            while self._assign_next(candidates(), test):
+                pass
+        ambiguous = {key: options for key, options in candidates().items() if options}
+        if ambiguous:
+            options = {old.id: old for options in ambiguous.values() for old in options}
+            raise _ambiguity([self._operators[key] for key in ambiguous], options.values())
+
+    def _required_by_consumers(
+        self, operator: OperatorDescriptor, saved: Sequence[OperatorMetadata]
+    ) -> list[OperatorMetadata]:
+        """Return the saved operators that the matched consumers of `operator` have read.
+
+        The list is empty if no consumer restricts the choice.
+        """
+        required: list[OperatorMetadata] = []
+        for key, old_consumer in self.restored.items():
+            consumer = self._operators[key].identity
+            indices = {edge.index for edge in consumer.inputs if edge.operator_id == operator.id}
+            for index in () if consumer.is_sink else sorted(indices):
+                ids = {e.operator_id for e in old_consumer.identity.inputs if e.index == index}
+                read = [old for old in saved if old.id in ids]
+                if not read:
+                    continue
+                common = [old for old in required or read if old.id in ids]
+                if not common and not self._are_equivalent([*required, *read]):
+                    raise _ambiguity([operator], [*required, *read])
+                required = common or required
+        return required
+
+    def _is_available(self, old: OperatorMetadata, operator: OperatorDescriptor) -> bool:
+        """Return whether `operator` may restore `old`.
+
+        Statements that shared an operator can each have their own now. All of them restore its
+        state.
+        """
+        if old.id not in self._claims:
+            return True
+        unclaimed = set(old.identity.sinks) - self._claims[old.id]
+        return not old.identity.is_sink and not unclaimed.isdisjoint(operator.identity.sinks)
+
+    def _assign_next(
+        self,
+        candidates: dict[str, list[OperatorMetadata]],
+        test: Callable[[StateIdentity, StateIdentity], bool],
+    ) -> bool:
+        """Match an operator for which `test` leaves no doubt, and return whether one exists."""
+        passing = {
+            key: [old for old in options if test(old.identity, self._operators[key].identity)]
+            for key, options in candidates.items()
+        }
+        for key, options in passing.items():
+            if not options:
+                continue
+            operator, old = self._operators[key], options[0]
+            rivals = [
+                self._operators[other].identity
+                for other, other_options in passing.items()
+                if other != key and any(option.id == old.id for option in other_options)
+            ]
+            # Identical operators are paired in order, and so are the last sinks of a table, whose
+            # state does not depend on their input.
+            is_last_sink = operator.identity.is_sink and test is _TIE_BREAKERS[-1]
+            has_one_option = self._are_equivalent(options) or all(
+                _is_same_query(old.identity, option.identity) for option in options
+            )
+            is_contested = any(_compete(operator.identity, rival, old.identity) for rival in rivals)
+            if is_last_sink or (has_one_option and not is_contested):
+                self._assign(operator, old)
+                return True
+        return False
+
+    def _are_equivalent(self, saved: Sequence[OperatorMetadata]) -> bool:
+        """Return whether saved operators of one meaning have processed the same rows."""
+        return len({self._history(old.id) for old in saved}) == 1
+
+    def _history(self, key: str) -> object:
+        """Return a value that is equal for saved operators that have processed the same rows."""
+        saved = self._saved.get(key)
+        if saved is None or not saved.identity.inputs:
+            return key
+        inputs = [(edge.index, self._history(edge.operator_id)) for edge in saved.identity.inputs]
+        return saved.identity.meaning, saved.identity.filters, frozenset(inputs)
+
+    def _unmatch_inconsistent(self) -> None:
+        """Undo the match of each operator whose inputs do not restore its saved inputs."""
+        for key, operator in self._operators.items():
+            saved = self.restored.get(key)
+            if saved is None or not (_is_identified(operator) and _is_identified(saved)):
+                continue
+            before = {(e.index, self._history(e.operator_id)) for e in saved.identity.inputs}
+            now = {
+                (edge.index, self._history(self.restored[edge.operator_id].id))
+                if edge.operator_id in self.restored
+                else None
+                for edge in operator.identity.inputs
+            }
+            follows_rewired = any(e.operator_id in self.rewired for e in operator.identity.inputs)
+            if operator.identity.is_sink and (now != before or follows_rewired):
+                self.rewired.add(key)
+            elif now != before:
+                del self.restored[key]
+
+
+def _ambiguity(
+    operators: Iterable[OperatorDescriptor], saved: Iterable[OperatorMetadata]
+) -> StateError:
+    return StateError(
+        f"the state to restore is ambiguous for {_names(map(_label, operators))}",
+        detail=f"candidates in the checkpoint: {_names(map(_label, saved))}",
+        hint="these operators differ only in their filters and sinks; change either the filters or "
+        "the sinks of one statement at a time, with a savepoint in between",
+    )
+
+
+def _is_identified(operator: _Operator) -> bool:
+    return operator.HasField("identity")
+
+
+def _identities(operators: Iterable[_Operator]) -> dict[str, tuple[str, StateIdentity]]:
+    return {
+        operator.id: (operator.kind, operator.identity)
+        for operator in operators
+        if _is_identified(operator)
+    }
+
+
+def _is_stateful(operator: _Operator) -> bool:
+    """Return whether an operator is a source or a stateful operator of a SQL query."""
+    return _is_identified(operator) and not operator.identity.is_sink
+
+
+def _meaning(operator: _Operator) -> tuple[str, str]:
+    return operator.kind, operator.identity.meaning
+
+
+def _has_state(operator: OperatorMetadata) -> bool:
+    return bool(operator.coordinator) or any(subtask.sections for subtask in operator.subtasks)
+
+
+def _label(operator: _Operator) -> str:
+    identity = operator.identity
+    if not _is_identified(operator):
+        return operator.uid or operator.name
+    if identity.is_sink or not identity.sinks:
+        return identity.label
+    return f"{identity.label} -> {'; '.join(identity.sinks)}"
+
+
+def _names(labels: Iterable[str]) -> str:
+    names = list(labels)
+    hidden = len(names) - _NAMES_SHOWN_MAX
+    return ", ".join(names[:_NAMES_SHOWN_MAX]) + (f" and {hidden} more" if hidden > 0 else "")

@@ -578,8 +578,8 @@ TABLE_NOT_NULL: ConfigOption[str] = _option(
 )
 TABLE_STATE_TTL: ConfigOption[Duration] = _option(
     "table.exec.state.ttl", _DURATION, _ms(0),
-    description="Time for which queries retain state that has not been updated. Expired state is "
-    "removed, which can change the results of aggregations and joins. 0 retains state "
+    description="Time for which queries retain idle state. Expired state is removed, which can "
+    "change the results of aggregations and joins. Windows are not affected. 0 retains state "
     "indefinitely.",
 )
 TABLE_IDLE_TIMEOUT: ConfigOption[Duration] = _option(

@@ -63,7 +63,8 @@ class DataType:
         if self.parameters == (LENGTH_MAX,):
             text = "STRING" if self.name == "VARCHAR" else "BYTES"
             return text if self.nullable else f"{text} NOT NULL"
-        inner = ", ".join(map(str, self.parameters))
+        # The unit of an interval affects only casts to integers.
+        inner = "" if self.name.startswith("INTERVAL") else ", ".join(map(str, self.parameters))
         brackets = "<>" if self.name in ("ARRAY", "MAP", "MULTISET", "ROW") else "()"
         text = f"{self.name}{brackets[0]}{inner}{brackets[1]}" if inner else self.name
         return text if self.nullable else f"{text} NOT NULL"

@@ -10,6 +10,7 @@ from flowyarn.common.types import Row, RowKind
 from flowyarn.errors import ConfigurationError
 from flowyarn.records.data_types import DataType, RowField, RowType
 from flowyarn.system.extras import install_hint
+from flowyarn.table.functions.canonical_values import canonical
 from flowyarn.table.functions.type_inference import element_converter, type_of_values
 
 if TYPE_CHECKING:
@@ -55,16 +56,16 @@ def to_data_frame(rows: Iterable[Row], fields: Sequence[RowField]) -> pd.DataFra
         rows: The changelog rows in order, each with its row kind.
         fields: The columns of the rows.
     """
-    # Rows are keyed by their `repr`, because they may contain unhashable lists and dicts.
-    positions: dict[str, list[int]] = {}
+    positions: dict[Any, list[int]] = {}
     live_rows: dict[int, list[Any]] = {}
     for number, row in enumerate(rows):
         values = list(row)
         if row.get_row_kind() in (RowKind.UPDATE_BEFORE, RowKind.DELETE):
-            del live_rows[positions[repr(values)].pop()]
+            if numbers := positions.get(canonical(values)):  # a changelog can start in the middle
+                del live_rows[numbers.pop()]
         else:
             live_rows[number] = values
-            positions.setdefault(repr(values), []).append(number)
+            positions.setdefault(canonical(values), []).append(number)
     return _frame(fields, list(live_rows.values()))
 
 

@@ -19,6 +19,7 @@ from flowyarn.errors import ProgramError
 from flowyarn.records.data_types import DataType, DataTypes
 from flowyarn.table.sql.balanced_trees import logical
 from flowyarn.table.sql.expressions import text_literal, type_of_number
+from flowyarn.table.sql.json_calls import json_query_call
 from flowyarn.table.sql.nodes import (
     PLUS,
     Call,
@@ -578,7 +579,7 @@ class Expression:
         return self.made(Call("IS JSON", (self.node, node_of(json_type or JsonType.VALUE))))
 
     def json_exists(self, path: str, on_error: Any = None) -> Expression:
-        """Return whether the JSON string has a value at a path.
+        """Return whether the JSON string has a value other than null at a path.
 
         Args:
             path: A JSON path such as `$.items[0]`. A missing value is an error unless the path
@@ -587,7 +588,7 @@ class Expression:
                 invalid JSON. The default result is false.
         """
         behavior = () if on_error is None else (node_of(on_error),)
-        return self.made(Call("JSON_EXISTS", (self.node, node_of(path), *behavior)))
+        return self.made(Call("JSON_EXISTS", (self.node, node_of(path), *behavior)), path)
 
     def json_value(
         self,
@@ -604,11 +605,10 @@ class Expression:
             path: A JSON path such as `$.items[0]`, optionally prefixed with `lax` or `strict`. The
                 default mode is `strict`.
             returning_type: The type that the scalar is cast to.
-            on_empty: The `JsonValueOnEmptyOrError` behavior for a JSON null, or for a missing value
-                in `lax` mode.
+            on_empty: The `JsonValueOnEmptyOrError` behavior in `lax` mode for invalid JSON, a
+                missing or null value, or an object or array.
             default_on_empty: The result if `on_empty` is `DEFAULT`.
-            on_error: The `JsonValueOnEmptyOrError` behavior for invalid JSON, an object or array at
-                the path, or a missing value in `strict` mode.
+            on_error: The `JsonValueOnEmptyOrError` behavior for the same cases in `strict` mode.
             default_on_error: The result if `on_error` is `DEFAULT`.
 
         Example:
@@ -628,7 +628,8 @@ class Expression:
             Cast(node_of(default_on_error), string_type),
         )
         call = Call("JSON_VALUE", arguments)
-        return self.made(call if returning_type == string_type else Cast(call, returning_type))
+        result = call if returning_type == string_type else Cast(call, returning_type)
+        return self.made(result, path, default_on_empty, default_on_error)
 
     def json_query(
         self,
@@ -636,6 +637,7 @@ class Expression:
         wrapping_behavior: Any = JsonQueryWrapper.WITHOUT_ARRAY,
         on_empty: Any = JsonQueryOnEmptyOrError.NULL,
         on_error: Any = JsonQueryOnEmptyOrError.NULL,
+        returning_type: DataType = DataTypes.STRING(),  # noqa: B008
     ) -> Expression:
         """Return the object or array at a path in the JSON string, as a JSON string.
 
@@ -643,17 +645,34 @@ class Expression:
             path: A JSON path such as `$.items`, optionally prefixed with `lax` or `strict`. The
                 default mode is `strict`.
             wrapping_behavior: A `JsonQueryWrapper` that specifies whether the result is wrapped in
-                an array. `CONDITIONAL_ARRAY` wraps only scalars.
-            on_empty: The `JsonQueryOnEmptyOrError` behavior for an unwrapped JSON null, or for a
-                missing value in `lax` mode.
-            on_error: The `JsonQueryOnEmptyOrError` behavior for invalid JSON, an unwrapped scalar,
-                or a missing value in `strict` mode.
+                an array. `CONDITIONAL_ARRAY` wraps everything except an array.
+            on_empty: The `JsonQueryOnEmptyOrError` behavior in `lax` mode for invalid JSON, a
+                missing or null value, or an unwrapped scalar.
+            on_error: The `JsonQueryOnEmptyOrError` behavior for the same cases in `strict` mode.
+            returning_type: STRING, or an ARRAY of STRING to return the elements of a JSON array.
+
+        Raises:
+            ProgramError: If `returning_type` is another type.
         """
         words = (
             wrapping_behavior.name.removesuffix("_ARRAY"),
             *[behavior.name.replace("_", " ") for behavior in (on_empty, on_error)],
         )
-        return self.made(Call("JSON_QUERY", (self.node, node_of(path), *map(Word, words))))
+        try:
+            call = json_query_call((self.node, node_of(path), *map(Word, words)), returning_type)
+        except ValueError as error:
+            raise ProgramError(str(error)) from None
+        return self.made(call, path)
+
+    @property
+    def json_quote(self) -> _CallableExpression[...]:
+        """Return the string as a JSON string literal, with quotes and escapes."""
+        return self._function("JSON_QUOTE")
+
+    @property
+    def json_unquote(self) -> _CallableExpression[...]:
+        """Return the value of a JSON string literal. Any other string is returned unchanged."""
+        return self._function("JSON_UNQUOTE")
 
     def over(self, alias: Any) -> Expression:
         """Return this aggregate computed for each row over an over window.
@@ -772,8 +791,18 @@ class Expression:
 
     @property
     def array_agg(self) -> _CallableExpression[...]:
-        """Return an array of the non-NULL values, or NULL if there are none."""
+        """Return an array of the values, including NULLs, or NULL if the group has no rows."""
         return self._function("ARRAY_AGG")
+
+    def percentile(self, percentage: Any, frequency: Any = _OMITTED) -> Expression:
+        """Return the exact percentile of the non-NULL numbers, with linear interpolation.
+
+        Args:
+            percentage: A constant from 0 to 1, or a list or array of them for an array of results.
+            frequency: The number of times that each row counts, 1 by default. Rows are ignored if
+                their frequency is NULL or not positive.
+        """
+        return self._call("PERCENTILE", percentage, frequency)
 
     @_OptionalParentheses
     def list_agg(self, separator: str | Expression = _OMITTED) -> Expression:
@@ -975,13 +1004,63 @@ class Expression:
         return self._function("RTRIM")
 
     @property
+    def btrim(self) -> _CallableExpression[...]:
+        """Return the string without leading and trailing spaces.
+
+        `btrim(characters)` removes other characters.
+        """
+        return self._function("BTRIM")
+
+    def starts_with(self, start_expr: Any) -> Expression:
+        """Return whether the string or the bytes start with a prefix.
+
+        Args:
+            start_expr: The prefix.
+        """
+        return self._call("STARTSWITH", start_expr)
+
+    def ends_with(self, end_expr: Any) -> Expression:
+        """Return whether the string or the bytes end with a suffix.
+
+        Args:
+            end_expr: The suffix.
+        """
+        return self._call("ENDSWITH", end_expr)
+
+    def translate(self, from_str: str | Expression, to_str: str | Expression) -> Expression:
+        """Return the string with individual characters replaced.
+
+        Args:
+            from_str: The characters to replace.
+            to_str: The replacements, by position. A character without a replacement is removed.
+        """
+        return self._call("TRANSLATE", from_str, to_str)
+
+    def elt(self, expr: Any, *exprs: Any) -> Expression:
+        """Return the argument at this 1-based index, or NULL if the index is out of range.
+
+        Args:
+            expr: The first string or binary value.
+            *exprs: The other values.
+        """
+        return self._call("ELT", expr, *exprs)
+
+    def printf(self, *obj: Any) -> Expression:
+        """Return values formatted with this string, in the syntax of `java.util.Formatter`.
+
+        Args:
+            *obj: The values. The result is NULL if they do not fit the format.
+        """
+        return self._call("PRINTF", *obj)
+
+    @property
     def reverse(self) -> _CallableExpression[...]:
         """Return the string with its characters in reverse order."""
         return self._function("REVERSE")
 
     @property
     def ascii(self) -> _CallableExpression[...]:
-        """Return the first byte of the string in UTF-8 as an integer, or 0 for an empty string."""
+        """Return the first UTF-8 byte of the string as a signed integer, or 0 if it is empty."""
         return self._function("ASCII")
 
     @property
@@ -1148,7 +1227,7 @@ class Expression:
     ) -> Expression:
         """Return the map parsed from a string of key-value pairs such as `a=1,b=2`.
 
-        The delimiters are literal strings. A key without a value delimiter is mapped to NULL.
+        The delimiters are Java regular expressions. A key without a value is mapped to NULL.
 
         Args:
             list_delimiter: The delimiter between pairs. The default is `,`.
@@ -1166,7 +1245,7 @@ class Expression:
         Args:
             pattern: The pattern, in which `%` matches any sequence of characters and `_` matches
                 one character. The query is invalid without this argument.
-            escape: The escape character. The default is a backslash.
+            escape: The escape character. There is no default.
 
         Example:
             >>> from flowyarn.table.expressions import col
@@ -1190,8 +1269,7 @@ class Expression:
         """Return whether any substring matches a regular expression.
 
         Args:
-            regex: A regular expression in the syntax of Python's `re` module. An empty pattern
-                never matches.
+            regex: A Java regular expression. An empty pattern never matches.
         """
         return self._call("REGEXP", regex)
 
@@ -1201,17 +1279,53 @@ class Expression:
         """Return the first match of a regular expression, or NULL if there is no match.
 
         Args:
-            regex: A regular expression in the syntax of Python's `re` module.
+            regex: A Java regular expression.
             extract_index: The capture group to return. The default, 0, is the whole match. A group
                 that does not exist results in NULL.
         """
         return self._call("REGEXP_EXTRACT", regex, extract_index)
 
+    def regexp_extract_all(
+        self, regex: str | Expression, extract_index: int | Expression = _OMITTED
+    ) -> Expression:
+        """Return an array with a group of every match of a regular expression.
+
+        Args:
+            regex: A Java regular expression.
+            extract_index: The capture group to return. The default is 1, and 0 is the whole match.
+                A group that does not exist results in NULL.
+        """
+        return self._call("REGEXP_EXTRACT_ALL", regex, extract_index)
+
+    def regexp_count(self, regex: str | Expression) -> Expression:
+        """Return the number of matches of a regular expression.
+
+        Args:
+            regex: A Java regular expression.
+        """
+        return self._call("REGEXP_COUNT", regex)
+
+    def regexp_instr(self, regex: str | Expression) -> Expression:
+        """Return the 1-based position of the first match of a regular expression, or 0.
+
+        Args:
+            regex: A Java regular expression.
+        """
+        return self._call("REGEXP_INSTR", regex)
+
+    def regexp_substr(self, regex: str | Expression) -> Expression:
+        """Return the first match of a regular expression, or NULL if there is no match.
+
+        Args:
+            regex: A Java regular expression.
+        """
+        return self._call("REGEXP_SUBSTR", regex)
+
     def regexp_replace(self, regex: str | Expression, replacement: str | Expression) -> Expression:
         """Return the string with every match of a regular expression replaced.
 
         Args:
-            regex: A regular expression in the syntax of Python's `re` module.
+            regex: A Java regular expression.
             replacement: The literal replacement. Group references are not expanded.
         """
         return self._call("REGEXP_REPLACE", regex, replacement)
@@ -1219,7 +1333,7 @@ class Expression:
     def parse_url(
         self, part_to_extract: str | Expression, key: str | Expression = _OMITTED
     ) -> Expression:
-        """Return a component of the URL, or NULL if the component is missing or empty.
+        """Return a component of the URL, or NULL if the URL is invalid or has no such component.
 
         Args:
             part_to_extract: One of `HOST`, `PATH`, `QUERY`, `REF`, `PROTOCOL`, `AUTHORITY`, `FILE`
@@ -1237,8 +1351,33 @@ class Expression:
 
     @property
     def from_base64(self) -> _CallableExpression[...]:
-        """Return the string decoded from Base64, or NULL if it is not Base64-encoded UTF-8."""
+        """Return the string decoded from Base64, or NULL if it is not valid Base64."""
         return self._function("FROM_BASE64")
+
+    @property
+    def unhex(self) -> _CallableExpression[...]:
+        """Return the bytes that hexadecimal digits represent, or NULL for other characters."""
+        return self._function("UNHEX")
+
+    @property
+    def url_encode(self) -> _CallableExpression[...]:
+        """Return the string encoded as `application/x-www-form-urlencoded`."""
+        return self._function("URL_ENCODE")
+
+    @property
+    def url_decode(self) -> _CallableExpression[...]:
+        """Return the URL-decoded string, or NULL if it has an invalid escape."""
+        return self._function("URL_DECODE")
+
+    @property
+    def inet_aton(self) -> _CallableExpression[...]:
+        """Return an IPv4 address as a number, or NULL if the address is invalid."""
+        return self._function("INET_ATON")
+
+    @property
+    def inet_ntoa(self) -> _CallableExpression[...]:
+        """Return a number as an IPv4 address, or NULL if the number is out of range."""
+        return self._function("INET_NTOA")
 
     def encode(self, charset: str | Expression) -> Expression:
         """Return the string encoded as bytes.

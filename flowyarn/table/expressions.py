@@ -21,6 +21,7 @@ __all__ = [
     "convert_tz",
     "e",
     "from_unixtime",
+    "json",
     "json_array",
     "json_array_agg",
     "json_object",
@@ -385,8 +386,8 @@ def to_timestamp(timestamp_str: Any, format: Any = None) -> Expression:
 
     Args:
         timestamp_str: The string to parse.
-        format: A Java-style date and time pattern. By default, the string is parsed as ISO 8601,
-            such as `"2024-01-31 12:00:00"`.
+        format: A Java-style date and time pattern. By default, the string must have the form
+            of `"2024-01-31 12:00:00"`.
 
     Returns:
         The timestamp, or NULL if the string cannot be parsed.
@@ -394,14 +395,20 @@ def to_timestamp(timestamp_str: Any, format: Any = None) -> Expression:
     return _call("TO_TIMESTAMP", timestamp_str, *([] if format is None else [format]))
 
 
-def to_timestamp_ltz(numeric_epoch_time: Any, precision: Any = 3) -> Expression:
-    """Return the TIMESTAMP_LTZ value for a numeric epoch time.
+def to_timestamp_ltz(
+    numeric_epoch_time: Any, precision: Any = None, timezone: Any = None
+) -> Expression:
+    """Return the TIMESTAMP_LTZ value for a numeric epoch time or a timestamp string.
 
     Args:
-        numeric_epoch_time: The time since the Unix epoch, in the unit set by `precision`.
-        precision: 0 for seconds, or 3 (the default) for milliseconds.
+        numeric_epoch_time: The time since the Unix epoch, in the unit set by `precision`, or a
+            string to parse.
+        precision: For a number, the digits below a second, from 0 for seconds to 9 for
+            nanoseconds. Defaults to 3. For a string, a Java-style date and time pattern.
+        timezone: The ID of the time zone of a string. Defaults to UTC.
     """
-    return _call("TO_TIMESTAMP_LTZ", numeric_epoch_time, precision)
+    options = [option for option in (precision, timezone) if option is not None]
+    return _call("TO_TIMESTAMP_LTZ", numeric_epoch_time, *options)
 
 
 def timestamp_diff(time_point_unit: Any, time_point1: Any, time_point2: Any) -> Expression:
@@ -467,13 +474,22 @@ def temporal_overlaps(
     return overlaps
 
 
+def json(value: Any) -> Expression:
+    """Return a string that `json_object` and `json_array` insert as JSON, without quoting it.
+
+    Args:
+        value: Valid JSON. A blank string results in NULL.
+    """
+    return _call("JSON", value)
+
+
 def json_string(value: Any) -> Expression:
     """Return a value serialized as a JSON string.
 
     Args:
         value: The value to serialize.
     """
-    return _call("JSON_STRING", value)
+    return _call("JSON_STRING", _json_part(value))
 
 
 def json_object(on_null: Any = JsonOnNull.NULL, *args: Any) -> Expression:
@@ -529,8 +545,12 @@ def _json_aggregate_argument(on_null: Any, value: Any) -> Expression:
 
 
 def _json(name: str, on_null: Any, args: Sequence[Any]) -> Expression:
-    parts = [Expression(json_part(arg.node), None, arg.functions) for arg in map(lit_of, args)]
-    return _call(name, on_null, *parts)
+    return _call(name, on_null, *map(_json_part, args))
+
+
+def _json_part(value: Any) -> Expression:
+    expression = lit_of(value)
+    return expression.made(json_part(expression.node))
 
 
 def map_from_arrays(key: Any, value: Any) -> Expression:

@@ -15,9 +15,9 @@ from flowyarn.table.binder.builder import project
 from flowyarn.table.binder.expression_binder import adapted
 from flowyarn.table.expression import Expression
 from flowyarn.table.expressions import col
+from flowyarn.table.functions.time_zones import time_zone
 from flowyarn.table.functions.type_inference import type_of_values
 from flowyarn.table.plan.relations import StreamScan
-from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.session.session import TableSession
 from flowyarn.table.sql.nodes import Call, Query, Values
 from flowyarn.table.table import Table

@@ -10,7 +10,7 @@ from flowyarn.table.session.insert_binder import InsertBinder
 from flowyarn.table.session.session import TableSession
 from flowyarn.table.session.sink_planning import Insertion, write
 from flowyarn.table.sql.nodes import Insert, Node
-from flowyarn.table.sql.statements import parse_statement
+from flowyarn.table.sql.statements import parse_path, parse_statement
 from flowyarn.table.sql.tokens import SqlText
 from flowyarn.table.table_descriptor import TableDescriptor
 
@@ -86,7 +86,11 @@ class StatementSet:
             This statement set.
         """
         target, name = InsertBinder(self._session).named_target(target_path_or_descriptor)
-        self._insertions.append(Insertion(table._relation, target, name, overwrite))
+        qualified_name = ""
+        if isinstance(target_path_or_descriptor, str):
+            qualified_name = self._session.catalogs.qualified_name(parse_path(name))
+        insertion = Insertion(table._relation, target, name, overwrite, None, qualified_name)
+        self._insertions.append(insertion)
         return self
 
     def attach_as_datastream(self) -> None:

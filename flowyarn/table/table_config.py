@@ -9,8 +9,8 @@ from flowyarn.common.config_options import format_value
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ConfigurationError
+from flowyarn.table.functions.time_zones import time_zone
 from flowyarn.table.plan.settings import Settings
-from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.sql_dialect import SqlDialect
 
 __all__ = ["TableConfig"]
@@ -114,10 +114,13 @@ class TableConfig:
         if name == "default":
             name = _local_zone()
         try:
+            # As in Flink, the ID must be valid for both of Java's time zone classes.
             time_zone(name)
-        except (KeyError, ValueError) as error:
+            time_zone(name, legacy=True)
+        except ValueError as error:
             raise ConfigurationError(
-                f"unknown time zone {name!r}", hint="use a name such as UTC or Europe/Berlin"
+                f"unknown time zone {name!r}",
+                hint="use a name such as UTC or Europe/Berlin, or an offset such as GMT+08:00",
             ) from error
         return name
 
@@ -125,9 +128,11 @@ class TableConfig:
         """Set the session time zone, which is used to display and convert TIMESTAMP_LTZ values.
 
         Args:
-            timezone_id: A time zone name, such as `UTC` or `Europe/Berlin`.
+            timezone_id: A time zone name, such as `UTC` or `Europe/Berlin`, or an offset, such as
+                `GMT+08:00` or `+08:00`.
         """
-        self.set(options.TABLE_TIME_ZONE.key, timezone_id)
+        prefix = "GMT" if timezone_id.startswith(("+", "-")) else ""
+        self.set(options.TABLE_TIME_ZONE.key, prefix + timezone_id)
 
     def get_idle_state_retention(self) -> datetime.timedelta:
         """Return how long idle state is retained. Zero means that state never expires."""

@@ -7,6 +7,7 @@ import pytest
 from flowyarn.table.plan.aggregates import GroupAggregate
 from flowyarn.table.plan.ordering import Rank
 from flowyarn.table.plan.relations import Relation
+from tests.support.sql.dimensions import DIMENSIONS, planted_difference
 from tests.support.sql.planted import found
 from tests.support.sql.trials import Trial, Wanted, judged
 
@@ -40,3 +41,21 @@ def test_random_queries_detect_a_plan_node_that_declares_wrong_ordering_or_uniqu
     relation: type[Relation], entry: str
 ) -> None:
     assert entry in found(relation, entry, queries=30)
+
+
+@pytest.mark.parametrize(("dimension", "queries"), [("ttl", 10), ("time-zones", 6)])
+def test_random_queries_of_a_dimension_match_its_oracle(dimension: str, queries: int) -> None:
+    assert [text for _, text in DIMENSIONS[dimension].differences(1, queries) if text] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("dimension", "bug"), [(name, bug) for name in DIMENSIONS for bug in DIMENSIONS[name].BUGS]
+)
+def test_random_queries_of_a_dimension_detect_a_planted_bug(dimension: str, bug: str) -> None:
+    assert planted_difference(dimension, bug)
+
+
+@pytest.mark.slow
+def test_changed_statement_sets_keep_their_results_across_a_savepoint() -> None:
+    assert [text for _, text in DIMENSIONS["upgrades"].differences(1, 12) if text] == []

@@ -50,9 +50,9 @@ from flowyarn.errors import SqlError
 from flowyarn.io.base import DeliveryGuarantee
 from flowyarn.table.connectors.base import Connector, SinkChangelogMode
 from flowyarn.table.functions import time_patterns
-from flowyarn.table.functions.temporal import now
+from flowyarn.table.functions.temporal import as_datetime, now
+from flowyarn.table.functions.time_zones import time_zone
 from flowyarn.table.functions.type_rules import TIMES
-from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.table_config import TableConfig
 from flowyarn.table.table_descriptor import TableDescriptor
 
@@ -164,11 +164,10 @@ class IndexName:
             return str(value)
         if isinstance(value, str):  # times in the document are already serialized as strings
             value = datetime.datetime.fromisoformat(value)
-        if isinstance(value, datetime.time):
-            value = datetime.datetime.combine(datetime.date(1970, 1, 1), value)
-        if isinstance(value, datetime.datetime) and value.tzinfo is not None:
+        value = as_datetime(value)
+        if value.tzinfo is not None:
             value = value.astimezone(time_zone(self._zone))
-        return time_patterns.writer(form)(value)
+        return time_patterns.writer(form)(value, time_zone(self._zone))
 
 
 def _ignore(request: FailedRequest) -> None:

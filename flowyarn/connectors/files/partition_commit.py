@@ -175,7 +175,7 @@ class PartitionTime:
         for form in self._forms:
             time = time_patterns.reader(form)(text)
             if time is not None:
-                return self._timeline.timer_ms(to_ms(time))
+                return self._timeline.instants_ms(to_ms(time))[0]
         raise InputError(
             f"cannot extract a time from partition {directory}",
             detail=f"{text!r} does not match the format {' or '.join(self._forms)}",

@@ -156,7 +156,7 @@ DISTRIBUTION_MODE: ConfigOption[str | None] = ConfigOption(
     "distribution-mode",
     OptionType.ENUM,
     choices=("none", "hash"),
-    description="How rows are distributed to sink subtasks. `none` does not shuffle rows. `hash` "
+    description="Distribution of rows to sink subtasks. `none` does not shuffle rows. `hash` "
     "shuffles rows by the partition columns that use the identity transform, so that one subtask "
     "writes each partition. In upsert mode, rows are always shuffled by key. If unset, the table "
     "property `write.distribution-mode` applies, which defaults to `none`.",

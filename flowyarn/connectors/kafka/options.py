@@ -30,7 +30,7 @@ GROUP_ID: ConfigOption[str | None] = ConfigOption(
 OFFSET_RESET: ConfigOption[str] = ConfigOption(
     "properties.auto.offset.reset",
     default="none",
-    description="Where to start reading a partition that has no committed offset, if "
+    description="Start position for a partition that has no committed offset, if "
     "`scan.startup.mode` is `group-offsets`. Use `earliest` or `latest`. With `none`, a missing "
     "offset fails the job.",
 )

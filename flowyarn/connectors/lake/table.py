@@ -129,4 +129,7 @@ def _stored_time(table: TableDescriptor, name: str) -> TimeColumn | None:
         ):
             if stored.get(column) == "BIGINT" and digits in _PRECISIONS:
                 return TimeColumn(column, _PRECISIONS[digits])
+        case Call(name="TO_TIMESTAMP_LTZ", arguments=(Name(parts=(column,)),)):
+            if stored.get(column) == "BIGINT":
+                return TimeColumn(column, _PRECISIONS[3])
     return None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from flowyarn.errors import SqlError
-from flowyarn.table import EnvironmentSettings, TableEnvironment
+from flowyarn.table import TableEnvironment
 from flowyarn.table.session.executor import StatementExecutor
 from flowyarn.table.sql.nodes import Insert, Node, Show, StatementSet, StopJob
 from flowyarn.table.sql.statements import parse_statements
@@ -19,7 +19,7 @@ def run_sql_file(path: str) -> None:
         SqlError: If a statement is invalid. The error includes the file, line and column.
     """
     text = Path(path).read_text(encoding="utf-8")
-    statements = StatementExecutor(TableEnvironment.create(EnvironmentSettings.in_streaming_mode()))
+    statements = StatementExecutor(TableEnvironment.create())
     source = SqlText(text)
     try:
         for node in parse_statements(text):

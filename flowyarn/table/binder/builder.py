@@ -14,6 +14,7 @@ from itertools import product
 from typing import Final
 
 from flowyarn.table.functions.registry import built_ins
+from flowyarn.table.functions.temporal import WATERMARK
 from flowyarn.table.plan.expressions import (
     Apply,
     Constant,
@@ -28,9 +29,9 @@ from flowyarn.table.plan.expressions import (
     walk,
     without_widening,
 )
-from flowyarn.table.plan.joins import Interval, Join
+from flowyarn.table.plan.joins import Interval, Join, LookupJoin, TemporalJoin
 from flowyarn.table.plan.ordering import Rank, Sort
-from flowyarn.table.plan.relations import ROWTIME, Calc, Relation
+from flowyarn.table.plan.relations import PROCTIME, ROWTIME, Calc, Relation
 from flowyarn.table.plan.windows import AssignWindows
 
 Columns = Sequence[tuple[str, Expression]]
@@ -56,6 +57,8 @@ def filtered(relation: Relation, condition: Expression | None) -> Relation:
         parts = [*conjuncts(relation.condition), *conjuncts(condition)]
         equal = [_equality(left, right, relation) for left, right in relation.keys]
         return join("INNER", relation.left, relation.right, conjunction([*equal, *parts]))
+    if isinstance(relation, Join | TemporalJoin | LookupJoin):
+        return _filtered_before_join(relation, condition)
     if isinstance(relation, AssignWindows):
         width = len(relation.input.fields)
         below = [
@@ -67,6 +70,48 @@ def filtered(relation: Relation, condition: Expression | None) -> Relation:
         relation = replace(relation, input=filtered(relation.input, conjunction(below)))
         return _calc(relation, conjunction(above), identity(relation)) if above else relation
     return _calc(relation, condition, identity(relation))
+
+
+def _filtered_before_join(
+    relation: Join | TemporalJoin | LookupJoin, condition: Expression
+) -> Relation:
+    """Filter the result of a join, moving conditions on one input below the join.
+
+    The join then does not store the columns of these conditions, so its state remains valid when
+    they change. An input that is padded with NULLs or has versions must keep all its rows.
+    """
+    if any(side.window and side.window.windows.kind == "SESSION" for side in relation.inputs):
+        return _calc(relation, condition, identity(relation))  # the rows define the sessions
+    width = len(relation.inputs[0].fields)
+    filters_left = relation.kind not in ("RIGHT", "FULL")
+    filters_right = isinstance(relation, Join) and relation.kind in ("INNER", "RIGHT")
+    left, right, above = [], [], []
+    for conjunct in conjuncts(condition):
+        used = set() if _depends_on_position(conjunct) else references(conjunct)
+        if used and filters_left and max(used) < width:
+            left.append(conjunct)
+        elif used and filters_right and min(used) >= width:
+            right.append(shifted(conjunct, -width))
+        else:
+            above.append(conjunct)
+    if not (left or right):
+        return _calc(relation, condition, identity(relation))
+    if isinstance(relation, LookupJoin):
+        relation = replace(relation, input=filtered(relation.input, conjunction(left)))
+    else:
+        relation = replace(
+            relation,
+            left=filtered(relation.left, conjunction(left)),
+            right=filtered(relation.right, conjunction(right)),
+        )
+    return _calc(relation, conjunction(above), identity(relation))
+
+
+def _depends_on_position(condition: Expression) -> bool:
+    """Return whether a condition can have another result if it is evaluated further upstream."""
+    return is_volatile(condition) or any(
+        isinstance(part, Apply) and part.function == WATERMARK for part in walk(condition)
+    )
 
 
 def _equality(left: Expression, right: Expression, relation: Join) -> Expression:
@@ -211,8 +256,23 @@ def join(kind: str, left: Relation, right: Relation, condition: Expression | Non
     windowed = not updating and _same_windows(left, right, keys)
     interval = None
     if kind not in ("SEMI", "ANTI") and not (windowed or updating):
-        interval = _interval(left, right, conjuncts(condition))
+        parts = conjuncts(condition)
+        interval = _interval(left, right, parts, ROWTIME) or _interval(left, right, parts, PROCTIME)
+    if interval is not None and not interval.in_event_time:
+        # An equality of processing times is a bound and cannot be a join key.
+        bounds = [part for part in conjuncts(condition) if _is_bound(part, interval, width)]
+        time_keys = split_keys(conjunction(bounds), width)[0]
+        keys = [pair for pair in keys if pair not in time_keys]
+        rest += [bound for bound in bounds if bound not in rest]
     return Join(kind, left, right, tuple(keys), conjunction(rest), windowed, interval)
+
+
+def without_time_bounds(relation: Join) -> Expression | None:
+    """Return the condition of an interval join without the predicates that define its interval."""
+    interval, width = relation.interval, len(relation.left.fields)
+    assert interval is not None, "the join must be an interval join"
+    parts = conjuncts(relation.condition)
+    return conjunction([part for part in parts if not _is_bound(part, interval, width)])
 
 
 def combined_relation(left: Relation, right: Relation) -> Relation:
@@ -267,14 +327,20 @@ def _same_windows(
     return required <= pairs
 
 
-def _interval(left: Relation, right: Relation, conditions: list[Expression]) -> Interval | None:
-    """Return the event-time bounds of an interval join, or None if the conditions define none.
+def _interval(
+    left: Relation, right: Relation, conditions: list[Expression], domain: str
+) -> Interval | None:
+    """Return the bounds of an interval join, or None if the conditions define none.
 
-    The predicates remain in the join condition, which compares times with microsecond precision.
+    Event-time bounds are inclusive, because the join condition compares the times again with
+    microsecond precision. Processing-time bounds are exact.
+
+    Args:
+        domain: ROWTIME or PROCTIME.
     """
-    width = len(left.fields)
-    left_times = [index for index, time_kind in left.times.items() if time_kind == ROWTIME]
-    right_times = [index for index, time_kind in right.times.items() if time_kind == ROWTIME]
+    width, in_event_time = len(left.fields), domain == ROWTIME
+    left_times = [index for index, time_kind in left.times.items() if time_kind == domain]
+    right_times = [index for index, time_kind in right.times.items() if time_kind == domain]
     for left_time, right_time in product(left_times, right_times):
         lower = upper = None
         for condition in conditions:
@@ -282,13 +348,19 @@ def _interval(left: Relation, right: Relation, conditions: list[Expression]) -> 
             if distance is None:
                 continue
             sign, distance_ms = distance
+            if not in_event_time:
+                distance_ms += {">": 1, "<": -1}.get(sign, 0)
             if sign in (">", ">=", "="):
                 lower = distance_ms if lower is None else max(lower, distance_ms)
             if sign in ("<", "<=", "="):
                 upper = distance_ms if upper is None else min(upper, distance_ms)
-        if lower is not None and upper is not None and lower <= upper:
-            return Interval(lower, upper, left_time, right_time)
+        if lower is not None and upper is not None and (lower <= upper or not in_event_time):
+            return Interval(lower, upper, left_time, right_time, in_event_time)
     return None
+
+
+def _is_bound(condition: Expression, interval: Interval, width: int) -> bool:
+    return _distance(condition, [interval.left, interval.right + width], width) is not None
 
 
 def _distance(condition: Expression, times: list[int], width: int) -> tuple[str, int] | None:
@@ -308,7 +380,7 @@ def _distance(condition: Expression, times: list[int], width: int) -> tuple[str,
 
 
 def _time_with_offset(expression: Expression, times: list[int]) -> tuple[int, int] | None:
-    """Return the index of an event-time column and the offset added to it, in milliseconds."""
+    """Return the index of a time column and the offset added to it, in milliseconds."""
     expression = without_widening(expression)
     if isinstance(expression, Reference):
         return (expression.index, 0) if expression.index in times else None

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import datetime
+import re
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import singledispatchmethod
 from typing import TYPE_CHECKING, Any, Protocol
 
-from flowyarn.records.data_types import DataType, DataTypes, RowType
+from flowyarn.records.data_types import LENGTH_MAX, DataType, DataTypes, RowType
 from flowyarn.system.text import nearest
 from flowyarn.table.binder.scope import Scope
 from flowyarn.table.functions.casts import converter
@@ -15,6 +17,7 @@ from flowyarn.table.functions.registry import FAMILIES, BuiltIn, built_ins
 from flowyarn.table.functions.temporal import WATERMARK
 from flowyarn.table.functions.type_rules import (
     INTEGERS,
+    NULL,
     STRING_TYPES,
     TIMES,
     can_cast,
@@ -35,6 +38,7 @@ from flowyarn.table.plan.expressions import (
     UserCall,
 )
 from flowyarn.table.plan.relations import ROWTIME, Relation
+from flowyarn.table.sql.balanced_trees import chained
 from flowyarn.table.sql.nodes import (
     PLUS,
     AllQuery,
@@ -57,6 +61,9 @@ from flowyarn.table.udf import ScalarFunctionWrapper
 
 if TYPE_CHECKING:
     from flowyarn.table.binder.over import OverCalls
+
+#: The type families that accept a TIMESTAMP.
+_TIME_KINDS = ("timestamp", "time", "temporal")
 
 
 class Functions(Protocol):
@@ -112,6 +119,29 @@ def _folded(cast: CastTo) -> Expression:
 def text_constant(text: str) -> Constant:
     """Return a non-nullable STRING constant."""
     return Constant(DataTypes.STRING(False), text)
+
+
+def _type_name(value: Expression, serializable: Expression | None = None) -> str:
+    """Return the result of TYPEOF. The serializable form has no STRING or BYTES."""
+    name = str(value.data_type)
+    if not (isinstance(serializable, Constant) and serializable.value):
+        return name
+    long_forms = {"STRING": f"VARCHAR({LENGTH_MAX})", "BYTES": f"VARBINARY({LENGTH_MAX})"}
+    return re.sub(r"`[^`]*`|\w+", lambda word: long_forms.get(word[0], word[0]), name)
+
+
+def _is_row_constructor(expression: Expression) -> bool:
+    return isinstance(expression, Apply) and expression.function == "ROW"
+
+
+def _with_element_type(expression: Expression, element: DataType, is_array: bool) -> Expression:
+    """Cast a value, or the elements of an array, to a type. Strings need no cast."""
+    if element.name in STRING_TYPES:
+        return expression
+    if not is_array:
+        return adapted(expression, element)
+    element = with_nullability(element, expression.data_type.parameters[0].nullable)
+    return adapted(expression, DataTypes.ARRAY(element))
 
 
 class ExpressionBinder:
@@ -269,7 +299,7 @@ class ExpressionBinder:
             )
         arguments = [self.bind(argument) for argument in node.arguments]
         if node.name == "TYPEOF" and arguments:
-            return text_constant(str(arguments[0].data_type))
+            return text_constant(_type_name(*arguments[:2]))
         if function.name == "CURRENT_DATABASE" and not arguments:
             return text_constant(self.functions.current[1])
         if function.name == WATERMARK and not self._is_rowtime(arguments):
@@ -333,11 +363,13 @@ class ExpressionBinder:
 
     def built_in(self, function: BuiltIn, arguments: list[Expression], node: Node) -> Expression:
         """Type-check and bind a call to a built-in function."""
-        is_moment = bool(arguments) and arguments[0].data_type.name == "TIMESTAMP_LTZ"
-        if function.moments == "local" and is_moment:
-            moment = arguments[0].data_type
-            local = adapted(arguments[0], DataTypes.TIMESTAMP(moment.parameters[0]))
-            return adapted(self.built_in(function, [local, *arguments[1:]], node), moment)
+        expansion = self._expanded(function.name, arguments, node)
+        if expansion is not None:
+            return expansion
+        name, overload = function.name, built_ins().get(f"${function.name}")
+        first_type = arguments[0].data_type.name if arguments else None
+        if overload is not None and first_type in FAMILIES[overload.parameters[0]]:
+            name, function = overload.name, replace(overload, name=name)
         kinds = function.parameter_kinds(len(arguments))
         if kinds is None:
             raise self.text.error(
@@ -349,12 +381,18 @@ class ExpressionBinder:
             argument.data_type.name for argument in arguments if argument.data_type.name in TIMES
         }
         if function.moments == "exact" and times == {"TIMESTAMP_LTZ"}:
-            kinds = ["any" if kind == "time" else kind for kind in kinds]
+            kinds = [
+                "any"
+                if argument.data_type.name == "TIMESTAMP_LTZ" and kind in _TIME_KINDS
+                else kind
+                for argument, kind in zip(arguments, kinds, strict=True)
+            ]
         arguments = [
             self._coerce_argument(argument, kind, function, node)
             for argument, kind in zip(arguments, kinds, strict=True)
         ]
         arguments = self._unify_types(function, arguments, kinds, node)
+        self._check_patterns(function, arguments, node)
         types = [argument.data_type for argument in arguments]
         takes_any_number = any(parameter.endswith("*") for parameter in function.parameters)
         result = function.result_type(types) if types or not takes_any_number else None
@@ -362,7 +400,11 @@ class ExpressionBinder:
             values = [
                 argument.value if isinstance(argument, Constant) else None for argument in arguments
             ]
-            result = function.by_value(types, values)
+            try:
+                result = function.by_value(types, values)
+            except ValueError as error:
+                message = f"invalid argument of {function.name}: {error}"
+                raise self.text.error(message, node.position) from None
         if result is None:
             type_names = " and ".join(map(str, types)) or "nothing"
             is_text = function.name == "+" and any(
@@ -380,7 +422,54 @@ class ExpressionBinder:
             nullable = function.may_be_null or any(data_type.nullable for data_type in types)
             capped = function.fits and result.name == "DECIMAL" and result.parameters[0] == 38
             result = with_nullability(result, nullable or capped)
-        return Apply(result, function.name, tuple(arguments))
+        return Apply(result, name, tuple(arguments))
+
+    def _expanded(self, name: str, arguments: list[Expression], node: Node) -> Expression | None:
+        """Express a call by simpler calls if SQL defines it that way, or return None."""
+
+        def call(function: str, *operands: Expression) -> Expression:
+            return self.built_in(built_ins()[function], list(operands), node)
+
+        if name == "NULLIF" and len(arguments) == 2:
+            value = arguments[0]
+            if self._comparable(arguments, node)[0] == value:
+                return None
+            # The comparison casts the value, but the result retains the value's type.
+            result = with_nullability(value.data_type, True)
+            return Conditional(result, (call("=", *arguments), Constant(result, None), value))
+        if name not in ("=", "<", "<=", ">", ">=", "IN"):
+            return None
+        if not all(map(_is_row_constructor, arguments)):
+            return None
+        self._comparable(arguments, node)
+        # Row constructors are compared field by field, so a NULL field can make the result NULL.
+        if name == "IN":
+            tests = [call("=", arguments[0], choice) for choice in arguments[1:]]
+            return chained(tests, lambda left, right: call("OR", left, right))
+        *pairs, last = zip(arguments[0].operands, arguments[1].operands, strict=True)
+        test = call(name, *last)
+        for pair in reversed(pairs):
+            test = call("AND", call("=", *pair), test)
+            test = test if name == "=" else call("OR", call(name[0], *pair), test)
+        return test
+
+    def _check_patterns(
+        self, function: BuiltIn, arguments: Sequence[Expression], node: Node
+    ) -> None:
+        """Compile the constant arguments that `BuiltIn.patterns` lists, rejecting invalid ones."""
+        nodes = node.arguments if isinstance(node, Call) else ()
+        for key, compile_pattern in function.patterns.items():
+            index = key.start if isinstance(key, range) else key
+            parts = arguments[index : key.stop if isinstance(key, range) else index + 1]
+            values = [part.value if isinstance(part, Constant) else None for part in parts]
+            if values and None not in values:
+                try:
+                    compile_pattern(*values)
+                except ValueError as error:
+                    culprit = nodes[index] if len(nodes) == len(arguments) else node
+                    raise self.text.error(
+                        f"invalid argument of {function.name}: {error}", culprit.position
+                    ) from None
 
     def _coerce_argument(
         self, argument: Expression, kind: str, function: BuiltIn, node: Node
@@ -388,18 +477,18 @@ class ExpressionBinder:
         """Check an argument against the parameter's type family, casting it if necessary."""
         argument_type, family = argument.data_type, FAMILIES[kind]
         if not family or argument_type.name in family:
-            if kind in ("timestamp", "time") and argument_type.name == "TIMESTAMP_LTZ":
+            if kind in _TIME_KINDS and argument_type.name == "TIMESTAMP_LTZ":
                 return adapted(argument, DataTypes.TIMESTAMP(argument_type.parameters[0]))
             if (argument_type.name == "SYMBOL") != (kind == "word"):
                 raise self.text.error(f"invalid arguments for {function.name}", node.position)
             return argument
+        if argument_type.name == "NULL" and kind in ("array", "map"):
+            return Constant(DataType(family[0], (NULL,) * (1 + (kind == "map"))), None)
         if argument_type.name == "NULL":
-            return adapted(
-                argument, DataType(family[-1], (3,) if kind in ("timestamp", "time") else ())
-            )
+            return adapted(argument, DataType(family[-1], (3,) if kind in _TIME_KINDS else ()))
         if kind == "timestamp" and argument_type.name == "DATE":
             return adapted(argument, DataTypes.TIMESTAMP(0))
-        if kind in ("timestamp", "time") and argument_type.name in STRING_TYPES:
+        if kind in _TIME_KINDS and argument_type.name in STRING_TYPES:
             return adapted(argument, DataTypes.TIMESTAMP(3))
         if kind == "text" and argument_type.name in (
             *INTEGERS,
@@ -423,15 +512,36 @@ class ExpressionBinder:
         """Cast arguments to the common type that the function compares, computes with or
         returns.
         """
+        description = f"the arguments of {function.name}"
+        pairs = list(zip(arguments, kinds, strict=True))
+        if function.name == "IN" and arguments[0].data_type.name == "FLOAT":
+            # As in Flink, literals are rounded to FLOAT, so that 0.1 matches the FLOAT 0.1.
+            arguments = [
+                adapted(argument, DataTypes.FLOAT())
+                if isinstance(argument, Constant) and argument.data_type.name == "DECIMAL"
+                else argument
+                for argument in arguments
+            ]
+        if function.name == "ITEM" and arguments[0].data_type.name == "MAP":
+            key_type = arguments[0].data_type.parameters[0]
+            common = common_type([key_type, arguments[1].data_type])
+            if common is not None and same_kind(common, key_type):
+                return [arguments[0], _with_element_type(arguments[1], key_type, False)]
         if function.alike == "compared":
             return self._comparable(arguments, node)
-        if function.alike == "common" and "any" in kinds:
-            of_any = [a for a, kind in zip(arguments, kinds, strict=True) if kind == "any"]
-            common = self._common(of_any, f"the arguments of {function.name}", node)
-            return [
-                adapted(argument, common) if kind == "any" else argument
-                for argument, kind in zip(arguments, kinds, strict=True)
+        if function.alike == "common" and (alike := [a for a, k in pairs if k in ("any", "map")]):
+            common = self._common(alike, description, node)
+            return [adapted(a, common) if kind in ("any", "map") else a for a, kind in pairs]
+        if function.alike == "entries" and len(arguments) > 1:
+            entry = [self._common(arguments[part::2], description, node) for part in (0, 1)]
+            return [_with_element_type(a, entry[n % 2], False) for n, a in enumerate(arguments)]
+        if function.alike == "elements":
+            elements = [
+                Constant(a.data_type.parameters[0], None) if kind == "array" else a
+                for a, kind in pairs
             ]
+            common = self._common(elements, f"the elements in {description}", node)
+            return [_with_element_type(a, common, kind == "array") for a, kind in pairs]
         types = {argument.data_type.name for argument in arguments}
         if function.alike == "computed" and types & {"FLOAT", "DOUBLE"}:
             double = DataTypes.DOUBLE()
@@ -452,6 +562,11 @@ class ExpressionBinder:
                     f"{compared} cannot be compared with {argument.data_type}", node.position
                 )
             compared = common
+        if compared.name in INTEGERS and any(
+            argument.data_type.name in STRING_TYPES and not isinstance(argument, Constant)
+            for argument in arguments
+        ):
+            compared = DataTypes.BIGINT()  # the strings may exceed the range of the integer
         numbers = (*INTEGERS, "DECIMAL")
         if compared.name in numbers and all(
             argument.data_type.name in numbers for argument in arguments

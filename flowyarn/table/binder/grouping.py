@@ -11,13 +11,22 @@ from flowyarn.records.data_types import DataType, DataTypes
 from flowyarn.table.binder.builder import project
 from flowyarn.table.binder.expression_binder import ExpressionBinder
 from flowyarn.table.binder.time_windows import checked, interval_ms, time_column
-from flowyarn.table.functions.aggregates import AGGREGATES
+from flowyarn.table.functions.aggregates import AGGREGATES, check_percentage
 from flowyarn.table.functions.type_rules import with_nullability
 from flowyarn.table.plan.aggregates import Aggregate, GroupAggregate, WindowAggregate
-from flowyarn.table.plan.expressions import Constant, Expression, Reference, references, substitute
+from flowyarn.table.plan.expressions import (
+    Apply,
+    Constant,
+    Expression,
+    Reference,
+    conjunction,
+    conjuncts,
+    references,
+    substitute,
+)
 from flowyarn.table.plan.relations import Calc, Relation
 from flowyarn.table.plan.row_windows import ROW_WINDOWS, RowWindowAggregate, RowWindows
-from flowyarn.table.plan.windows import AssignWindows, Windows, window_fields
+from flowyarn.table.plan.windows import AssignWindows, WindowColumns, Windows, window_fields
 from flowyarn.table.sql.nodes import Call, Literal, Name, Node, Star
 from flowyarn.table.udf import AggregateFunctionWrapper
 
@@ -203,9 +212,8 @@ class Grouping:
         return Reference(aggregate.data_type, before + self._aggregates.index(aggregate))
 
     def _bound_aggregate(self, node: Call) -> BoundAggregate:
-        if node.order_by or node.ignore_nulls:
-            clause = "ORDER BY" if node.order_by else "IGNORE NULLS"
-            raise self.inner.text.error(f"{clause} is not supported for {node.name}", node.position)
+        if node.order_by:
+            raise self.inner.text.error(f"ORDER BY is not supported for {node.name}", node.position)
         condition = None
         if node.condition is not None:
             condition = self.inner.condition(node.condition, "FILTER")
@@ -297,6 +305,22 @@ class Grouping:
         return positions
 
 
+def distinct_by_window(relation: Relation, window: WindowColumns) -> Relation:
+    """Return the distinct rows of a windowed relation as a window aggregation, as in Flink."""
+    parts = {window.start: 0, window.end: 1}
+    parts |= {column: 2 for column in relation.times if relation.names[column] == "window_time"}
+    keys = [column for column in range(len(relation.fields)) if column not in parts]
+    columns = [relation.reference(column) for column in (*keys, window.start, window.end)]
+    table = project(relation, [(f"${n}", column) for n, column in enumerate(columns)])
+    labels = tuple([f"$key{n}" for n in range(len(keys))])
+    groups = WindowAggregate(table, tuple(range(len(keys))), (), labels, len(keys) + 1, None)
+    positions = {column: position for position, column in enumerate(keys)}
+    positions |= {column: len(keys) + part for column, part in parts.items()}
+    return project(
+        groups, [(name, groups.reference(positions[n])) for n, name in enumerate(relation.names)]
+    )
+
+
 def _beneath_windows(
     relation: Relation, columns: list[Expression]
 ) -> tuple[Relation, list[Expression], Windows, Expression] | None:
@@ -330,6 +354,8 @@ def bound_aggregate(
     arguments = [argument for argument in node.arguments if not isinstance(argument, Star)]
     bound = [binder.bind(argument) for argument in arguments]
     user = binder.functions.function(node.name)
+    if node.ignore_nulls and (user or node.name != "ARRAY_AGG"):
+        raise binder.text.error(f"IGNORE NULLS is not supported for {node.name}", node.position)
     if isinstance(user, AggregateFunctionWrapper):
         function = user.with_argument_types(
             [expression.data_type for expression in bound], binder.functions.zone
@@ -345,7 +371,22 @@ def bound_aggregate(
     if result is None:
         type_names = " and ".join([str(expression.data_type) for expression in bound])
         raise binder.text.error(f"{node.name} cannot be applied to {type_names}", node.position)
+    if node.name == "PERCENTILE":
+        _check_percentages(bound[1], arguments[1], binder)
+    if node.ignore_nulls:
+        has_value = binder.bind(Call("NOT", (Call("IS NULL", (arguments[0],)),)))
+        condition = conjunction([*conjuncts(condition), has_value])
     return BoundAggregate(node.name, tuple(bound), result, node.distinct, condition)
+
+
+def _check_percentages(percentages: Expression, node: Node, binder: ExpressionBinder) -> None:
+    """Reject a second argument of PERCENTILE that varies or that has a literal out of range."""
+    if references(percentages):
+        raise binder.text.error("the percentage of PERCENTILE must be a constant", node.position)
+    is_array = isinstance(percentages, Apply) and percentages.function == "ARRAY"
+    for percentage in percentages.operands if is_array else [percentages]:
+        if isinstance(percentage, Constant) and percentage.data_type.name != "ARRAY":
+            check_percentage(percentage.value)
 
 
 class GroupBinder(ExpressionBinder):

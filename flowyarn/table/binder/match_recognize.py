@@ -100,7 +100,12 @@ class MatchBinder(ExpressionBinder):
         return self._picked(MatchValue("", (self.relation.reference(index_of_time),)))
 
     def _aggregate(self, node: Call) -> Expression:
-        for clause, is_present in (("DISTINCT", node.distinct), ("FILTER", node.condition)):
+        clauses = {
+            "DISTINCT": node.distinct,
+            "FILTER": node.condition,
+            "IGNORE NULLS": node.ignore_nulls,
+        }
+        for clause, is_present in clauses.items():
             if is_present:
                 raise self.text.error(
                     f"{clause} is not supported for {node.name} in MATCH_RECOGNIZE", node.position

@@ -191,6 +191,7 @@ def _function(node: Call, binder: ExpressionBinder) -> BoundAggregate:
             over=None,
             distinct=node.distinct and not is_aggregate,
             condition=None if is_aggregate else node.condition,
+            ignore_nulls=node.ignore_nulls and not is_aggregate,
         )
     )
     if is_aggregate:
@@ -206,9 +207,10 @@ def _function(node: Call, binder: ExpressionBinder) -> BoundAggregate:
     arguments = [binder.bind(argument) for argument in node.arguments]
     if node.name == "NTILE" or len(arguments) > 1:
         count = arguments[-1 if node.name == "NTILE" else 1]
-        if not isinstance(count, Constant) or type(count.value) is not int or count.value < 0:
+        minimum, sign = (1, "positive") if node.name == "NTILE" else (0, "non-negative")
+        if not isinstance(count, Constant) or type(count.value) is not int or count.value < minimum:
             raise binder.text.error(
-                f"{node.name} requires a non-negative integer constant", node.position
+                f"{node.name} requires a {sign} integer constant", node.position
             )
     if len(arguments) == 3:
         value, default = arguments[0].data_type, arguments[2].data_type

@@ -17,7 +17,7 @@ from flowyarn.table.binder.builder import (
     unsorted,
 )
 from flowyarn.table.binder.expression_binder import ExpressionBinder, adapted
-from flowyarn.table.binder.grouping import GROUP_WINDOWS, GroupBinder, Grouping
+from flowyarn.table.binder.grouping import GROUP_WINDOWS, GroupBinder, Grouping, distinct_by_window
 from flowyarn.table.binder.lateral import LateralBinder
 from flowyarn.table.binder.over import OverCalls
 from flowyarn.table.binder.scope import InnerScope, Scope, renamed
@@ -42,7 +42,7 @@ from flowyarn.table.plan.expressions import (
     shifted,
 )
 from flowyarn.table.plan.ordering import Order, Rank, Sort
-from flowyarn.table.plan.relations import LogicalValues, Relation, Union
+from flowyarn.table.plan.relations import LogicalValues, Relation, Union, walk_relations
 from flowyarn.table.runtime.evaluation.rows import constant_value
 from flowyarn.table.sql.nodes import (
     BoundTable,
@@ -192,6 +192,10 @@ class QueryBinder(LateralBinder):
         counts in the two inputs.
         """
         columns = [f"${n}" for n in range(len(parts[0].fields))]
+        if not node.all_rows:
+            # DISTINCT drops the retraction of an unknown row, which would otherwise cancel an equal
+            # row of the other input.
+            parts = [self.distinct(part) if _reads_changelog(part) else part for part in parts]
         sides = [
             project(
                 part,
@@ -210,7 +214,8 @@ class QueryBinder(LateralBinder):
             having = Call("<>", (first, last))
             if node.kind == "EXCEPT":
                 having = Call("=", (last, _SIDES[0]))
-            return self.body(Select(tuple(named), united, group_by=tuple(keys), having=having))
+            select = Select(tuple(named), united, group_by=tuple(keys), having=having)
+            return self.body(select)
         counts = [Call("COUNT", condition=Call("=", (side, entry))) for entry in _SIDES]
         times = Call("$TIMES", (Call("-" if node.kind == "EXCEPT" else "LEAST", tuple(counts)),))
         items = (*map(SelectItem, keys, columns), SelectItem(times, "$times"))
@@ -252,6 +257,8 @@ class QueryBinder(LateralBinder):
     @staticmethod
     def distinct(relation: Relation) -> Relation:
         """Return the relation without duplicate rows."""
+        if relation.window is not None and relation.window.in_event_time:
+            return distinct_by_window(relation, relation.window)
         keys = tuple(range(len(relation.fields)))
         return GroupAggregate(relation, keys, (), tuple(relation.names))
 
@@ -471,3 +478,9 @@ def _limited(relation: Relation, order: tuple[Order, ...], query: Query) -> Rela
         relation = relation.input
     last = None if query.limit is None else query.offset + query.limit
     return Rank(relation, (), order, query.offset + 1, last)
+
+
+def _reads_changelog(relation: Relation) -> bool:
+    """Return whether an updating relation reads a source that may retract unknown rows."""
+    sources = [part for part in walk_relations(relation) if not part.inputs]
+    return relation.is_updating and any(source.is_updating for source in sources)

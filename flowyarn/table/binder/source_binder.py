@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import singledispatchmethod
 from typing import Any, Final, Protocol
 
 from flowyarn.common.units import parse_duration
+from flowyarn.errors import SqlError
 from flowyarn.records.data_types import RowField
 from flowyarn.table.binder.builder import (
     combined_relation,
@@ -21,6 +23,7 @@ from flowyarn.table.binder.builder import (
 )
 from flowyarn.table.binder.expression_binder import ExpressionBinder, Functions
 from flowyarn.table.binder.match_recognize import matched
+from flowyarn.table.binder.processing_time import is_processing_time
 from flowyarn.table.binder.scope import Scope, renamed
 from flowyarn.table.binder.time_windows import checked, interval_ms, time_column
 from flowyarn.table.functions.registry import BuiltIn, built_ins
@@ -36,7 +39,6 @@ from flowyarn.table.plan.expressions import (
 from flowyarn.table.plan.joins import LookupJoin, TemporalJoin
 from flowyarn.table.plan.ordering import Rank
 from flowyarn.table.plan.relations import (
-    PROCTIME,
     ROWTIME,
     Calc,
     Correlate,
@@ -63,6 +65,7 @@ from flowyarn.table.sql.nodes import (
     TableFunction,
     TableName,
     TableWithTtl,
+    Values,
 )
 from flowyarn.table.sql.tokens import SqlText
 from flowyarn.table.udf import TableFunctionWrapper, unnest
@@ -190,8 +193,11 @@ class SourceBinder:
 
     @source.register
     def _(self, node: Subquery) -> tuple[Relation, Scope]:
-        result = unsorted(self.query(node.query))
-        return result, renamed(result, node.alias, "", self._text)
+        result, alias = unsorted(self.query(node.query)), node.alias
+        is_value_list = isinstance(node.query.body, Values) and len(result.fields) == 1
+        if alias and not alias.columns and is_value_list:
+            alias = replace(alias, columns=(alias.name,))  # the alias also names the column
+        return result, renamed(result, alias, "", self._text)
 
     @source.register
     def _(self, node: MatchRecognize) -> tuple[Relation, Scope]:
@@ -245,9 +251,24 @@ class SourceBinder:
             scope = scope.without([width + pair[1]])
         kind = "INNER" if node.kind == "CROSS" else node.kind
         if as_of is not None:
-            time = self._binder(left, left_scope).bind(as_of)
+            time = self._event_time(as_of, (left, left_scope), (right, right_scope))
+            if time is None:
+                return self._lookup_join(node, left, right, condition), scope
             return self._temporal_join(node, time, left, right, condition), scope
         return join(kind, left, right, condition), left_scope if kind in ("SEMI", "ANTI") else scope
+
+    def _event_time(
+        self, as_of: Node, left: tuple[Relation, Scope], right: tuple[Relation, Scope]
+    ) -> Expression | None:
+        """Bind the time after AS OF, or return None if it is the processing time of either side."""
+        try:
+            time = self._binder(*left).bind(as_of)
+        except SqlError:
+            with suppress(SqlError):
+                if is_processing_time(right[0], self._binder(*right).bind(as_of)):
+                    return None
+            raise
+        return None if is_processing_time(left[0], time) else time
 
     def _temporal_join(
         self,
@@ -257,9 +278,7 @@ class SourceBinder:
         right: Relation,
         condition: Expression | None,
     ) -> Relation:
-        """Bind a temporal join, or a lookup join if `time` is processing time."""
-        if isinstance(time, Reference) and left.times.get(time.index) == PROCTIME:
-            return self._lookup_join(node, left, right, condition)
+        """Bind an event-time temporal join."""
         version_keys: Collection[int] = min(filter(None, right.traits.keys), key=len, default=())
         if (latest := _latest(right)) is not None:
             # If the query keeps the latest row per key, each of its input rows is a version.
@@ -305,6 +324,8 @@ class SourceBinder:
         self, node: Join, left: Relation, right: Relation, condition: Expression | None
     ) -> Relation:
         """Bind a lookup join, which queries an external table for each arriving row."""
+        if isinstance(right, WatermarkAssigner):
+            right = right.input
         width, columns = len(left.fields), identity(right)
         table = right
         if isinstance(right, Calc) and right.condition is None:
@@ -327,10 +348,6 @@ class SourceBinder:
                 "a lookup join must be an INNER or LEFT join with equality conditions on columns "
                 "of the lookup table",
                 node.position,
-            )
-        if left.is_updating:
-            raise self._text.error(
-                "lookup joins on updating input are not supported", node.position
             )
         retry = node.right.retry if isinstance(node.right, TableName) else None
         joined = LookupJoin(left, node.kind, table, tuple(keys), conjunction(rest), retry)
@@ -380,6 +397,9 @@ class SourceBinder:
             raise self._text.error(f"unknown table function {call.name}", call.position)
         types = function.result_types
         names = node.alias.columns if node.alias else ()
+        has_one_element = len(types) == 1 + call.name.endswith("ORDINALITY")
+        if node.alias and not names and call.name.startswith("UNNEST") and has_one_element:
+            names = (node.alias.name, *function.names[1:])  # the alias also names the column
         names = names or tuple(function.names or [f"f{n}" for n in range(len(types))])
         if len(names) != len(types):
             raise self._text.error(

@@ -230,6 +230,7 @@ class SubqueryBinder:
         count = Call("COUNT")
         if isinstance(node, Exists):
             return _Value(self._joined(Call(">", (count, _ZERO)), select, ties), outer)
+        select = self._without_stars(select)
         if len(select.items) != 1:
             usage = "a single value" if isinstance(node, ScalarQuery) else "IN, ANY or ALL"
             raise self._text.error(
@@ -254,6 +255,17 @@ class SubqueryBinder:
         otherwise = self._joined(missing, select, ties)
         return _Value(Case(((is_present, _TRUE),), otherwise), (*outer, node.value))
 
+    def _without_stars(self, select: Select) -> Select:
+        """Replace each `*` in the select list with the columns that it selects."""
+        items: list[SelectItem] = []
+        for item in select.items:
+            if isinstance(item.expression, Star) and select.relation is not None:
+                scope = self._sources.source(select.relation)[1]
+                items += map(SelectItem, scope.all(item.expression, self._text))
+            else:
+                items.append(item)
+        return replace(select, items=tuple(items))
+
     def _joined(self, expression: Node, select: Select, ties: list[Tie]) -> Node:
         """Rewrite `expression` to read its aggregates from a subquery that is joined later.
 
@@ -271,7 +283,7 @@ class SubqueryBinder:
             if part not in aggregates:
                 aggregates.append(part)
             name_of_part = Name((f"{name}_{aggregates.index(part)}",), position=part.position)
-            if isinstance(part, Call) and part.name in ("COUNT", "SUM0"):
+            if isinstance(part, Call) and part.name in ("APPROX_COUNT_DISTINCT", "COUNT", "SUM0"):
                 # The left join yields NULL for a group without rows, but the result must be 0.
                 return Call("COALESCE", (name_of_part, _ZERO))
             return name_of_part

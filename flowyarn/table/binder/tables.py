@@ -23,7 +23,7 @@ from flowyarn.table.table_descriptor import TableDescriptor
 
 
 def table_relation(
-    name: str, table: TableDescriptor, functions: Functions, text: SqlText
+    name: str, table: TableDescriptor, functions: Functions, text: SqlText, qualified_name: str = ""
 ) -> Relation:
     """Return a relation with all columns of a table, in declaration order.
 
@@ -31,7 +31,9 @@ def table_relation(
         SqlError: If a computed column or the watermark is invalid.
     """
     table, columns = _as_read(table)
-    scan: Relation = TableScan(name, table, connectors.emits_changes(table))
+    scan: Relation = TableScan(
+        name, table, connectors.emits_changes(table), qualified_name=qualified_name
+    )
     if connectors.emits_upserts(table):
         keys = tuple([scan.names.index(key) for key in table.schema.primary_key])
         scan = ChangelogNormalize(scan, keys)

@@ -109,6 +109,12 @@ def hinted(table: TableDescriptor, options: Mapping[str, str]) -> TableDescripto
     return changed
 
 
+def data_location(table: TableDescriptor) -> dict[str, str]:
+    """Return the options that select the table's data. See `Connector.location_options`."""
+    keys = _connector(table.connector).location_options
+    return {key: value.rstrip("/") for key, value in table.options.items() if key in keys}
+
+
 def emits_changes(table: TableDescriptor) -> bool:
     """Return whether reading the table can produce updates or deletes."""
     return _connector_of(table).emits_changes(table)

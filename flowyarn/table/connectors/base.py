@@ -42,6 +42,21 @@ SINK_PARALLELISM: ConfigOption[int | None] = ConfigOption(
 )
 
 _TYPED_FORMATS: Final = ("avro", "orc", "parquet")
+_LOCATION_OPTIONS: Final = (
+    "branch",
+    "catalog-database",
+    "catalog-table",
+    "collection",
+    "database",
+    "database-name",
+    "index",
+    "path",
+    "schema-name",
+    "table-name",
+    "table-path",
+    "topic",
+    "topic-pattern",
+)
 
 #: Options that every connector accepts.
 COMMON_OPTIONS: Final = (EMIT_STRATEGY, IDLE_TIMEOUT, SINK_PARALLELISM)
@@ -66,6 +81,10 @@ class Connector:
             `fields.#.min`. A plain string declares an untyped option, and is a prefix if it ends
             with a dot.
         required: The keys of the required options.
+        location_options: The keys of the options that select a table's data, as opposed to
+            addresses, credentials and tuning. A source or sink restores its state only if these
+            options are unchanged. The default contains the usual keys, such as `path`, `topic` and
+            `table-name`.
         emits_upserts: Whether the source emits upserts, that is, the latest row per key without
             the previous row.
         metadata_types: The types in which metadata is read. A value is cast if its column declares
@@ -79,6 +98,7 @@ class Connector:
     side_effect_free = False
     options: Collection[DeclaredOption] = ()
     required: Collection[str] = ()
+    location_options: Collection[str] = _LOCATION_OPTIONS
     emits_upserts = False
     metadata_types: Mapping[str, DataType] = {}
 

@@ -2,29 +2,35 @@
 
 `add` may mutate the state, so the caller must own the state and continue with the returned value.
 `merge` must leave both of its inputs unchanged. Rows with a NULL argument are not passed to a
-kernel, except for LAG and user-defined functions. Each built-in aggregate has a kernel that
-supports retraction, for use on updating streams.
+kernel, except for LAG, ARRAY_AGG and user-defined functions. Each built-in aggregate has a kernel
+that supports retraction, for use on updating streams.
 """
 
 from __future__ import annotations
 
-import json
 import math
 import operator
 from abc import ABC, abstractmethod
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
-from decimal import Decimal
+from copy import deepcopy
+from decimal import Decimal, localcontext
+from itertools import accumulate
 from typing import Any, Final
 
 from flowyarn.errors import SqlError
 from flowyarn.records.conversion import all_fit
 from flowyarn.records.data_types import EXACT, DataType, DataTypes
+from flowyarn.table.functions.canonical_values import (
+    canonical,
+    from_canonical,
+    index_of,
+    is_hashable,
+)
+from flowyarn.table.functions.json import object_text
 from flowyarn.table.functions.not_a_number import (
-    decode_nan,
-    encode_nan,
     greater,
     greatest,
-    index_of,
     least,
     lesser,
 )
@@ -34,15 +40,20 @@ from flowyarn.table.functions.type_rules import FLOATS, NUMBERS, STRING_TYPES, w
 #: Integer type -> `struct` format code, used to detect overflow.
 _CODES: Final = {"TINYINT": "b", "SMALLINT": "h", "INT": "i", "BIGINT": "q"}
 
+#: Replaces a NULL argument of ARRAY_AGG, because kernels do not receive None.
+NULL_ELEMENT: Final = ()
+
 
 class Kernel(ABC):
     """The implementation of an aggregate function.
 
     Attributes:
         start: The state of an empty group.
+        mutates: Whether `add` and `retract` modify the state in place.
     """
 
     start: Any = None
+    mutates = False
 
     @abstractmethod
     def add(self, state: Any, value: Any) -> Any:
@@ -54,7 +65,11 @@ class Kernel(ABC):
 
     @abstractmethod
     def retract(self, state: Any, value: Any) -> Any:
-        """Return the state after retracting a previously added value."""
+        """Return the state after retracting a value.
+
+        The value may never have been added, because a changelog can start in the middle. Such a
+        value must not appear in the result.
+        """
 
     @abstractmethod
     def merge(self, state: Any, other: Any) -> Any:
@@ -191,30 +206,38 @@ class Extreme(Kernel):
         ]
 
 
-class _Counted(Kernel):
-    """Base class for kernels that count the occurrences of each value to support retraction.
+def _change_count(counts: dict[Any, int], form: Any, change: int) -> int:
+    """Add `change` to the count of a canonical value, and return the previous count."""
+    before = counts.get(form, 0)
+    if before + change:
+        counts[form] = before + change
+    else:
+        del counts[form]
+    return before
 
-    Values are normalized with `encode_nan`, so that NaN works as a key.
+
+class _Counted(Kernel):
+    """Base class for kernels that count the occurrences of each canonical value.
+
+    As in Flink, the retraction of an unknown value leaves a negative count.
     """
 
+    mutates = True
+
     def add(self, state: dict[Any, int] | None, value: Any) -> dict[Any, int]:
-        counts, value = {} if state is None else state, encode_nan(value)
-        counts[value] = counts.get(value, 0) + 1
+        counts = {} if state is None else state
+        _change_count(counts, canonical(value), 1)
         return counts
 
     def retract(self, state: dict[Any, int] | None, value: Any) -> dict[Any, int]:
-        counts, value = {} if state is None else state, encode_nan(value)
-        left = counts.get(value, 0) - 1
-        if left:
-            counts[value] = left
-        else:
-            del counts[value]
+        counts = {} if state is None else state
+        _change_count(counts, canonical(value), -1)
         return counts
 
     def merge(self, state: dict[Any, int] | None, other: dict[Any, int] | None) -> Any:
         counts = dict(state or {})
-        for value, count in (other or {}).items():
-            counts[value] = counts.get(value, 0) + count
+        for form, count in (other or {}).items():
+            _change_count(counts, form, count)
         return counts
 
 
@@ -224,8 +247,21 @@ class RetractableExtreme(_Counted):
     def __init__(self, choose: Callable[..., Any]) -> None:
         self._choose = choose
 
+    def add(self, state: dict[Any, int] | None, value: Any) -> dict[Any, int]:
+        """Count the value. As in Flink, an earlier retraction does not hide it from the result."""
+        counts, form = {} if state is None else state, canonical(value)
+        count = counts.get(form, 0)
+        counts[form] = count + 1 if count > 0 else 1
+        return counts
+
     def result(self, state: dict[Any, int] | None) -> Any:
-        return self._choose(state) if state else None
+        if not state:
+            return None
+        extreme = self._choose(state)
+        if state[extreme] < 0:
+            present = [form for form, count in state.items() if count > 0]
+            extreme = self._choose(present) if present else None
+        return from_canonical(extreme)
 
 
 class MultisetOf(_Counted):
@@ -233,7 +269,7 @@ class MultisetOf(_Counted):
 
     def result(self, state: dict[Any, int] | None) -> dict[Any, int]:
         """Return a copy of the counts, because later updates mutate the state."""
-        return {decode_nan(value): count for value, count in (state or {}).items()}
+        return {from_canonical(form): count for form, count in (state or {}).items() if count > 0}
 
 
 class _Listed(Kernel):
@@ -246,18 +282,18 @@ class _Listed(Kernel):
 
     def retract(self, state: tuple[Any, ...], value: Any) -> tuple[Any, ...]:
         index = index_of(value, state)
-        return state[:index] + state[index + 1 :]
+        return state if index < 0 else state[:index] + state[index + 1 :]
 
     def merge(self, state: tuple[Any, ...], other: tuple[Any, ...]) -> tuple[Any, ...]:
         return state + other
 
 
 class ArrayOf(_Listed):
-    """Kernel for ARRAY_AGG."""
+    """Kernel for ARRAY_AGG, which receives NULL as `NULL_ELEMENT`."""
 
     def result(self, state: tuple[Any, ...]) -> list[Any] | None:
         """Return the values as a list, or NULL for an empty group."""
-        return list(state) or None
+        return [None if value == NULL_ELEMENT else value for value in state] or None
 
 
 class SingleValue(_Listed):
@@ -312,8 +348,7 @@ class JsonObjectOf(_Listed):
                 hint="JSON object keys must be unique; add the key to GROUP BY, or use "
                 "JSON_ARRAYAGG",
             )
-        members = [f"{json.dumps(key, ensure_ascii=False)}:{value}" for key, value in state]
-        return f"{{{','.join(members)}}}"
+        return object_text(state)
 
 
 class FirstOrLast(Kernel):
@@ -369,73 +404,120 @@ class Lag(Kernel):
 
 
 class Deviation(Kernel):
-    """Kernel for variance and standard deviation, based on the count, sum, and sum of squares."""
+    """Kernel for variance and standard deviation, based on the count, sum, and sum of squares.
 
-    start = (0, 0.0, 0.0)
+    The sums of integers and decimals are exact.
+    """
+
+    start = (0, 0, 0)
 
     def __init__(self, result: DataType, of_sample: bool, root: bool) -> None:
         self._fit = numeric_coercion(result)
         is_integer = result.name not in ("DECIMAL", *FLOATS)
-        self._kind = Decimal if result.name == "DECIMAL" else int if is_integer else float
+        self._kind: Any = Decimal if result.name == "DECIMAL" else int if is_integer else float
         self._of_sample = of_sample
         self._root = root
 
-    def add(self, state: tuple[int, float, float], value: Any) -> tuple[int, float, float]:
-        number = float(value)
-        return state[0] + 1, state[1] + number, state[2] + number * number
+    def add(self, state: tuple[int, Any, Any], value: Any) -> tuple[int, Any, Any]:
+        if self._kind is Decimal:
+            return self.merge(state, (1, value, EXACT.multiply(value, value)))
+        return state[0] + 1, state[1] + value, state[2] + value * value
 
-    def retract(self, state: tuple[int, float, float], value: Any) -> tuple[int, float, float]:
-        number = float(value)
-        return state[0] - 1, state[1] - number, state[2] - number * number
+    def retract(self, state: tuple[int, Any, Any], value: Any) -> tuple[int, Any, Any]:
+        if self._kind is Decimal:
+            negated = EXACT.minus(value)
+            return self.merge(state, (-1, negated, EXACT.multiply(negated, value)))
+        return state[0] - 1, state[1] - value, state[2] - value * value
 
-    def merge(self, state: tuple[int, float, float], other: Any) -> tuple[int, float, float]:
-        return state[0] + other[0], state[1] + other[1], state[2] + other[2]
+    def merge(self, state: tuple[int, Any, Any], other: Any) -> tuple[int, Any, Any]:
+        kind, add = self._kind, EXACT.add if self._kind is Decimal else operator.add
+        total, squares = (add(kind(state[index]), kind(other[index])) for index in (1, 2))
+        return state[0] + other[0], total, squares
 
-    def result(self, state: tuple[int, float, float]) -> Any:
-        count, total, squares = state
+    def result(self, state: tuple[int, Any, Any]) -> Any:
+        count, total, squares = state[0], self._kind(state[1]), self._kind(state[2])
         degrees = count - self._of_sample
         if degrees <= 0:
             return None
-        variance = max(0.0, squares - total * total / count) / degrees
-        deviation = math.sqrt(variance) if self._root else variance
-        return deviation if self._fit is None else self._fit(self._kind(deviation))
+        with localcontext(EXACT):
+            # As in Flink, both divisions truncate for integers.
+            spread = squares - divide(total * total, count)
+            result = divide(self._kind(0) if spread < 0 else spread, degrees)
+            if self._root:
+                result = result.sqrt() if self._kind is Decimal else self._kind(math.sqrt(result))
+        return result if self._fit is None else self._fit(result)
+
+
+class Percentile(_Counted):
+    """Kernel for PERCENTILE. It counts tuples of the value, the percentage and the frequency."""
+
+    def result(self, state: dict[Any, int] | None) -> Any:
+        """Return the exact percentile, or a list of them for an array of percentages."""
+        weights = []
+        for form, count in (state or {}).items():
+            value, percentages, frequency = (*from_canonical(form), 1)[:3]
+            if count > 0 and frequency > 0:
+                weights.append((value != value, float(value), count * frequency))
+        if not weights:
+            return None
+        _, values, counts = zip(*sorted(weights), strict=True)
+        ranks = list(accumulate(counts))
+
+        def interpolate(percentage: Any) -> float:
+            check_percentage(percentage)
+            rank = float(percentage) * (ranks[-1] - 1) + 1
+            below, above = math.floor(rank), math.ceil(rank)
+            low, high = values[bisect_left(ranks, below)], values[bisect_left(ranks, above)]
+            return float(low if low == high else (above - rank) * low + (rank - below) * high)
+
+        if isinstance(percentages, list):
+            return list(map(interpolate, percentages)) or None
+        return interpolate(percentages)
+
+
+def check_percentage(percentage: Any) -> None:
+    """Raise `SqlError` if a value is not a valid percentage for PERCENTILE."""
+    if percentage is None or not 0 <= percentage <= 1:
+        raise SqlError(f"the percentage of PERCENTILE must be between 0 and 1, got {percentage}")
 
 
 class Distinct(Kernel):
     """Kernel for DISTINCT, which passes each distinct value to another kernel once."""
 
     start = None
+    mutates = True
 
     def __init__(self, inner: Kernel) -> None:
         self._inner = inner
 
     def add(self, state: Any, value: Any) -> Any:
         """Count the value, and add it to the inner kernel on its first occurrence."""
-        start: tuple[dict[Any, int], Any] = ({}, self._inner.start)
-        counts, inner = start if state is None else state
-        key = encode_nan(value)
-        seen = counts.get(key, 0)
-        counts[key] = seen + 1
-        return counts, inner if seen else self._inner.add(inner, value)
+        counts, inner = ({}, self._inner.start) if state is None else state
+        before = _change_count(counts, canonical(value), 1)
+        return counts, inner if before else self._inner.add(inner, value)
 
     def retract(self, state: Any, value: Any) -> Any:
-        """Decrement the value's count, and retract it from the inner kernel at zero."""
-        (counts, inner), key = state, encode_nan(value)
-        counts[key] -= 1
-        if counts[key]:
-            return counts, inner
-        del counts[key]
-        return counts, self._inner.retract(inner, value)
+        """Decrement the value's count, and retract it from the inner kernel at zero.
+
+        As in Flink, an unknown value gets a negative count, which cancels its next occurrence.
+        """
+        counts, inner = ({}, self._inner.start) if state is None else state
+        before = _change_count(counts, canonical(value), -1)
+        return counts, self._inner.retract(inner, value) if before == 1 else inner
 
     def merge(self, state: Any, other: Any) -> Any:
-        """Merge two states, aggregating each distinct value once."""
+        """Merge two states, aggregating the distinct values whose total count is positive."""
         if other is None or state is None:
             return state if other is None else other
-        counts, inner = dict(state[0]), state[1]
-        for value, count in other[0].items():
-            if value not in counts:
-                inner = self._inner.add(inner, decode_nan(value))
-            counts[value] = counts.get(value, 0) + count
+        counts = dict(state[0])
+        # `add` and `retract` may mutate the inner state, so they are applied to a copy.
+        inner = deepcopy(state[1]) if self._inner.mutates else state[1]
+        for form, count in other[0].items():
+            before = _change_count(counts, form, count)
+            if before <= 0 < before + count:
+                inner = self._inner.add(inner, from_canonical(form))
+            elif before + count <= 0 < before:
+                inner = self._inner.retract(inner, from_canonical(form))
         return counts, inner
 
     def result(self, state: Any) -> Any:
@@ -444,6 +526,8 @@ class Distinct(Kernel):
 
 class UserAggregateKernel(Kernel):
     """Kernel for a user-defined `AggregateFunction`, whose accumulators are mutable."""
+
+    mutates = True
 
     def __init__(self, function: Any) -> None:
         self._function = function
@@ -510,14 +594,23 @@ def _array(types: Sequence[DataType]) -> DataType:
 
 
 def _multiset(types: Sequence[DataType]) -> DataType | None:
-    """Return the result type of COLLECT, or None if the values are not hashable in Python."""
-    has_hash = types[0].name not in ("ARRAY", "MAP", "MULTISET", "ROW")
-    return DataTypes.MULTISET(types[0], False) if has_hash else None
+    return DataTypes.MULTISET(types[0], False) if is_hashable(types[0]) else None
+
+
+def _percentile_type(types: Sequence[DataType]) -> DataType | None:
+    if len(types) < 2 or any(frequency.name not in _CODES for frequency in types[2:]):
+        return None
+    is_array = types[1].name == "ARRAY"
+    percentage = types[1].parameters[0] if is_array else types[1]
+    if types[0].name not in NUMBERS or percentage.name not in NUMBERS:
+        return None
+    return DataTypes.ARRAY(DataTypes.DOUBLE()) if is_array else DataTypes.DOUBLE()
 
 
 #: Aggregate name -> (maximum number of arguments, function that infers the result type).
 AGGREGATES: Final[dict[str, tuple[int, Callable[[Sequence[DataType]], DataType | None]]]] = {
     "COUNT": (1, lambda _: DataTypes.BIGINT(False)),
+    "APPROX_COUNT_DISTINCT": (1, lambda _: DataTypes.BIGINT(False)),
     "SUM": (1, _sum_type),
     "SUM0": (1, lambda types: (sum_type := _sum_type(types)) and with_nullability(sum_type, False)),
     "AVG": (1, _average_type),
@@ -537,6 +630,7 @@ AGGREGATES: Final[dict[str, tuple[int, Callable[[Sequence[DataType]], DataType |
     "VARIANCE": (1, _average_type),
     "VAR_SAMP": (1, _average_type),
     "VAR_POP": (1, _average_type),
+    "PERCENTILE": (3, _percentile_type),
 }
 
 
@@ -566,6 +660,10 @@ def kernel(name: str, result: DataType, retracts: bool) -> Kernel:
             return SingleValue()
         case "ARRAY_AGG":
             return ArrayOf()
+        case "PERCENTILE":
+            return Percentile()
+        case "APPROX_COUNT_DISTINCT":
+            return Distinct(Count())
         case "COLLECT":
             return MultisetOf()
         case "JSON_ARRAYAGG":

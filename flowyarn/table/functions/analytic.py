@@ -22,7 +22,7 @@ ANALYTIC_FUNCTIONS: Final[dict[str, tuple[int, int, Callable[[Sequence[DataType]
     "DENSE_RANK": (0, 0, lambda _: _BIGINT),
     "PERCENT_RANK": (0, 0, lambda _: _DOUBLE),
     "CUME_DIST": (0, 0, lambda _: _DOUBLE),
-    "NTILE": (1, 1, lambda _: DataTypes.INT(False)),
+    "NTILE": (1, 1, lambda _: _BIGINT),
     "LAG": (1, 3, lambda types: with_nullability(types[0], True)),
     "LEAD": (1, 3, lambda types: with_nullability(types[0], True)),
 }
@@ -56,7 +56,7 @@ def evaluate_analytic_function(
         case "RANK":
             return [first + 1 for first, _ in peers]
         case "DENSE_RANK":
-            return list(accumulate([first == n for n, (first, _) in enumerate(peers)]))
+            return list(accumulate([int(first == n) for n, (first, _) in enumerate(peers)]))
         case "PERCENT_RANK":
             return [first / max(count - 1, 1) for first, _ in peers]
         case "CUME_DIST":
@@ -64,7 +64,7 @@ def evaluate_analytic_function(
         case "NTILE":
             buckets = rows[0][arguments[0]]
             size, larger = divmod(count, buckets)
-            sizes = [size + (n < larger) for n in range(buckets)]
+            sizes = [size + (n < larger) for n in range(min(buckets, count))]
             return [n for n, size in enumerate(sizes, start=1) for _ in range(size)]
     values = []
     for number, row in enumerate(rows):

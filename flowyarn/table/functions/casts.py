@@ -3,27 +3,29 @@
 from __future__ import annotations
 
 import datetime
-import re
-from collections.abc import Callable, Sequence
-from decimal import Decimal, InvalidOperation
+from collections.abc import Callable
 from typing import Any, Final
 
 from flowyarn.common.java_format import java_float
 from flowyarn.records.data_types import LENGTH_MAX, DataType, DataTypes, RowType
+from flowyarn.table.functions.java_numbers import parse_decimal, parse_double, parse_integer
 from flowyarn.table.functions.operators import BITS, numeric_coercion
-from flowyarn.table.functions.temporal import EPOCH, from_local, to_local
-from flowyarn.table.functions.type_rules import BYTES, INTEGERS, STRING_TYPES, TIMESTAMPS, same_kind
+from flowyarn.table.functions.time_conversion import time_converter, time_formatter, time_parser
+from flowyarn.table.functions.type_rules import (
+    BYTES,
+    INTEGERS,
+    INTERVALS,
+    STRING_TYPES,
+    TIMES,
+    TIMESTAMPS,
+    same_kind,
+)
 
 #: Casts a value that is not NULL. Raises ValueError or ArithmeticError if the cast fails.
 Converter = Callable[[Any], Any]
 
 _TRUE: Final = ("t", "true", "y", "yes", "1")
 _FALSE: Final = ("f", "false", "n", "no", "0")
-_DATE: Final = re.compile(r"(\d{1,4})(?:-(\d{1,2})(?:-(\d{1,2}))?)?(?: .*)?", re.ASCII)
-_TIME: Final = re.compile(r"(\d{1,2})(?::(\d{1,2})(?::(\d{1,2})(?:\.(\d*))?)?)?", re.ASCII)
-_TIMESTAMP: Final = re.compile(
-    r"(\d{4})-(\d{1,2})-(\d{1,2})(?: (\d{1,2}):(\d{1,2}):(\d{1,2})(?:\.(\d{0,9}))?)?", re.ASCII
-)
 
 
 def converter(
@@ -56,9 +58,13 @@ def converter(
             converter(parameter, other, zone) or _same
             for parameter, other in zip(source_type.parameters, target_type.parameters, strict=True)
         )
-        return lambda pairs: {key(k): _unless_null(value, v) for k, v in pairs.items()}
+        return lambda pairs: {
+            _unless_null(key, k): _unless_null(value, v) for k, v in pairs.items()
+        }
     if source_type.name in STRING_TYPES:
         return _from_text(target_type, zone)
+    if {source_type.name, target_type.name} & {*TIMES, *INTERVALS}:
+        return time_converter(source_type, target_type, zone)
     if target_type.name in BYTES:
         return _sized(_same, target_type, pads=b"\0")
     if target_type.name == "BOOLEAN":
@@ -68,9 +74,7 @@ def converter(
     if target_type.name in ("FLOAT", "DOUBLE"):
         narrow = numeric_coercion(target_type)
         return float if narrow is None else lambda value: narrow(float(value))
-    if target_type.name == "DECIMAL":
-        return _to_decimal(target_type)
-    return _to_time(source_type, target_type, zone)
+    return _to_decimal(target_type)
 
 
 def _same(value: Any) -> Any:
@@ -113,15 +117,8 @@ def text_of(source_type: DataType, zone: datetime.tzinfo) -> Converter:
         return lambda value: f"{value:f}"
     if name in BYTES:
         return lambda value: value.decode("utf-8", "replace")
-    if name in ("TIMESTAMP", "TIMESTAMP_LTZ"):
-        digits = source_type.parameters[0]
-        if name == "TIMESTAMP_LTZ":
-            return lambda value: _timestamp_text(to_local(value, zone), digits)
-        return lambda value: _timestamp_text(value, digits)
-    if name == "TIME":
-        return lambda value: (
-            f"{value:%H:%M:%S}{_fraction(value.microsecond, source_type.parameters[0])}"
-        )
+    if name in (*TIMES, *INTERVALS):
+        return time_formatter(source_type, zone)
     if name == "ARRAY":
         element = text_of(source_type.parameters[0], zone)
         return lambda values: f"[{', '.join([_or_null(element, item) for item in values])}]"
@@ -145,14 +142,6 @@ def _or_null(text: Converter, value: Any) -> str:
     return "NULL" if value is None else str(text(value))
 
 
-def _fraction(microseconds: int, digits: int) -> str:
-    return f".{microseconds:06d}"[: digits + 1].ljust(digits + 1, "0") if digits else ""
-
-
-def _timestamp_text(value: datetime.datetime, digits: int) -> str:
-    return f"{value:%Y-%m-%d %H:%M:%S}{_fraction(value.microsecond, digits)}"
-
-
 # ------------------------------------------------------------------------------------- from string
 
 
@@ -161,61 +150,34 @@ def _from_text(target_type: DataType, zone: datetime.tzinfo) -> Converter:
     if name == "BOOLEAN":
         return _boolean_of
     if name in BITS:
-        return lambda text: _checked(int(Decimal(_number_text(text))), target_type)
+        return lambda text: _checked(parse_integer(text), target_type)
     if name in ("FLOAT", "DOUBLE"):
         narrow = numeric_coercion(target_type) or _same
-        return lambda text: narrow(float(_number_text(text)))
+        return lambda text: narrow(parse_double(text))
     if name == "DECIMAL":
-        to_decimal = _to_decimal(target_type)
-        return lambda text: to_decimal(_decimal_of(text))
+        return _decimal_parser(target_type)
     if name in BYTES:
         return _sized(str.encode, target_type, pads=b"\0")
-    if name == "DATE":
-        return lambda text: datetime.date(*map(int, _parts(_DATE, text, "1")))
-    if name == "TIME":
-        return lambda text: datetime.time(*_clock(_parts(_TIME, text, "0")))
-    if name == "TIMESTAMP_LTZ":
-        return lambda text: from_local(_timestamp_of(text), zone)
-    return _timestamp_of
-
-
-def _timestamp_of(text: str) -> datetime.datetime:
-    year, month, day, *clock = _parts(_TIMESTAMP, text, "0")
-    return datetime.datetime(int(year), int(month), int(day), *_clock(clock))
-
-
-def _parts(form: re.Pattern[str], text: str, missing: str) -> Sequence[str]:
-    """Split a date or time string into its components, using `missing` for omitted ones."""
-    match = form.fullmatch(text.strip())
-    if match is None:
-        raise ValueError(f"{text!r} is not a date or time such as 2026-01-31 12:30:00.123")
-    return match.groups(missing)
-
-
-def _clock(parts: Sequence[str]) -> tuple[int, int, int, int]:
-    """Return the hour, minute, second, and microsecond as integers."""
-    hour, minute, second, fraction = parts
-    return int(hour), int(minute), int(second), int(fraction[:6].ljust(6, "0"))
+    return time_parser(target_type, zone)
 
 
 def _boolean_of(text: str) -> bool:
-    lowered = text.strip().lower()
+    lowered = text.lower()
     if lowered not in _TRUE + _FALSE:
         raise ValueError(f"{text!r} is not a BOOLEAN")
     return lowered in _TRUE
 
 
-def _number_text(text: str) -> str:
-    if "_" in text:
-        raise ValueError(f"{text!r} is not a number")
-    return text.strip()
+def _decimal_parser(target_type: DataType) -> Converter:
+    to_decimal = _to_decimal(target_type)
 
+    def parse(text: str) -> Any:
+        number = to_decimal(parse_decimal(text))
+        if number is None:
+            raise ValueError(f"{text} is out of range for {target_type}")
+        return number
 
-def _decimal_of(text: str) -> Decimal:
-    try:
-        return Decimal(_number_text(text))
-    except InvalidOperation:
-        raise ValueError(f"{text!r} is not a number") from None
+    return parse
 
 
 def _checked(number: int, target_type: DataType) -> int:
@@ -225,22 +187,22 @@ def _checked(number: int, target_type: DataType) -> int:
     return number
 
 
-# ----------------------------------------------------------------------------- numbers and times
+# --------------------------------------------------------------------------------------- numbers
 
 
 def _to_integer(target_type: DataType) -> Converter:
     """Return a converter that truncates the fraction and wraps around on overflow, as in Java.
 
-    Floats are clamped to the range of the type instead.
+    Floats are first clamped to the range of BIGINT, or to that of INT for the smaller types.
     """
-    wrap, limit = numeric_coercion(target_type), 2 ** (BITS[target_type.name] - 1)
+    wrap, limit = numeric_coercion(target_type), 2 ** (max(BITS[target_type.name], 32) - 1)
     assert wrap is not None, "integer types always have a range"
 
     def convert(value: Any) -> int:
         if isinstance(value, float):
             if value != value:
                 return 0
-            return int(min(max(value, -limit), limit - 1))
+            value = min(max(value, -limit), limit - 1)
         return int(wrap(int(value)))
 
     return convert
@@ -250,23 +212,3 @@ def _to_decimal(target_type: DataType) -> Converter:
     fit = numeric_coercion(target_type)
     assert fit is not None, "DECIMAL types always have a scale"
     return lambda value: fit(repr(value) if isinstance(value, float) else value)
-
-
-def _to_time(source_type: DataType, target_type: DataType, zone: datetime.tzinfo) -> Converter:
-    from_ltz, to_ltz = source_type.name == "TIMESTAMP_LTZ", target_type.name == "TIMESTAMP_LTZ"
-
-    def convert(value: Any) -> Any:
-        if isinstance(value, datetime.time):
-            value = datetime.datetime.combine(EPOCH, value)
-        elif not isinstance(value, datetime.datetime):
-            value = datetime.datetime(value.year, value.month, value.day)
-        if from_ltz != to_ltz:
-            value = to_local(value, zone) if from_ltz else from_local(value, zone)
-        if target_type.name == "DATE":
-            return value.date()
-        if target_type.name == "TIME":
-            return value.time().replace(microsecond=0)
-        unit = 10 ** max(0, 6 - target_type.parameters[0])
-        return value.replace(microsecond=value.microsecond // unit * unit)
-
-    return convert

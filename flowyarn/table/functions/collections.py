@@ -5,9 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataType, DataTypes, RowField, RowType
+from flowyarn.table.functions.canonical_values import as_map_key, canonical, index_of, is_nested
 from flowyarn.table.functions.registry import builtin, first
-from flowyarn.table.functions.type_rules import common_type, with_nullability
+from flowyarn.table.functions.type_rules import (
+    INTEGERS,
+    STRING_TYPES,
+    common_type,
+    with_nullability,
+)
 
 
 def _array_type(types: Sequence[DataType]) -> DataType | None:
@@ -28,10 +35,17 @@ def _map_type(types: Sequence[DataType]) -> DataType | None:
     return DataTypes.MAP(keys, values, False) if keys and values else None
 
 
-@builtin("MAP", "any*", _map_type, strict=False)
+@builtin("MAP", "any*", _map_type, strict=False, alike="entries")
 def make_map(*pairs: Any) -> dict[Any, Any]:
     """Create a map from alternating keys and values."""
-    return dict(zip(pairs[::2], pairs[1::2], strict=True))
+    return _map_of(pairs[::2], pairs[1::2])
+
+
+def _map_of(keys: Sequence[Any], values: Sequence[Any]) -> dict[Any, Any]:
+    try:
+        return dict(zip(keys, values, strict=True))
+    except TypeError:  # the keys contain arrays or maps
+        return dict(zip(map(as_map_key, map(canonical, keys)), values, strict=True))
 
 
 def _row_type(types: Sequence[DataType]) -> DataType:
@@ -45,16 +59,21 @@ def make_row(*values: Any) -> tuple[Any, ...]:
 
 
 def _item_type(types: Sequence[DataType]) -> DataType | None:
-    if types[0].name not in ("ARRAY", "MAP"):
-        return None
-    return with_nullability(types[0].parameters[-1], True)
+    collection, key = types
+    is_index = collection.name == "ARRAY" and key.name in ("NULL", *INTEGERS)
+    if is_index or (collection.name == "MAP" and common_type([collection.parameters[0], key])):
+        return with_nullability(collection.parameters[-1], True)
+    return None
 
 
 @builtin("ITEM", "any, any", _item_type, may_be_null=True)
 def item(collection: Any, key: Any) -> Any:
     """Return an array element by 1-based index or a map value by key, or NULL if absent."""
     if isinstance(collection, dict):
-        return collection.get(key)
+        try:
+            return collection.get(key)
+        except TypeError:  # the key contains an array or a map
+            return collection.get(as_map_key(canonical(key)))
     return collection[key - 1] if 0 < key <= len(collection) else None
 
 
@@ -64,7 +83,11 @@ def field(row: Any, index: int) -> Any:
     return row[index]
 
 
-@builtin("CARDINALITY", "any", DataTypes.INT())
+def _size_type(types: Sequence[DataType]) -> DataType | None:
+    return DataTypes.INT() if types[0].name in ("ARRAY", "MAP", "MULTISET", "NULL") else None
+
+
+@builtin("CARDINALITY", "any", _size_type)
 def cardinality(collection: Any) -> int:
     """Return the number of elements in a collection."""
     return len(collection)
@@ -74,14 +97,25 @@ def cardinality(collection: Any) -> int:
 def element(values: list[Any]) -> Any:
     """Return the only element of an array, or NULL if the array is empty."""
     if len(values) > 1:
-        raise ValueError("ELEMENT was called with an array of more than one element")
+        raise SqlError(f"ELEMENT requires an array of at most one element, got {len(values)}")
     return values[0] if values else None
 
 
-@builtin("ARRAY_CONTAINS", "array, any", DataTypes.BOOLEAN())
-def array_contains(values: list[Any], value: Any) -> bool:
-    """Return whether an array contains a value."""
-    return value in values
+def _index(values: list[Any], value: Any) -> int:
+    """Return the index of the first element that equals a value, or -1. NaN equals nothing."""
+    return index_of(value, values) if value == value else -1
+
+
+@builtin(
+    "ARRAY_CONTAINS",
+    "array, any",
+    lambda types: DataTypes.BOOLEAN(types[0].nullable),
+    strict=False,
+    alike="elements",
+)
+def array_contains(values: list[Any] | None, value: Any) -> bool | None:
+    """Return whether an array contains a value, which can be NULL."""
+    return None if values is None else _index(values, value) >= 0
 
 
 @builtin("ARRAY_DISTINCT", "array", first)
@@ -89,7 +123,7 @@ def array_distinct(values: list[Any]) -> list[Any]:
     """Return an array with duplicates removed."""
     distinct: list[Any] = []
     for value in values:
-        if value not in distinct:
+        if _index(distinct, value) < 0:
             distinct.append(value)
     return distinct
 
@@ -106,22 +140,24 @@ def times(count: int) -> list[int]:
     return list(range(count))
 
 
-@builtin("ARRAY_APPEND", "array, any", _with_element, strict=False)
+@builtin("ARRAY_APPEND", "array, any", _with_element, strict=False, alike="elements")
 def array_append(values: list[Any] | None, value: Any) -> list[Any] | None:
     """Return an array with a value appended."""
     return None if values is None else [*values, value]
 
 
-@builtin("ARRAY_PREPEND", "array, any", _with_element, strict=False)
+@builtin("ARRAY_PREPEND", "array, any", _with_element, strict=False, alike="elements")
 def array_prepend(values: list[Any] | None, value: Any) -> list[Any] | None:
     """Return an array with a value prepended."""
     return None if values is None else [value, *values]
 
 
-@builtin("ARRAY_REMOVE", "array, any", first, strict=False)
+@builtin("ARRAY_REMOVE", "array, any", first, strict=False, alike="elements")
 def array_remove(values: list[Any] | None, value: Any) -> list[Any] | None:
     """Return an array with all occurrences of a value removed."""
-    return None if values is None else [element for element in values if element != value]
+    return (
+        None if values is None else [element for element in values if _index([element], value) < 0]
+    )
 
 
 def _same_arrays(types: Sequence[DataType]) -> DataType | None:
@@ -130,28 +166,28 @@ def _same_arrays(types: Sequence[DataType]) -> DataType | None:
     return element and DataTypes.ARRAY(element)
 
 
-@builtin("ARRAY_CONCAT", "array, array*", _same_arrays)
+@builtin("ARRAY_CONCAT", "array, array*", _same_arrays, alike="elements")
 def array_concat(*arrays: list[Any]) -> list[Any]:
     """Concatenate arrays."""
     return [value for values in arrays for value in values]
 
 
-@builtin("ARRAY_UNION", "array, array", _same_arrays)
+@builtin("ARRAY_UNION", "array, array", _same_arrays, alike="elements")
 def array_union(left: list[Any], right: list[Any]) -> list[Any]:
     """Return the distinct elements that are in either array."""
     return array_distinct([*left, *right])
 
 
-@builtin("ARRAY_INTERSECT", "array, array", _same_arrays)
+@builtin("ARRAY_INTERSECT", "array, array", _same_arrays, alike="elements")
 def array_intersect(left: list[Any], right: list[Any]) -> list[Any]:
     """Return the distinct elements that are in both arrays."""
-    return array_distinct([value for value in left if value in right])
+    return array_distinct([value for value in left if _index(right, value) >= 0])
 
 
-@builtin("ARRAY_EXCEPT", "array, array", _same_arrays)
+@builtin("ARRAY_EXCEPT", "array, array", _same_arrays, alike="elements")
 def array_except(left: list[Any], right: list[Any]) -> list[Any]:
     """Return the distinct elements of the first array that are not in the second."""
-    return array_distinct([value for value in left if value not in right])
+    return array_distinct([value for value in left if _index(right, value) < 0])
 
 
 @builtin("ARRAY_SLICE", "array, integer, integer?", first)
@@ -160,24 +196,30 @@ def array_slice(values: list[Any], start: int, end: int | None = None) -> list[A
     count = len(values)
     begin = start + count + 1 if start < 0 else max(start, 1)
     last = count if end is None else end + count + 1 if end < 0 else end
-    return values[max(begin, 1) - 1 : max(last, 0)]
+    # Flink treats position 0 as position 1, also at the end of the slice.
+    return values[max(begin, 1) - 1 : max(last or 1, 0)]
 
 
-@builtin("ARRAY_SORT", "array, boolean?, boolean?", first)
+def _sorted_type(types: Sequence[DataType]) -> DataType | None:
+    return None if is_nested(types[0].parameters[0]) else types[0]
+
+
+@builtin("ARRAY_SORT", "array, boolean?, boolean?", _sorted_type)
 def array_sort(
     values: list[Any], ascending: bool = True, nulls_first: bool | None = None
 ) -> list[Any]:
     """Sort an array. By default, NULLs sort as the smallest values."""
-    non_null = sorted([value for value in values if value is not None], reverse=not ascending)
+    non_null = [value for value in values if value is not None]
+    non_null.sort(key=lambda value: (value != value, value), reverse=not ascending)
     nulls = [None] * (len(values) - len(non_null))
     before = ascending if nulls_first is None else nulls_first
     return [*nulls, *non_null] if before else [*non_null, *nulls]
 
 
-@builtin("ARRAY_POSITION", "array, any", DataTypes.INT())
+@builtin("ARRAY_POSITION", "array, any", DataTypes.INT(), alike="elements")
 def array_position(values: list[Any], value: Any) -> int:
     """Return the 1-based position of the first occurrence of a value, or 0 if it is absent."""
-    return values.index(value) + 1 if value in values else 0
+    return _index(values, value) + 1
 
 
 @builtin("ARRAY_REVERSE", "array", first)
@@ -186,7 +228,11 @@ def array_reverse(values: list[Any]) -> list[Any]:
     return values[::-1]
 
 
-@builtin("ARRAY_JOIN", "array, text, text?", DataTypes.STRING())
+def _joined_type(types: Sequence[DataType]) -> DataType | None:
+    return DataTypes.STRING() if types[0].parameters[0].name in ("NULL", *STRING_TYPES) else None
+
+
+@builtin("ARRAY_JOIN", "array, text, text?", _joined_type)
 def array_join(values: list[Any], separator: str, for_null: str | None = None) -> str:
     """Join an array's strings with a separator, replacing NULLs with `for_null` or skipping
     them.
@@ -195,8 +241,8 @@ def array_join(values: list[Any], separator: str, for_null: str | None = None) -
     return separator.join([text for text in texts if text is not None])
 
 
-def _element_type(types: Sequence[DataType]) -> DataType:
-    return with_nullability(types[0].parameters[0], True)
+def _element_type(types: Sequence[DataType]) -> DataType | None:
+    return _sorted_type(types) and with_nullability(types[0].parameters[0], True)
 
 
 @builtin("ARRAY_MAX", "array", _element_type, may_be_null=True)
@@ -242,20 +288,13 @@ def map_entries(values: dict[Any, Any]) -> list[tuple[Any, Any]]:
 def map_from_arrays(keys: list[Any], values: list[Any]) -> dict[Any, Any]:
     """Create a map from an array of keys and an array of values."""
     if len(keys) != len(values):
-        raise ValueError("MAP_FROM_ARRAYS requires the same number of keys and values")
-    return dict(zip(keys, values, strict=True))
+        raise SqlError(
+            f"MAP_FROM_ARRAYS requires arrays of equal length, got {len(keys)} and {len(values)}"
+        )
+    return _map_of(keys, values)
 
 
-@builtin("MAP_UNION", "map, map*", lambda types: common_type(types))
+@builtin("MAP_UNION", "map, map*", common_type, alike="common")
 def map_union(*maps: dict[Any, Any]) -> dict[Any, Any]:
     """Merge maps. For a duplicate key, the last map takes precedence."""
     return {key: value for mapping in maps for key, value in mapping.items()}
-
-
-@builtin("STR_TO_MAP", "text, text?, text?", DataTypes.MAP(DataTypes.STRING(), DataTypes.STRING()))
-def text_to_map(
-    text: str, pair_delimiter: str = ",", key_value_delimiter: str = "="
-) -> dict[str, str | None]:
-    """Parse a string such as `a=1,b=2` into a map."""
-    pairs = [part.partition(key_value_delimiter) for part in text.split(pair_delimiter)]
-    return {key: value if separator else None for key, separator, value in pairs}

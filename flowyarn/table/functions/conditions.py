@@ -8,6 +8,8 @@ from typing import Any
 
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataType, DataTypes
+from flowyarn.table.functions.canonical_values import is_nested
+from flowyarn.table.functions.java_numbers import parse_double
 from flowyarn.table.functions.not_a_number import greater, lesser
 from flowyarn.table.functions.registry import builtin
 from flowyarn.table.functions.type_rules import common_type, comparable_type, with_nullability
@@ -18,7 +20,21 @@ def _first_with_value(types: Sequence[DataType]) -> DataType | None:
     return common and with_nullability(common, all(data_type.nullable for data_type in types))
 
 
-@builtin("COALESCE, IFNULL", "any, any*", _first_with_value, strict=False, alike="common")
+def _coalesce_source(types: Sequence[DataType], result: DataType) -> str:
+    """Return source that evaluates the arguments only up to the first that is not NULL."""
+    last = len(types) - 1
+    branches = [f"{{t}} if ({{t}} := {{{index}}}) is not None else " for index in range(last)]
+    return f"({''.join(branches)}{{{last}}})"
+
+
+@builtin(
+    "COALESCE, IFNULL",
+    "any, any*",
+    _first_with_value,
+    strict=False,
+    source=_coalesce_source,
+    alike="common",
+)
 def coalesce(*values: Any) -> Any:
     """Return the first value that is not NULL."""
     for value in values:
@@ -41,19 +57,30 @@ def _branches(types: Sequence[DataType]) -> DataType | None:
     return common_type(types[1:])
 
 
-@builtin("IF", "boolean, any, any", _branches, strict=False, alike="common")
+@builtin(
+    "IF",
+    "boolean, any, any",
+    _branches,
+    strict=False,
+    source=lambda types, result: "({1} if {0} else {2})",
+    alike="common",
+)
 def choose(condition: bool | None, yes: Any, no: Any) -> Any:
     """Return `yes` if the condition is true, and `no` otherwise."""
     return yes if condition else no
 
 
-@builtin("GREATEST", "any, any*", common_type, alike="common")
+def _ordered_type(types: Sequence[DataType]) -> DataType | None:
+    return None if any(map(is_nested, types)) else common_type(types)
+
+
+@builtin("GREATEST", "any, any*", _ordered_type, alike="common")
 def greatest(*values: Any) -> Any:
     """Return the greatest value. The SQL result is NULL if any argument is NULL."""
     return reduce(greater, values)
 
 
-@builtin("LEAST", "any, any*", common_type, alike="common")
+@builtin("LEAST", "any, any*", _ordered_type, alike="common")
 def least(*values: Any) -> Any:
     """Return the least value. The SQL result is NULL if any argument is NULL."""
     return reduce(lesser, values)
@@ -76,25 +103,26 @@ def type_of(value: Any, serializable: bool = False) -> str:
     raise AssertionError("TYPEOF must be resolved by the binder")
 
 
-@builtin("IS_ALPHA", "text", DataTypes.BOOLEAN(False), strict=False)
-def is_alpha(text: str | None) -> bool:
-    """Return whether a string is non-empty and contains only letters."""
-    return bool(text) and str(text).isalpha()
+@builtin("IS_ALPHA", "text or number", DataTypes.BOOLEAN(False), strict=False)
+def is_alpha(value: Any) -> bool:
+    """Return whether a value is a non-empty string of letters."""
+    return isinstance(value, str) and value.isalpha()
 
 
-@builtin("IS_DIGIT", "text", DataTypes.BOOLEAN(False), strict=False)
-def is_digit(text: str | None) -> bool:
-    """Return whether a string is non-empty and contains only digits."""
-    return bool(text) and str(text).isdigit()
+@builtin("IS_DIGIT", "text or number", DataTypes.BOOLEAN(False), strict=False)
+def is_digit(value: Any) -> bool:
+    """Return whether a value is an integer or a non-empty string of digits."""
+    return value.isdecimal() if isinstance(value, str) else isinstance(value, int)
 
 
-@builtin("IS_DECIMAL", "text", DataTypes.BOOLEAN(False), strict=False)
-def is_decimal(text: str | None) -> bool:
-    """Return whether a string can be parsed as a number."""
-    if not text:
-        return False
+@builtin("IS_DECIMAL", "text or number", DataTypes.BOOLEAN(False), strict=False)
+def is_decimal(value: Any) -> bool:
+    """Return whether a value is a number, or a string that Java can parse as a number."""
+    if not isinstance(value, str):
+        return value is not None
     try:
-        float(text)
+        parse_double(value)
     except ValueError:
-        return False
-    return "_" not in text and text.strip().lower() not in ("nan", "inf", "infinity")
+        # Unlike floats, Java's integers can have the digits of any script.
+        return value[value.startswith(("+", "-")) :].isdecimal()
+    return True

@@ -7,13 +7,19 @@ import random
 import uuid
 from collections.abc import Callable, Sequence
 from decimal import ROUND_CEILING, ROUND_DOWN, ROUND_FLOOR, ROUND_HALF_UP, Decimal
+from functools import cache
 from typing import Any
 
+from flowyarn.errors import SqlError
 from flowyarn.records.data_types import EXACT, DataType, DataTypes
+from flowyarn.table.functions.java_numbers import JavaRandom
+from flowyarn.table.functions.operators import divide
 from flowyarn.table.functions.registry import builtin, first
 from flowyarn.table.functions.type_rules import bounded_decimal
 
 _DOUBLE = DataTypes.DOUBLE()
+#: More integer digits than any SQL number has.
+_DIGITS_MAX = 400
 
 
 def _register_double_function(names: str, function: Callable[[float], float]) -> None:
@@ -24,26 +30,29 @@ def _register_double_function(names: str, function: Callable[[float], float]) ->
             return float(function(float(value)))
         except ValueError:
             return math.nan
-        except (OverflowError, ZeroDivisionError):
-            return math.inf
+        except OverflowError:
+            return math.copysign(math.inf, value) if function is math.sinh else math.inf
 
     builtin(names, "number", _DOUBLE)(calculate)
 
 
 def _logarithm(function: Callable[[float], float]) -> Callable[[float], float]:
-    return lambda value: -math.inf if value == 0 else function(value)
+    return lambda value: function(value) if value > 0 else -math.inf if value == 0 else math.nan
+
+
+_natural_logarithm = _logarithm(math.log)
 
 
 for _names, _function in (
-    ("SQRT", math.sqrt),
+    ("SQRT", lambda value: math.sqrt(value or 0.0)),
     ("EXP", math.exp),
-    ("LN", _logarithm(math.log)),
+    ("LN", _natural_logarithm),
     ("LOG10", _logarithm(math.log10)),
     ("LOG2", _logarithm(math.log2)),
     ("SIN", math.sin),
     ("COS", math.cos),
     ("TAN", math.tan),
-    ("COT", lambda value: 1 / math.tan(value)),
+    ("COT", lambda value: divide(1.0, math.tan(value))),
     ("SINH", math.sinh),
     ("COSH", math.cosh),
     ("TANH", math.tanh),
@@ -60,19 +69,21 @@ for _names, _function in (
 def log(base: Any, value: Any = None) -> float:
     """Return the logarithm of `value` to `base`, or the natural logarithm of a sole argument."""
     if value is None:
-        return -math.inf if base == 0 else math.log(base) if base > 0 else math.nan
-    return math.log(value) / math.log(base)
+        return _natural_logarithm(float(base))
+    return float(divide(_natural_logarithm(float(value)), _natural_logarithm(float(base))))
 
 
 @builtin("POWER", "number, number", _DOUBLE)
 def power(value: Any, exponent: Any) -> float:
-    """Return `value` raised to the power of `exponent`."""
+    """Return `value` raised to the power of `exponent`, with the special cases of Java."""
+    if value in (1, -1) and not math.isfinite(exponent):
+        return math.nan
     try:
         return math.pow(value, exponent)
-    except OverflowError:
-        return math.inf
-    except ValueError:
-        return math.nan
+    except (OverflowError, ValueError):
+        if value < 0 and float(exponent) % 1:
+            return math.nan
+        return math.copysign(math.inf, value) if float(exponent) % 2 == 1 else math.inf
 
 
 @builtin("ATAN2", "number, number", _DOUBLE)
@@ -101,8 +112,8 @@ def absolute(value: Any) -> Any:
 
 @builtin("SIGN", "number", first, fits=True)
 def sign(value: Any) -> Any:
-    """Return the sign of a number as -1, 0 or 1."""
-    return type(value)((value > 0) - (value < 0))
+    """Return the sign of a number as -1, 0 or 1. The sign of NaN is NaN."""
+    return type(value)(1) if value > 0 else type(value)(-1) if value < 0 else value
 
 
 # ------------------------------------------------------------------------------------- rounding
@@ -116,33 +127,33 @@ def _whole_decimal(types: Sequence[DataType]) -> DataType:
 
 
 def _rounded(value: Any, digits: int, rounding: str) -> Any:
-    if isinstance(value, float):
-        if not math.isfinite(value):
-            return value
-        exact = Decimal(repr(value)).quantize(Decimal(1).scaleb(-digits), rounding, EXACT)
-        return float(exact)
-    exact = Decimal(value).quantize(Decimal(1).scaleb(-digits), rounding, EXACT)
-    return int(exact) if isinstance(value, int) else exact
+    is_float = isinstance(value, float)
+    if is_float and not math.isfinite(value):
+        return value
+    exact = Decimal(repr(value) if is_float else value)
+    if digits < -int(exact.as_tuple().exponent):
+        exact = exact.quantize(Decimal(1).scaleb(min(-digits, _DIGITS_MAX)), rounding, EXACT)
+    return type(value)(exact or 0)
 
 
-@builtin("FLOOR", "any, word?", _whole_decimal, fits=True, moments="local")
-def floor(value: Any, unit: str | None = None) -> Any:
-    """Round a number down to an integer, or a time down to the start of `unit`."""
-    if unit is not None:
-        from flowyarn.table.functions.temporal import floor_time
-
-        return floor_time(value, unit)
-    return _rounded(value, 0, ROUND_FLOOR)
+def _whole(value: Any, rounding: str) -> Any:
+    if not isinstance(value, float):
+        return _rounded(value, 0, rounding)
+    if not math.isfinite(value):
+        return value
+    return math.copysign(math.floor(value) if rounding == ROUND_FLOOR else math.ceil(value), value)
 
 
-@builtin("CEIL, CEILING", "any, word?", _whole_decimal, fits=True, moments="local")
-def ceiling(value: Any, unit: str | None = None) -> Any:
-    """Round a number up to an integer, or a time up to a boundary of `unit`."""
-    if unit is not None:
-        from flowyarn.table.functions.temporal import ceiling_time
+@builtin("FLOOR", "number", _whole_decimal, fits=True)
+def floor(value: Any) -> Any:
+    """Round a number down to an integer."""
+    return _whole(value, ROUND_FLOOR)
 
-        return ceiling_time(value, unit)
-    return _rounded(value, 0, ROUND_CEILING)
+
+@builtin("CEIL, CEILING", "number", _whole_decimal, fits=True)
+def ceiling(value: Any) -> Any:
+    """Round a number up to an integer."""
+    return _whole(value, ROUND_CEILING)
 
 
 def _rounded_type(types: Sequence[DataType], values: Sequence[Any]) -> DataType:
@@ -170,20 +181,30 @@ def truncate(value: Any, digits: int = 0) -> Any:
 # --------------------------------------------------------------------------------------- others
 
 
-@builtin("RAND", "integer?", DataTypes.DOUBLE(False), volatile=0)
-def rand(seed: int | None = None) -> float:
-    """Return a random number in the range [0, 1)."""
-    return random.random() if seed is None else random.Random(seed).random()
+def _generators(constants: Sequence[bool]) -> Callable[[int], JavaRandom]:
+    """Return a function from a seed to its generator. A constant seed continues one sequence."""
+    return cache(JavaRandom) if constants and constants[0] else JavaRandom
 
 
-@builtin("RAND_INTEGER", "integer, integer?", DataTypes.INT(), volatile=1)
-def rand_integer(first_value: int, second: int | None = None) -> int:
-    """Return a random non-negative integer below a bound. With two arguments, the first is the
-    seed.
-    """
-    if second is None:
-        return random.randrange(first_value)
-    return random.Random(first_value).randrange(second)
+@builtin("RAND", "integer?", DataTypes.DOUBLE(False), volatile=1, stateful=True)
+def rand(constants: Sequence[bool]) -> Callable[..., float]:
+    """Return a function that draws a number in the range [0, 1), optionally from a seed."""
+    generator = _generators(constants)
+    return (lambda seed: generator(seed).next_double()) if constants else random.random
+
+
+@builtin("RAND_INTEGER", "integer, integer?", DataTypes.INT(), volatile=2, stateful=True)
+def rand_integer(constants: Sequence[bool]) -> Callable[..., int]:
+    """Return a function that draws an integer below its last argument, optionally from a seed."""
+    generator = _generators(constants)
+
+    def draw(*arguments: int) -> int:
+        *seed, bound = arguments
+        if not 0 < bound < 2**31:
+            raise SqlError(f"the bound of RAND_INTEGER must be a positive INT, got {bound}")
+        return generator(seed[0]).next_int(bound) if seed else random.randrange(bound)
+
+    return draw
 
 
 @builtin("UUID", "", DataTypes.CHAR(36, False), volatile=0)
@@ -198,7 +219,7 @@ def binary(value: int) -> str:
     return f"{value % 2**64:b}"
 
 
-@builtin("HEX", "any", DataTypes.STRING())
+@builtin("HEX", "text or integer", DataTypes.STRING())
 def hexadecimal(value: Any) -> str:
     """Return the hexadecimal representation of an integer or string."""
     return value.encode().hex().upper() if isinstance(value, str) else f"{value % 2**64:X}"

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import math
 import operator
-import re
 from collections.abc import Callable, Sequence
 from ctypes import c_float
-from decimal import Decimal
-from functools import lru_cache
+from decimal import Decimal, InvalidOperation
 from typing import Any, Final
 
+from flowyarn.common.types import Row
+from flowyarn.errors import SqlError
 from flowyarn.records.conversion import wrapped
 from flowyarn.records.data_types import EXACT, DataType, DataTypes
+from flowyarn.table.functions.canonical_values import canonical, is_nested
 from flowyarn.table.functions.registry import builtin
 from flowyarn.table.functions.type_rules import INTERVALS, NUMBERS, arithmetic_type, comparable_type
 
@@ -88,27 +89,37 @@ for _sign, _function in (("+", _plus), ("-", _minus), ("*", operator.mul)):
 @builtin("/", "number, number", _result_of("/"), fits=True, alike="computed")
 def divide(left: Any, right: Any) -> Any:
     """Divide two numbers. Integers truncate toward zero, and floats can yield infinity or NaN."""
+    if not right:
+        if not isinstance(left, float) and not isinstance(right, float):
+            raise _division_by_zero()
+        if left == 0 or math.isnan(left):
+            return math.nan
+        return math.copysign(math.inf, left) * math.copysign(1.0, right)
     if isinstance(left, int) and isinstance(right, int):
         quotient = abs(left) // abs(right)
         return quotient if (left < 0) == (right < 0) else -quotient
     if isinstance(left, Decimal) or isinstance(right, Decimal):
         return EXACT.divide(left, right)
-    if right == 0:
-        if left == 0 or math.isnan(left):
-            return math.nan
-        return math.copysign(math.inf, left) * math.copysign(1.0, right)
     return left / right
+
+
+def _division_by_zero() -> SqlError:
+    return SqlError("division by zero", hint="divide by NULLIF(divisor, 0) to get NULL instead")
 
 
 @builtin("%, MOD", "number, number", _result_of("%"), fits=True, alike="computed")
 def remainder(left: Any, right: Any) -> Any:
     """Return the remainder of a division, which has the sign of the dividend."""
+    if not right and not isinstance(left, float) and not isinstance(right, float):
+        raise _division_by_zero()
     if isinstance(left, int) and isinstance(right, int):
         rest = abs(left) % abs(right)
         return -rest if left < 0 else rest
     if isinstance(left, Decimal) or isinstance(right, Decimal):
-        return EXACT.remainder(left, right)
-    return math.fmod(left, right) if right else math.nan
+        exact = EXACT.remainder(left, right)
+        # The result type is an integer if the divisor is one and the dividend has no scale.
+        return int(exact) if exact.as_tuple().exponent == 0 else exact
+    return math.fmod(left, right) if right and math.isfinite(left) else math.nan
 
 
 def _if_signed(types: Sequence[DataType]) -> DataType | None:
@@ -137,7 +148,13 @@ def numeric_coercion(data_type: DataType) -> Callable[[Any], Any] | None:
         unit, limit = Decimal(1).scaleb(-scale), Decimal(10) ** (precision - scale)
 
         def round_decimal(value: Any) -> Decimal | None:
-            rounded = EXACT.quantize(EXACT.create_decimal(value), unit)
+            exact = EXACT.create_decimal(value)
+            try:
+                rounded = EXACT.quantize(exact, unit)
+            except InvalidOperation:
+                if exact.is_finite():  # the number has more digits than the context
+                    return None
+                raise
             return (rounded or rounded.copy_abs()) if -limit < rounded < limit else None
 
         return round_decimal
@@ -153,9 +170,28 @@ def _comparable(types: Sequence[DataType]) -> DataType | None:
     return _BOOLEAN if comparable_type(*types) else None
 
 
+def _ordered(types: Sequence[DataType]) -> DataType | None:
+    return None if any(map(is_nested, types)) else _comparable(types)
+
+
+def _equality_source(python: str) -> Callable[[Sequence[DataType], DataType], str | None]:
+    """Return the source of an equality test. Nested values are compared by a function instead."""
+    return lambda types, result: None if any(map(is_nested, types)) else f"({{0}} {python} {{1}})"
+
+
+@builtin("=", "any, any", _comparable, source=_equality_source("=="), alike="compared")
+def equals(left: Any, right: Any) -> bool:
+    """Return whether two nested values are equal."""
+    return bool(canonical(left) == canonical(right))
+
+
+@builtin("<>", "any, any", _comparable, source=_equality_source("!="), alike="compared")
+def differs(left: Any, right: Any) -> bool:
+    """Return whether two nested values differ."""
+    return not equals(left, right)
+
+
 for _sign, _function, _python in (
-    ("=", operator.eq, "=="),
-    ("<>", operator.ne, "!="),
     ("<", operator.lt, "<"),
     ("<=", operator.le, "<="),
     (">", operator.gt, ">"),
@@ -164,7 +200,7 @@ for _sign, _function, _python in (
     builtin(
         _sign,
         "any, any",
-        _comparable,
+        _ordered,
         source=lambda types, result, python=_python: f"({{0}} {python} {{1}})",
         alike="compared",
     )(_function)
@@ -179,12 +215,12 @@ def _comparable_not_null(types: Sequence[DataType]) -> DataType | None:
     "any, any",
     _comparable_not_null,
     strict=False,
-    source=lambda types, result: "({0} == {1})",
+    source=_equality_source("=="),
     alike="compared",
 )
 def is_same(left: Any, right: Any) -> bool:
     """Return whether two values are equal, treating NULL as equal to NULL."""
-    return bool(left == right)
+    return equals(left, right)
 
 
 @builtin(
@@ -192,12 +228,12 @@ def is_same(left: Any, right: Any) -> bool:
     "any, any",
     _comparable_not_null,
     strict=False,
-    source=lambda types, result: "({0} != {1})",
+    source=_equality_source("!="),
     alike="compared",
 )
 def is_distinct(left: Any, right: Any) -> bool:
     """Return whether two values differ, treating NULL as equal to NULL."""
-    return bool(left != right)
+    return not equals(left, right)
 
 
 @builtin(
@@ -242,6 +278,9 @@ def _in_type(types: Sequence[DataType]) -> DataType | None:
     return DataTypes.BOOLEAN(any(data_type.nullable for data_type in types))
 
 
+_NESTED: Final = (list, tuple, dict, Row)
+
+
 @builtin("IN", "any, any, any*", _in_type, strict=False, alike="compared")
 def is_in(value: Any, *choices: Any) -> bool | None:
     """Return whether `value` is among `choices`.
@@ -251,6 +290,8 @@ def is_in(value: Any, *choices: Any) -> bool | None:
     if value is None:
         return None
     if value in choices:
+        return True
+    if isinstance(value, _NESTED) and canonical(value) in map(canonical, choices):
         return True
     return None if None in choices else False
 
@@ -284,35 +325,3 @@ def either(left: bool | None, right: bool | None) -> bool | None:
     if left is True or right is True:
         return True
     return None if left is None or right is None else False
-
-
-# ------------------------------------------------------------------------------------- patterns
-
-
-@lru_cache(maxsize=256)
-def _like_pattern(pattern: str, escape: str) -> re.Pattern[str]:
-    parts, characters = [], iter(pattern)
-    for character in characters:
-        if character == escape:
-            parts.append(re.escape(next(characters, "")))
-        else:
-            parts.append({"%": ".*", "_": "."}.get(character) or re.escape(character))
-    return re.compile("".join(parts), re.DOTALL)
-
-
-@builtin("LIKE", "text, text, text?", _BOOLEAN)
-def like(value: str, pattern: str, escape: str = "\\") -> bool:
-    """Return whether a string matches a pattern, where % is any string and _ any character."""
-    return _like_pattern(pattern, escape).fullmatch(value) is not None
-
-
-@lru_cache(maxsize=256)
-def _similar_pattern(pattern: str) -> re.Pattern[str]:
-    translated = "".join([{"%": ".*", "_": "."}.get(character, character) for character in pattern])
-    return re.compile(translated, re.DOTALL)
-
-
-@builtin("SIMILAR TO", "text, text", _BOOLEAN)
-def similar(value: str, pattern: str) -> bool:
-    """Return whether a string matches a regular expression with LIKE's % and _ wildcards."""
-    return _similar_pattern(pattern).fullmatch(value) is not None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache
 from typing import Any, Final, Literal, TypeVar
 
@@ -13,6 +13,7 @@ from flowyarn.table.functions.type_rules import (
     BYTES,
     FLOATS,
     INTEGERS,
+    INTERVALS,
     NUMBERS,
     STRING_TYPES,
     TIMESTAMPS,
@@ -29,9 +30,13 @@ FAMILIES: Final[Mapping[str, tuple[str, ...]]] = {
     "float": FLOATS,
     "boolean": ("BOOLEAN",),
     "bytes": BYTES,
+    "text or bytes": (*BYTES, *STRING_TYPES),
+    "text or integer": (*INTEGERS, *STRING_TYPES),
+    "text or number": (*NUMBERS, *STRING_TYPES),
     "date": ("DATE",),
     "timestamp": TIMESTAMPS,
     "time": ("DATE", "TIME", *TIMESTAMPS),
+    "temporal": (*INTERVALS, "DATE", "TIME", *TIMESTAMPS),
     "array": ("ARRAY",),
     "map": ("MAP",),
     "any": (),
@@ -45,6 +50,9 @@ ResultType = Callable[[Sequence[DataType]], DataType | None]
 @dataclass(frozen=True)
 class BuiltIn:
     """The definition of a built-in function.
+
+    A function named `$NAME` overloads the function `NAME`. The binder uses it for calls whose first
+    argument is in the family of its first parameter.
 
     Attributes:
         parameters: A key of `FAMILIES` for each parameter. The suffix "?" marks an optional
@@ -62,17 +70,24 @@ class BuiltIn:
         fits: Whether the computed value must be rounded to the result type.
         typed: Whether `function` is a factory that receives the argument types and returns the
             implementation.
+        stateful: Whether `function` is a factory that is called once for each call in a query. It
+            receives whether each argument is a constant, and returns the implementation.
         volatile: The largest argument count for which the function is non-deterministic, or -1 if
             it is always deterministic.
         by_value: Infers a result type that also depends on the values of constant arguments. Other
-            arguments are passed as None.
+            arguments are passed as None. It raises ValueError to reject the arguments.
         alike: The implicit casts applied to the arguments. "compared" casts them to comparable
-            types. "common" casts the "any" arguments to one type, because the result is or contains
-            one of them. "computed" casts DECIMAL to DOUBLE if another argument is a float.
-        moments: The handling of TIMESTAMP_LTZ. "local" converts to the session time zone and back,
-            so that days start at local midnight. "exact" skips the conversion if all time arguments
-            are TIMESTAMP_LTZ, so that daylight saving time does not affect durations. None casts to
-            TIMESTAMP in the session time zone where a time is expected.
+            types. "common" casts the "any" and "map" arguments to one type, because the result
+            contains them. "computed" casts DECIMAL to DOUBLE if another argument is a float.
+            "elements" casts the elements of the arrays and the "any" arguments to one type.
+            "entries" casts alternating keys and values to one type each.
+        moments: The handling of TIMESTAMP_LTZ. None casts it to TIMESTAMP in the session time zone
+            where a time is expected. "exact" skips that cast if all time arguments are
+            TIMESTAMP_LTZ, so that daylight saving time does not affect durations.
+        patterns: Argument index -> a function that compiles a pattern, time zone or path, and
+            raises ValueError if the value is invalid. The binder calls it for a constant argument
+            that is not NULL, so that the query fails at planning. A `range` of indexes passes
+            several arguments, such as a pattern and its optional escape character.
     """
 
     name: str
@@ -85,10 +100,12 @@ class BuiltIn:
     source: Callable[[Sequence[DataType], DataType], str | None] | None = None
     fits: bool = False
     typed: bool = False
+    stateful: bool = False
     volatile: int = -1
     by_value: Callable[[Sequence[DataType], Sequence[Any]], DataType] | None = None
-    alike: Literal["compared", "common", "computed"] | None = None
-    moments: Literal["local", "exact"] | None = None
+    alike: Literal["compared", "common", "computed", "elements", "entries"] | None = None
+    moments: Literal["exact"] | None = None
+    patterns: Mapping[Any, Callable[..., object]] = field(default_factory=dict, compare=False)
 
     @property
     def signature(self) -> str:
@@ -109,12 +126,16 @@ class BuiltIn:
 _MODULES: Final = (
     "collections",
     "conditions",
+    "encodings",
     "json",
     "numbers",
     "operators",
     "external_conversion",
+    "printf",
+    "string_patterns",
     "strings",
     "temporal",
+    "time_conversion",
 )
 _functions: dict[str, BuiltIn] = {}
 

@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-import base64
-import binascii
-import hashlib
 import re
+from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any
-from urllib.parse import parse_qs, urlsplit
 
-from flowyarn.records.data_types import DataTypes
+from flowyarn.errors import SqlError
+from flowyarn.records.data_types import LENGTH_MAX, DataType, DataTypes
 from flowyarn.table.functions.registry import builtin
+from flowyarn.table.functions.type_rules import BYTES, STRING_TYPES, with_nullability
 
 _TEXT = DataTypes.STRING()
 _INT = DataTypes.INT()
-_BOOLEAN = DataTypes.BOOLEAN()
+_WORD = re.compile("[a-zA-Z0-9]+")
+#: The characters of Java's `Character.isWhitespace`, which excludes no-break spaces.
+_WHITESPACE = re.compile(r"[^\S\x85\xa0\u2007\u202f]")
 
 
 @builtin("||", "text, text", _TEXT, source=lambda types, result: "({0} + {1})")
@@ -63,8 +64,8 @@ def lower(text: str) -> str:
 
 @builtin("INITCAP", "text", _TEXT)
 def capitalized(text: str) -> str:
-    """Convert the first letter of each word to uppercase and the rest to lowercase."""
-    return re.sub(r"[^\W_]+", lambda word: word[0].capitalize(), text)
+    """Convert the first letter of each ASCII word to uppercase and the rest to lowercase."""
+    return _WORD.sub(lambda word: word[0].capitalize(), text)
 
 
 @builtin("TRIM", "word, text, text?", _TEXT)
@@ -116,22 +117,66 @@ def right(text: str, count: int) -> str:
     return text[-count:] if count > 0 else ""
 
 
-@builtin("POSITION", "text, text", _INT)
-def position(part: str, text: str) -> int:
-    """Return the 1-based position of `part` in `text`, or 0 if it does not occur."""
-    return text.find(part) + 1
-
-
-@builtin("INSTR", "text, text", _INT)
-def instr(text: str, part: str) -> int:
-    """Return the 1-based position of `part` in `text`, or 0 if it does not occur."""
-    return text.find(part) + 1
-
-
-@builtin("LOCATE", "text, text, integer?", _INT)
-def locate(part: str, text: str, start: int = 1) -> int:
+@builtin("POSITION, LOCATE", "text, text, integer?", _INT)
+def position(part: str, text: str, start: int = 1) -> int:
     """Return the 1-based position of `part` in `text` at or after `start`, or 0."""
-    return text.find(part, start - 1) + 1
+    return text.find(part, start - 1 if start > 0 and part else 0) + 1
+
+
+@builtin("INSTR", "text, text, integer?, integer?", _INT)
+def instr(text: str, part: str, start: int = 1, occurrence: int = 1) -> int:
+    """Return the position of an occurrence of `part`, searching backward if `start` is negative."""
+    if occurrence < 1:
+        raise SqlError(f"the occurrence of INSTR must be positive, got {occurrence}")
+    if start < 0:
+        from_end = instr(text[::-1], part[::-1], -start, occurrence)
+        return from_end and len(text) + 2 - from_end - len(part)
+    if start == 0 or not part:
+        return min(start, 1)
+    index = text.find(part, start - 1)
+    while occurrence > 1 and index >= 0:
+        index = text.find(part, index + 1)
+        occurrence -= 1
+    return index + 1
+
+
+def _affix_type(types: Sequence[DataType]) -> DataType | None:
+    is_bytes = {data_type.name in BYTES for data_type in types if data_type.parameters}
+    return DataTypes.BOOLEAN() if len(is_bytes) < 2 else None
+
+
+@builtin("STARTSWITH", "text or bytes, text or bytes", _affix_type)
+def starts_with(value: Any, prefix: Any) -> bool:
+    """Return whether a string or bytes start with `prefix`."""
+    return bool(value.startswith(prefix))
+
+
+@builtin("ENDSWITH", "text or bytes, text or bytes", _affix_type)
+def ends_with(value: Any, suffix: Any) -> bool:
+    """Return whether a string or bytes end with `suffix`."""
+    return bool(value.endswith(suffix))
+
+
+def _choice_type(types: Sequence[DataType]) -> DataType | None:
+    return with_nullability(types[1], True) if types[1].name in (*STRING_TYPES, *BYTES) else None
+
+
+@builtin("ELT", "integer, any, any*", _choice_type, strict=False, alike="common")
+def choice(index: int | None, *values: Any) -> Any:
+    """Return the value at a 1-based index, or NULL if the index is out of range."""
+    return values[index - 1] if index is not None and 0 < index <= len(values) else None
+
+
+@lru_cache(maxsize=256)
+def _translation(old: str, new: str) -> dict[int, str]:
+    # Reversed, so that the first occurrence of a repeated character takes precedence.
+    return {ord(old[index]): new[index : index + 1] for index in reversed(range(len(old)))}
+
+
+@builtin("TRANSLATE", "text, text, text", _TEXT, strict=False)
+def translate(text: str | None, old: str | None, new: str | None) -> str | None:
+    """Replace each character of `old` with its counterpart in `new`, or remove it."""
+    return text.translate(_translation(old, new or "")) if text and old else text
 
 
 @builtin("REPLACE", "text, text, text", _TEXT)
@@ -145,13 +190,19 @@ def overlay(text: str, other: str, start: int, count: int | None = None) -> str:
     """Replace the substring at the 1-based position `start` with `other`."""
     if not 0 < start <= len(text):
         return text
-    end = start - 1 + (len(other) if count is None else count)
-    return text[: start - 1] + other + text[end:]
+    count = len(other) if count is None else count
+    return text[: start - 1] + other + (text[start - 1 + count :] if count > 0 else "")
+
+
+def _check_length(size: int) -> None:
+    if size > LENGTH_MAX:
+        raise SqlError(f"a string of {size} characters exceeds the maximum length, {LENGTH_MAX}")
 
 
 @builtin("REPEAT", "text, integer", _TEXT)
 def repeat(text: str, count: int) -> str:
     """Repeat a string `count` times."""
+    _check_length(len(text) * count)
     return text * count
 
 
@@ -166,6 +217,7 @@ def left_pad(text: str, size: int, filling: str) -> str | None:
     """Left-pad or truncate a string to `size` characters."""
     if size < 0 or not filling:
         return None
+    _check_length(size)
     missing = size - len(text)
     return text[:size] if missing <= 0 else (filling * missing)[:missing] + text
 
@@ -175,129 +227,37 @@ def right_pad(text: str, size: int, filling: str) -> str | None:
     """Right-pad or truncate a string to `size` characters."""
     if size < 0 or not filling:
         return None
+    _check_length(size)
     return (text + filling * max(0, size - len(text)))[:size]
 
 
 @builtin("ASCII", "text", _INT)
 def ascii_code(text: str) -> int:
-    """Return the first byte of a string's UTF-8 encoding, or 0 for an empty string."""
-    return text.encode()[0] if text else 0
+    """Return the first byte of a string's UTF-8 encoding as a signed number, or 0."""
+    return int.from_bytes(text[:1].encode(errors="replace")[:1], signed=True)
 
 
 @builtin("CHR", "integer", _TEXT)
 def character(number: int) -> str:
-    """Return the character with the code `number` modulo 256."""
-    return chr(number % 256)
+    """Return the character with the code `number` modulo 256, or "" for a negative number."""
+    return chr(number % 256) if number >= 0 else ""
 
 
-@builtin("SPLIT_INDEX", "text, text, integer", _TEXT, may_be_null=True)
-def split_index(text: str, separator: str, index: int) -> str | None:
-    """Split a string and return the part at the 0-based `index`."""
-    parts = text.split(separator) if separator else [text]
-    return parts[index] if 0 <= index < len(parts) else None
+@builtin("SPLIT_INDEX", "text, text or integer, integer", _TEXT, may_be_null=True)
+def split_index(text: str, separator: str | int, index: int) -> str | None:
+    """Split a string at a separator or character code, and return the part at a 0-based index."""
+    if isinstance(separator, int):
+        if not 0 < separator < 256:
+            return None
+        separator = chr(separator)
+    parts = text.split(separator) if separator else _WHITESPACE.split(text)
+    return parts[index] if text and 0 <= index < len(parts) else None
 
 
 @builtin("SPLIT", "text, text", DataTypes.ARRAY(DataTypes.STRING()))
 def split(text: str, separator: str) -> list[str]:
     """Split a string at a separator, or into characters if the separator is empty."""
-    return text.split(separator) if separator else list(text)
-
-
-# -------------------------------------------------------------------------- regular expressions
-
-
-@lru_cache(maxsize=256)
-def _pattern(pattern: str) -> re.Pattern[str]:
-    return re.compile(pattern)
-
-
-@builtin("REGEXP", "text, text", _BOOLEAN)
-def regexp(text: str, pattern: str) -> bool:
-    """Return whether any substring matches a regular expression."""
-    return bool(pattern) and _pattern(pattern).search(text) is not None
-
-
-@builtin("REGEXP_EXTRACT", "text, text, integer?", _TEXT, may_be_null=True)
-def regexp_extract(text: str, pattern: str, group: int = 0) -> str | None:
-    """Return the first match of a regular expression, or a group of that match."""
-    match = _pattern(pattern).search(text)
-    return match[group] if match and group <= match.re.groups else None
-
-
-@builtin("REGEXP_REPLACE", "text, text, text", _TEXT)
-def regexp_replace(text: str, pattern: str, replacement: str) -> str:
-    """Replace every match of a regular expression with a literal string."""
-    return _pattern(pattern).sub(lambda _: replacement, text)
-
-
-# ---------------------------------------------------------------------------------------- encoding
-
-
-@builtin("TO_BASE64", "text", _TEXT)
-def to_base64(text: str) -> str:
-    """Encode a string as Base64."""
-    return base64.b64encode(text.encode()).decode()
-
-
-@builtin("FROM_BASE64", "text", _TEXT, may_be_null=True)
-def from_base64(text: str) -> str | None:
-    """Decode a Base64 string, or return NULL if it is invalid."""
-    try:
-        return base64.b64decode(text, validate=True).decode()
-    except (binascii.Error, UnicodeDecodeError):
-        return None
-
-
-@builtin("ENCODE", "text, text", DataTypes.BYTES())
-def encode(text: str, charset: str) -> bytes:
-    """Encode a string with a character set."""
-    return text.encode(charset)
-
-
-@builtin("DECODE", "bytes, text", _TEXT)
-def decode(data: bytes, charset: str) -> str:
-    """Decode bytes with a character set, replacing invalid sequences."""
-    return data.decode(charset, "replace")
-
-
-def _digest(name: str) -> None:
-    def digest(text: str) -> str:
-        return hashlib.new(name, text.encode(), usedforsecurity=False).hexdigest()
-
-    builtin(name.upper(), "text", _TEXT)(digest)
-
-
-for _name in ("md5", "sha1", "sha224", "sha256", "sha384", "sha512"):
-    _digest(_name)
-
-
-@builtin("SHA2", "text, integer", _TEXT)
-def sha2(text: str, bits: int) -> str:
-    """Return the hexadecimal SHA-2 digest of a string, with a length of `bits` bits."""
-    return hashlib.new(f"sha{bits}", text.encode()).hexdigest()
-
-
-@builtin("PARSE_URL", "text, text, text?", _TEXT, may_be_null=True)
-def parse_url(url: str, part: str, key: str | None = None) -> str | None:
-    """Return a part of a URL.
-
-    The part is HOST, PATH, QUERY, REF, PROTOCOL, AUTHORITY, USERINFO or FILE. For QUERY, `key`
-    selects a single parameter.
-    """
-    parts: Any = urlsplit(url)
-    if key is not None:
-        return parse_qs(parts.query).get(key, [None])[0] if part == "QUERY" else None
-    components = {
-        "HOST": parts.hostname,
-        "PATH": parts.path,
-        "QUERY": parts.query,
-        "REF": parts.fragment,
-        "PROTOCOL": parts.scheme,
-        "AUTHORITY": parts.netloc,
-        "USERINFO": parts.netloc.rpartition("@")[0],
-        "FILE": parts.path + (f"?{parts.query}" if parts.query else ""),
-    }.get(part)
-    return components or None
+    return text.split(separator) if separator and text else list(text)
 
 
 @builtin("CURRENT_DATABASE", "", DataTypes.STRING(False))

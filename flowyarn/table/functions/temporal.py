@@ -1,37 +1,56 @@
-"""Built-in temporal functions.
+"""Built-in functions for the current time, time arithmetic, fields and rounding.
 
 A TIMESTAMP is a naive `datetime`. A TIMESTAMP_LTZ is a naive `datetime` in UTC, which the binder
 casts first if a function needs local time. A day-time interval is a `timedelta`, and a year-month
-interval is an int number of months.
+interval is an int number of months. An interval type has its unit as a parameter if it has a single
+unit.
 """
 
 from __future__ import annotations
 
-import calendar
 import datetime
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from typing import Any, Final
-from zoneinfo import ZoneInfo
 
 from flowyarn.errors import SqlError
+from flowyarn.records.conversion import wrapped
 from flowyarn.records.data_types import DataType, DataTypes
 from flowyarn.system.clock import SystemClock
-from flowyarn.table.functions import time_patterns
-from flowyarn.table.functions.registry import builtin
+from flowyarn.table.functions.calendar_fields import clamped_date, gregorian_day, historical_date
+from flowyarn.table.functions.registry import builtin, first
+from flowyarn.table.functions.time_zones import from_local, to_local
+from flowyarn.table.functions.type_rules import INTERVALS
 
 EPOCH: Final = datetime.datetime(1970, 1, 1)
 MILLISECOND: Final = datetime.timedelta(milliseconds=1)
 UTC: Final = datetime.UTC
 #: The name of the function that returns the current watermark.
 WATERMARK: Final = "CURRENT_WATERMARK"
+#: The units of a fixed length.
+DURATIONS: Final = {
+    "MICROSECOND": datetime.timedelta(microseconds=1),
+    "MILLISECOND": MILLISECOND,
+    "SECOND": datetime.timedelta(seconds=1),
+    "MINUTE": datetime.timedelta(minutes=1),
+    "HOUR": datetime.timedelta(hours=1),
+    "DAY": datetime.timedelta(days=1),
+    "WEEK": datetime.timedelta(weeks=1),
+}
+#: The other units -> their number of months.
+MONTHS: Final = {
+    "MONTH": 1,
+    "QUARTER": 3,
+    "YEAR": 12,
+    "DECADE": 120,
+    "CENTURY": 1200,
+    "MILLENNIUM": 12_000,
+}
 
-_INT = DataTypes.INT()
-_BIGINT = DataTypes.BIGINT()
-_TEXT = DataTypes.STRING()
-_TIMESTAMP = DataTypes.TIMESTAMP(3)
-_MOMENT = DataTypes.TIMESTAMP_LTZ(3)
+_DAY: Final = DURATIONS["DAY"]
 _Zone = datetime.tzinfo
 _Time = Any  # a date, time or datetime
+_Interval = datetime.timedelta | int
 
 
 # ------------------------------------------------------------------------------------------ now
@@ -40,18 +59,6 @@ _Time = Any  # a date, time or datetime
 def now() -> datetime.datetime:
     """Return the current UTC time as a naive `datetime` with millisecond precision."""
     return EPOCH + datetime.timedelta(milliseconds=SystemClock().now_ms())
-
-
-def to_local(moment: datetime.datetime, zone: _Zone) -> datetime.datetime:
-    """Convert a naive UTC time to the local time in `zone`."""
-    return (
-        moment if zone is UTC else moment.replace(tzinfo=UTC).astimezone(zone).replace(tzinfo=None)
-    )
-
-
-def from_local(time: datetime.datetime, zone: _Zone) -> datetime.datetime:
-    """Convert a local time in `zone` to a naive UTC time."""
-    return time if zone is UTC else time.replace(tzinfo=zone).astimezone(UTC).replace(tzinfo=None)
 
 
 @builtin(
@@ -96,78 +103,167 @@ def local_time(zone: _Zone) -> datetime.time:
     return to_local(now(), zone).time().replace(microsecond=0)
 
 
-# ------------------------------------------------------------------------------------ intervals
+# ------------------------------------------------------------------------------------ arithmetic
 
 
-def add_interval(time: _Time, interval: datetime.timedelta | int) -> _Time:
-    """Add an interval to a time. Adding months clamps the day to the end of a shorter month."""
-    if isinstance(interval, int):
-        months = time.year * 12 + time.month - 1 + interval
-        year, month = months // 12, months % 12 + 1
-        day = min(time.day, calendar.monthrange(year, month)[1])
-        return time.replace(year=year, month=month, day=day)
-    if isinstance(time, datetime.time):
-        return (datetime.datetime.combine(EPOCH, time) + interval).time()
-    return time + interval
+def quotient(dividend: Any, divisor: Any) -> int:
+    """Divide integers or durations by a positive divisor, rounding toward zero."""
+    result: int = dividend // divisor
+    return result + 1 if result < 0 and dividend % divisor else result
 
 
-_UNITS: Final = {
-    "MILLISECOND": MILLISECOND,
-    "SECOND": datetime.timedelta(seconds=1),
-    "MINUTE": datetime.timedelta(minutes=1),
-    "HOUR": datetime.timedelta(hours=1),
-    "DAY": datetime.timedelta(days=1),
-    "WEEK": datetime.timedelta(weeks=1),
-}
-_MONTHS: Final = {"MONTH": 1, "QUARTER": 3, "YEAR": 12}
-
-
-def _unsupported_unit_error(unit: str, function: str) -> SqlError:
-    return SqlError(f"{function} of {unit} is not supported")
-
-
-def _later_type(types: Sequence[DataType]) -> DataType:
-    return types[-1] if types[-1].name != "CHAR" else _TIMESTAMP
-
-
-@builtin("TIMESTAMPADD", "word, integer, time", _later_type, moments="exact")
-def timestamp_add(unit: str, count: int, time: _Time) -> _Time:
-    """Add `count` units to a time."""
-    if unit in _MONTHS:
-        return add_interval(time, count * _MONTHS[unit])
-    if unit not in _UNITS:
-        raise _unsupported_unit_error(unit, "TIMESTAMPADD")
-    return add_interval(time, count * _UNITS[unit])
-
-
-@builtin("TIMESTAMPDIFF", "word, time, time", _INT, moments="exact")
-def timestamp_difference(unit: str, start: _Time, end: _Time) -> int:
-    """Return the number of whole units from `start` to `end`."""
-    start, end = _as_datetime(start), _as_datetime(end)
-    if end < start:
-        return -timestamp_difference(unit, end, start)
-    if unit in _MONTHS:
-        months = (end.year - start.year) * 12 + end.month - start.month
-        # If the last month lacks that day, its last day completes the month: from January 31 to
-        # February 28 is one month.
-        day = min(start.day, calendar.monthrange(end.year, end.month)[1])
-        months -= (end.day, end.time()) < (day, start.time())
-        return int(months) // _MONTHS[unit]
-    if unit not in _UNITS:
-        raise _unsupported_unit_error(unit, "TIMESTAMPDIFF")
-    return int((end - start) // _UNITS[unit])
-
-
-def _as_datetime(time: _Time) -> datetime.datetime:
+def as_datetime(time: _Time) -> datetime.datetime:
+    """Return a timestamp, a date at midnight, or a time of day on 1970-01-01."""
     if isinstance(time, datetime.datetime):
         return time
+    if isinstance(time, datetime.time):
+        return datetime.datetime.combine(EPOCH, time)
     return datetime.datetime(time.year, time.month, time.day)
 
 
-# ---------------------------------------------------------------------------------------- parts
+def _epoch_millis(time: _Time) -> int:
+    return (as_datetime(time) - EPOCH) // MILLISECOND
 
-_PARTS: Final[dict[str, Any]] = {
+
+def _out_of_range(time: _Time) -> SqlError:
+    return SqlError(f"the time computed from {time} is outside the years 1 to 9999")
+
+
+def _check_unit(unit: str, units: Collection[str]) -> None:
+    if unit not in units:
+        raise ValueError(f"the unit must be one of {', '.join(units)}, got {unit}")
+
+
+def add_interval(time: _Time, interval: _Interval) -> _Time:
+    """Add an interval to a time, ignoring the parts of the interval that the type lacks.
+
+    Adding months clamps the day to the end of a shorter month.
+    """
+    if isinstance(time, datetime.time):
+        return time if isinstance(interval, int) else (as_datetime(time) + interval % _DAY).time()
+    try:
+        if isinstance(interval, int):
+            year, month = divmod(time.year * 12 + time.month - 1 + interval, 12)
+            return time.replace(year, month + 1, clamped_date(year, month + 1, time.day).day)
+        if isinstance(time, datetime.datetime):
+            return time + interval
+        return time + quotient(interval, _DAY) * _DAY
+    except (OverflowError, ValueError):
+        raise _out_of_range(time) from None
+
+
+def _sum_type(types: Sequence[DataType], values: Sequence[Any]) -> DataType:
+    _check_unit(values[0], [*DURATIONS, *MONTHS])
+    has_time = DURATIONS.get(values[0], _DAY) < _DAY
+    return DataTypes.TIMESTAMP(6) if types[2].name == "DATE" and has_time else types[2]
+
+
+@builtin("TIMESTAMPADD", "word, integer, time", first, by_value=_sum_type, moments="exact")
+def timestamp_add(unit: str, count: int, time: _Time) -> _Time:
+    """Add `count` units to a time. Adding a unit below DAY to a date yields a timestamp."""
+    if unit in MONTHS:
+        return add_interval(time, count * MONTHS[unit])
+    duration = DURATIONS[unit]
+    if type(time) is datetime.date and duration < _DAY:
+        time = as_datetime(time)
+    try:
+        return add_interval(time, count * duration)
+    except OverflowError:
+        raise _out_of_range(time) from None
+
+
+def _months_between(start: _Time, end: _Time) -> int:
+    start, end = as_datetime(start), as_datetime(end)
+    first, last = sorted([start.date(), end.date()])
+    months = (last.year - first.year) * 12 + last.month - first.month
+    # A shorter month is complete on its last day: from January 31 to February 28 is one month.
+    months -= add_interval(first, months) > last
+    months = months if start <= end else -months
+    # As in Flink, the time of day can only lower the result, even if that is negative.
+    is_same_day = add_interval(start.date(), months) == end.date()
+    return int(months - (is_same_day and _epoch_millis(end.time()) < _epoch_millis(start.time())))
+
+
+def _check_comparable(types: Sequence[DataType]) -> None:
+    names = {data_type.name for data_type in types} - {"SYMBOL", *INTERVALS}
+    if "TIME" in names and len(names) > 1:
+        raise ValueError("a TIME cannot be combined with a date or timestamp")
+
+
+def _count_type(types: Sequence[DataType], values: Sequence[Any]) -> DataType:
+    _check_unit(values[0], ["NANOSECOND", *DURATIONS, *MONTHS])
+    _check_comparable(types)
+    return DataTypes.BIGINT() if values[0] == "NANOSECOND" else DataTypes.INT()
+
+
+@builtin("TIMESTAMPDIFF", "word, time, time", first, by_value=_count_type, moments="exact")
+def timestamp_difference(unit: str, start: _Time, end: _Time) -> int:
+    """Return the number of whole units from `start` to `end`, which wraps around like an INT."""
+    if unit in MONTHS:
+        return quotient(_months_between(start, end), MONTHS[unit])
+    millis = _epoch_millis(end) - _epoch_millis(start)
+    if unit not in ("MICROSECOND", "NANOSECOND"):
+        return wrapped(quotient(millis, DURATIONS[unit] // MILLISECOND), 32)
+    # Flink derives these units from the difference in seconds, which is an INT.
+    seconds = wrapped(quotient(millis, 1000), 32)
+    return seconds * 10**9 if unit == "NANOSECOND" else wrapped(seconds * 10**6, 32)
+
+
+def _difference_type(types: Sequence[DataType], values: Sequence[Any]) -> DataType:
+    _check_comparable(types)
+    name = "INTERVAL_YEAR_MONTH" if values[0] in MONTHS else "INTERVAL_DAY_TIME"
+    return DataType(name, (values[0],))
+
+
+@builtin("$DIFFERENCE", "word, time, time", first, by_value=_difference_type, moments="exact")
+def difference(unit: str, end: _Time, start: _Time) -> _Interval:
+    """Return the interval `(end - start) unit`, which is not truncated to the unit."""
+    if unit in MONTHS:
+        return _months_between(start, end)
+    return (_epoch_millis(end) - _epoch_millis(start)) * MILLISECOND
+
+
+def _overlaps_type(types: Sequence[DataType], values: Sequence[Any]) -> DataType:
+    _check_comparable(types)
+    return DataTypes.BOOLEAN()
+
+
+@builtin(
+    "OVERLAPS", "time, temporal, time, temporal", first, by_value=_overlaps_type, moments="exact"
+)
+def overlap(start: _Time, end: Any, other_start: _Time, other_end: Any) -> bool:
+    """Return whether two time periods overlap. Each end can be a time or an interval."""
+    earliest, latest = _period(start, end)
+    other_earliest, other_latest = _period(other_start, other_end)
+    return earliest <= other_latest and other_earliest <= latest
+
+
+def _period(start: _Time, end: Any) -> list[datetime.datetime]:
+    if isinstance(end, _Interval):
+        try:
+            end = add_interval(start, end)
+        except SqlError:
+            end = datetime.datetime.max if end > end * 0 else datetime.datetime.min
+    return sorted([as_datetime(start), as_datetime(end)])
+
+
+# ---------------------------------------------------------------------------------------- fields
+
+
+_CLOCK_FIELDS: Final[dict[str, Callable[[Any], int]]] = {
+    "HOUR": lambda time: time.hour,
+    "MINUTE": lambda time: time.minute,
+    "SECOND": lambda time: time.second,
+    "MILLISECOND": lambda time: time.microsecond // 1000,
+    "MICROSECOND": lambda time: time.microsecond,
+    "NANOSECOND": lambda time: time.microsecond * 1000,
+}
+_DATE_FIELDS: Final[dict[str, Callable[[Any], int]]] = {
+    "MILLENNIUM": lambda time: (time.year + 999) // 1000,
+    "CENTURY": lambda time: (time.year + 99) // 100,
+    "DECADE": lambda time: time.year // 10,
     "YEAR": lambda time: time.year,
+    "ISOYEAR": lambda time: time.isocalendar().year,
     "QUARTER": lambda time: (time.month + 2) // 3,
     "MONTH": lambda time: time.month,
     "WEEK": lambda time: time.isocalendar().week,
@@ -175,152 +271,130 @@ _PARTS: Final[dict[str, Any]] = {
     "DOY": lambda time: time.timetuple().tm_yday,
     "DOW": lambda time: time.isoweekday() % 7 + 1,
     "ISODOW": lambda time: time.isoweekday(),
-    "ISOYEAR": lambda time: time.isocalendar().year,
-    "HOUR": lambda time: time.hour,
-    "MINUTE": lambda time: time.minute,
-    "SECOND": lambda time: time.second,
-    "MILLISECOND": lambda time: time.microsecond // 1000,
-    "MICROSECOND": lambda time: time.microsecond,
-    "EPOCH": lambda time: (_as_datetime(time) - EPOCH) // _UNITS["SECOND"],
-    "DECADE": lambda time: time.year // 10,
-    "CENTURY": lambda time: (time.year + 99) // 100,
-    "MILLENNIUM": lambda time: (time.year + 999) // 1000,
+    "EPOCH": lambda time: quotient(_epoch_millis(time), 1000),
 }
 
 
-@builtin("EXTRACT", "word, time", _BIGINT)
-def extract(unit: str, time: _Time) -> int:
-    """Return the field of a time that `unit` names."""
-    if unit not in _PARTS:
-        raise _unsupported_unit_error(unit, "EXTRACT")
-    if isinstance(time, datetime.date) and not isinstance(time, datetime.datetime):
-        time = _as_datetime(time)
-    return int(_PARTS[unit](time))
+def _interval_field(unit: _Interval, larger_unit: Any, interval: Any) -> int:
+    if larger_unit is not None:
+        interval -= quotient(interval, larger_unit) * larger_unit
+    return quotient(interval, unit)
 
 
-def _part(name: str, unit: str) -> None:
-    builtin(name, "time", _BIGINT)(lambda time: extract(unit, time))
+#: Type -> unit -> the function that extracts the field.
+_FIELDS: Final[dict[str, dict[str, Callable[[Any], int]]]] = {
+    "TIMESTAMP": _DATE_FIELDS | _CLOCK_FIELDS,
+    "TIMESTAMP_LTZ": _DATE_FIELDS | _CLOCK_FIELDS,
+    "DATE": _DATE_FIELDS | dict.fromkeys(_CLOCK_FIELDS, lambda _: 0),
+    "TIME": _CLOCK_FIELDS,
+    "INTERVAL_DAY_TIME": {
+        unit: partial(_interval_field, DURATIONS[unit], DURATIONS.get(larger_unit))
+        for unit, larger_unit in (
+            ("DAY", ""),
+            ("HOUR", "DAY"),
+            ("MINUTE", "HOUR"),
+            ("SECOND", "MINUTE"),
+            ("MILLISECOND", "SECOND"),
+        )
+    },
+    "INTERVAL_YEAR_MONTH": {
+        **{unit: partial(_interval_field, months, None) for unit, months in MONTHS.items()},
+        "QUARTER": lambda months: quotient(_interval_field(1, 12, months) - 1, 3) + 1,
+        "MONTH": partial(_interval_field, 1, 12),
+    },
+}
 
 
-for _name, _unit in (
-    ("YEAR", "YEAR"),
-    ("QUARTER", "QUARTER"),
-    ("MONTH", "MONTH"),
-    ("WEEK", "WEEK"),
-    ("DAYOFYEAR", "DOY"),
-    ("DAYOFMONTH", "DAY"),
-    ("DAYOFWEEK", "DOW"),
-    ("HOUR", "HOUR"),
-    ("MINUTE", "MINUTE"),
-    ("SECOND", "SECOND"),
-):
-    _part(_name, _unit)
+def _field_type(unit: str, source_type: DataType) -> DataType:
+    if unit not in _FIELDS[source_type.name]:
+        raise ValueError(f"{source_type.name} has no field {unit}")
+    return DataTypes.BIGINT()
 
 
-def floor_time(time: _Time, unit: str) -> _Time:
-    """Round a time down to the start of `unit`."""
-    if unit in _MONTHS:
-        months = _MONTHS[unit]
-        first = time.replace(month=(time.month - 1) // months * months + 1, day=1)
-        return first if not isinstance(time, datetime.datetime) else _midnight(first)
-    if unit not in _UNITS:
-        raise _unsupported_unit_error(unit, "FLOOR")
-    if unit == "WEEK":
-        days = datetime.timedelta(days=time.isoweekday() % 7)
-        return time - days if not isinstance(time, datetime.datetime) else _midnight(time - days)
-    moment = _as_datetime(time)
-    floored = moment - (moment - EPOCH) % _UNITS[unit]
-    return floored if isinstance(time, datetime.datetime) else floored.date()
+@builtin(
+    "EXTRACT",
+    "word, temporal",
+    first,
+    by_value=lambda types, values: _field_type(values[0], types[1]),
+    typed=True,
+)
+def extract(types: Sequence[DataType]) -> Callable[[str, Any], int]:
+    """Return the function that extracts a field of a time or an interval."""
+    fields = _FIELDS[types[1].name]
+    return lambda unit, value: fields[unit](value)
 
 
-def ceiling_time(time: _Time, unit: str) -> _Time:
-    """Round a time up to a boundary of `unit`. A time on a boundary is unchanged."""
-    floored = floor_time(time, unit)
-    return floored if floored == time else timestamp_add(unit, 1, floored)
+def _register_field(name: str, unit: str) -> None:
+    builtin(
+        name, "temporal", first, by_value=lambda types, _: _field_type(unit, types[0]), typed=True
+    )(lambda types: _FIELDS[types[0].name][unit])
 
 
-def _midnight(time: datetime.datetime) -> datetime.datetime:
-    return time.replace(hour=0, minute=0, second=0, microsecond=0)
+for _unit in ("YEAR", "QUARTER", "MONTH", "WEEK", "HOUR", "MINUTE", "SECOND"):
+    _register_field(_unit, _unit)
+for _name, _unit in (("DAYOFYEAR", "DOY"), ("DAYOFMONTH", "DAY"), ("DAYOFWEEK", "DOW")):
+    _register_field(_name, _unit)
 
 
-# -------------------------------------------------------------------------- formatting and parsing
+# -------------------------------------------------------------------------------------- rounding
 
 
-@builtin("DATE_FORMAT", "timestamp, text", _TEXT)
-def date_format(time: datetime.datetime, pattern: str) -> str:
-    """Format a timestamp with a Java date-time pattern."""
-    return time_patterns.writer(pattern)(time)
+def _rounded_date(date: datetime.date, unit: str, is_up: bool) -> datetime.date:
+    """Round to DAY or a larger unit."""
+    year, month, day = date.year, date.month, date.day
+    if is_up or unit == "WEEK":  # As in Flink, these use the Julian calendar's fields before 1582.
+        year, month, day = historical_date(date.toordinal())
+    if unit in MONTHS:
+        months, size = year * 12 + month - 1, MONTHS[unit]
+        # Centuries and millennia start with the year 1, and decades with the year 0.
+        excess = (months - 12 * (size > MONTHS["DECADE"])) % size
+        months += size - excess if is_up and (excess or day > 1) else -excess
+        return datetime.date(months // 12, months % 12 + 1, 1)
+    weekday = date.isoweekday() % 7
+    days = int(is_up) if unit == "DAY" else -weekday % 7 if is_up else -weekday
+    return datetime.date.fromordinal(gregorian_day(year, month, day + days))
 
 
-@builtin("TO_TIMESTAMP", "text, text?", _TIMESTAMP, may_be_null=True)
-def to_timestamp(text: str, pattern: str | None = None) -> datetime.datetime | None:
-    """Parse a string as a timestamp, or return NULL if it is invalid."""
-    if pattern is not None:
-        return time_patterns.reader(pattern)(text)
+def _rounded_timestamp(time: datetime.datetime, unit: str, is_up: bool) -> datetime.datetime:
+    if unit not in MONTHS and unit != "WEEK":
+        size = DURATIONS[unit]
+        return time + (EPOCH - time) % size if is_up else time - (time - EPOCH) % size
+    # Flink's CEIL ignores the time of day from 1970 on.
+    date = EPOCH + quotient(time - EPOCH, _DAY) * _DAY if is_up else time
+    return as_datetime(_rounded_date(date, unit, is_up))
+
+
+def _rounded(type_name: str, is_up: bool, zone: _Zone, time: _Time, unit: str) -> _Time:
+    """Round a time to a boundary of `unit`, unless the type lacks that unit."""
+    is_clock_unit = DURATIONS.get(unit, _DAY) < _DAY
     try:
-        return datetime.datetime.fromisoformat(text.strip())
-    except ValueError:
-        return None
+        if type_name == "TIMESTAMP":
+            return _rounded_timestamp(time, unit, is_up)
+        if type_name == "DATE":
+            return time if is_clock_unit else _rounded_date(time, unit, is_up)
+        if type_name == "TIME":
+            return (
+                _rounded_timestamp(as_datetime(time), unit, is_up).time() if is_clock_unit else time
+            )
+        local = to_local(time, zone)
+        rounded = _rounded_timestamp(local, unit, is_up)
+        # Keeping the offset distinguishes the two occurrences of a repeated hour.
+        return time + (rounded - local) if is_clock_unit else from_local(rounded, zone)
+    except (OverflowError, ValueError):
+        raise _out_of_range(time) from None
 
 
-@builtin("TO_DATE", "text, text?", DataTypes.DATE(), may_be_null=True)
-def to_date(text: str, pattern: str = "yyyy-MM-dd") -> datetime.date | None:
-    """Parse a string as a date, or return NULL if it is invalid."""
-    time = time_patterns.reader(pattern)(text)
-    return None if time is None else time.date()
+def _register_rounding(names: str, is_up: bool) -> None:
+    builtin(
+        names,
+        "time, word",
+        first,
+        zoned=True,
+        typed=True,
+        moments="exact",
+        patterns={1: lambda unit: _check_unit(unit, [*DURATIONS, *MONTHS])},
+    )(lambda types: partial(_rounded, types[0].name, is_up))
 
 
-@builtin("TO_TIMESTAMP_LTZ", "number, integer?", _MOMENT, may_be_null=True)
-def to_timestamp_ltz(number: Any, precision: int = 3) -> datetime.datetime | None:
-    """Convert epoch seconds (precision 0) or milliseconds (precision 3) to a TIMESTAMP_LTZ."""
-    if precision not in (0, 3):
-        raise SqlError(f"the precision of TO_TIMESTAMP_LTZ must be 0 or 3, got {precision}")
-    try:
-        return EPOCH + datetime.timedelta(milliseconds=float(number) * (1 if precision else 1000))
-    except OverflowError:
-        return None
-
-
-@builtin("FROM_UNIXTIME", "integer, text?", _TEXT, zoned=True)
-def from_unixtime(zone: _Zone, seconds: int, pattern: str = time_patterns.DEFAULT) -> str:
-    """Format epoch seconds as a timestamp string in the session time zone."""
-    moment = EPOCH + datetime.timedelta(seconds=seconds)
-    return time_patterns.writer(pattern)(to_local(moment, zone))
-
-
-@builtin("UNIX_TIMESTAMP", "text?, text?", _BIGINT, zoned=True, volatile=0)
-def unix_timestamp(
-    zone: _Zone, text: str | None = None, pattern: str = time_patterns.DEFAULT
-) -> int:
-    """Return the epoch seconds of a timestamp string, or of the current time by default.
-
-    An invalid string yields the minimum BIGINT value.
-    """
-    if text is None:
-        return int((now() - EPOCH) // _UNITS["SECOND"])
-    time = time_patterns.reader(pattern)(text)
-    if time is None:
-        return -(2**63)
-    return int((from_local(time, zone) - EPOCH) // _UNITS["SECOND"])
-
-
-@builtin("CONVERT_TZ", "text, text, text", _TEXT, may_be_null=True)
-def convert_tz(text: str, source_zone: str, target_zone: str) -> str | None:
-    """Convert a timestamp string from one time zone to another."""
-    time = time_patterns.reader(time_patterns.DEFAULT)(text)
-    if time is None:
-        return None
-    moment = from_local(time, ZoneInfo(source_zone))
-    return time_patterns.writer(time_patterns.DEFAULT)(to_local(moment, ZoneInfo(target_zone)))
-
-
-@builtin("OVERLAPS", "time, any, time, any", DataTypes.BOOLEAN())
-def overlap(start: _Time, end: Any, other_start: _Time, other_end: Any) -> bool:
-    """Return whether two time periods overlap. Each end can be a time or an interval."""
-    periods = []
-    for begin, until in ((start, end), (other_start, other_end)):
-        if isinstance(until, int | datetime.timedelta):
-            until = add_interval(begin, until)
-        periods.append(sorted([begin, until]))
-    (first, last), (other_first, other_last) = periods
-    return bool(first <= other_last and other_first <= last)
+_register_rounding("$FLOOR", is_up=False)
+_register_rounding("$CEIL, $CEILING", is_up=True)

@@ -92,6 +92,9 @@ def arithmetic_type(operator: str, left: DataType, right: DataType) -> DataType 
         other = right if left.name == "NULL" else left
         return with_nullability(other, True) if other.name in (*NUMBERS, "NULL") else None
     if names.issubset(NUMBERS):
+        is_remainder = operator == "%" and right.name in INTEGERS
+        if is_remainder and left.name not in FLOATS and as_decimal(left)[1] == 0:
+            return with_nullability(right, nullable)
         if "DECIMAL" in names and not names.intersection(FLOATS):
             return with_nullability(_decimal_result(operator, left, right), nullable)
         return common_type([left, right])
@@ -100,7 +103,7 @@ def arithmetic_type(operator: str, left: DataType, right: DataType) -> DataType 
             return with_nullability(left if left.name in INTERVALS else right, nullable)
         return None
     if left.name in INTERVALS and left.name == right.name:
-        return with_nullability(left, nullable)
+        return common_type([left, right])
     if right.name in INTERVALS and left.name in TIMES:
         return with_nullability(left, nullable)
     if operator == "+" and left.name in INTERVALS and right.name in TIMES:
@@ -145,8 +148,12 @@ def _common(left: DataType, right: DataType) -> DataType | None:
             return DataType(long, (length,))
     if names in ({"TIMESTAMP"}, {"TIMESTAMP_LTZ"}, {"TIME"}):
         return max(left, right, key=lambda data_type: data_type.parameters)
+    if names == set(TIMESTAMPS):
+        return DataType(left.name, max(left.parameters, right.parameters))
     if names.issubset(("DATE", *TIMESTAMPS)):
-        return right if left.name == "DATE" or right.name == "TIMESTAMP_LTZ" else left
+        return right if left.name == "DATE" else left
+    if left.name == right.name and left.name in INTERVALS:
+        return DataType(left.name)
     if isinstance(left, RowType) and isinstance(right, RowType) and len(left) == len(right):
         types = [common_type(pair) for pair in zip(left.field_types(), right.field_types())]  # noqa: B905
         if None in types:
@@ -182,7 +189,8 @@ def comparable_type(left: DataType, right: DataType) -> DataType | None:
         # precision.
         whole, scale = _digits_of_both(left, right)
         return bounded_decimal(whole + scale, scale, left.nullable or right.nullable)
-    common = common_type([left, right])
+    # A TIMESTAMP is compared as a TIMESTAMP_LTZ, whichever operand comes first.
+    common = common_type([right, left] if right.name == "TIMESTAMP_LTZ" else [left, right])
     if common is not None:
         return common
     for text, other in ((left, right), (right, left)):
@@ -202,7 +210,8 @@ _CASTS: Final[dict[str, tuple[str, ...]]] = {
     "BINARY": BYTES,
     "VARBINARY": BYTES,
     "BOOLEAN": NUMBERS,
-    **dict.fromkeys(INTEGERS, ("BOOLEAN", *NUMBERS)),
+    **dict.fromkeys(INTEGERS, ("BOOLEAN", *NUMBERS, *INTERVALS)),
+    **dict.fromkeys(INTERVALS, tuple(INTEGERS)),
     "DECIMAL": ("BOOLEAN", *NUMBERS),
     "FLOAT": ("BOOLEAN", *NUMBERS),
     "DOUBLE": ("BOOLEAN", *NUMBERS),

@@ -23,6 +23,7 @@ from flowyarn.table.plan.traits import (
     joined,
     renamed,
     shifted_family,
+    smallest,
     without,
 )
 from flowyarn.table.plan.windows import waiting_for
@@ -33,17 +34,20 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Interval:
-    """The event-time bounds of an interval join.
+    """The time bounds of an interval join.
 
     Attributes:
         lower_ms, upper_ms: The bounds of the right row's time, relative to the left row's time.
         left, right: The indices of the time columns in the left and right inputs.
+        in_event_time: Whether the bounds apply to event time. Otherwise, a row's time is the
+            processing time at which it reaches the join.
     """
 
     lower_ms: int
     upper_ms: int
     left: int
     right: int
+    in_event_time: bool = True
 
     @property
     def reach_ms(self) -> int:
@@ -51,7 +55,7 @@ class Interval:
         return max(self.upper_ms, -self.lower_ms, 0)
 
     def __str__(self) -> str:
-        return f"{self.lower_ms}..{self.upper_ms} ms"
+        return f"{self.lower_ms}..{self.upper_ms} ms{'' if self.in_event_time else ', proctime'}"
 
 
 @dataclass(frozen=True, eq=False)
@@ -96,7 +100,9 @@ class Join(Relation):
             self.kind not in ("INNER", "SEMI") or left.is_updating or right.is_updating
         )
         left_times, right_times = left.times, right.times
-        if self.interval is not None:
+        keeps_event_time = self.windowed
+        if self.interval is not None and self.interval.in_event_time:
+            keeps_event_time = True
             left_times = waiting_for(self.left, self.interval.left)
             right_times = waiting_for(self.right, self.interval.right)
         times = {} if self.kind in ("RIGHT", "FULL") else dict(left_times)
@@ -114,7 +120,7 @@ class Join(Relation):
             times={
                 column: time_kind
                 for column, time_kind in times.items()
-                if is_time_bounded or time_kind == PROCTIME
+                if keeps_event_time or time_kind == PROCTIME
             },
             window=window,
         )
@@ -237,11 +243,24 @@ class LookupJoin(SingleRel):
 
     @cached_property
     def traits(self) -> Traits:
-        """The input's traits. Unique keys are preserved only if the lookup uses the primary key."""
+        """The input's traits. A row with several matches needs the table's key to be unique.
+
+        Updating rows are repartitioned to store their matches, which preserves only one order.
+        """
+        input_traits, table_keys = self.input.traits, self.table.traits.keys
+        keys = input_traits.keys
+        if not self.uses_primary_key:
+            keys = joined(keys, shifted_family(table_keys, len(self.input.fields)))
+        order = smallest(input_traits.order)
+        return replace(
+            input_traits, keys=keys, order=OF_NONE if order is None else columns_of(*order)
+        )
+
+    @property
+    def uses_primary_key(self) -> bool:
+        """Whether the lookup uses the table's primary key, so that at most one row matches."""
         key = self.table.table.schema.primary_key
-        uses_primary_key = key and set(key) <= {name for _, name in self.keys}
-        input_traits = self.input.traits
-        return input_traits if uses_primary_key else replace(input_traits, keys=OF_NONE)
+        return bool(key) and set(key) <= {name for _, name in self.keys}
 
     @property
     def summary(self) -> str:

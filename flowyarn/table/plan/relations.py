@@ -151,12 +151,16 @@ class TableScan(Relation):
     Attributes:
         emits_changes: Whether rows can be updated or retracted.
         watermarks: The watermarks to generate at the source, or None to generate none.
+        qualified_name: See `Catalogs.qualified_name`. Empty for an anonymous table.
+        pushed_filters: The conditions that were pushed down into the options of `table`.
     """
 
     name: str
     table: TableDescriptor
     emits_changes: bool = False
     watermarks: Watermarks | None = None
+    qualified_name: str = ""
+    pushed_filters: tuple[Expression, ...] = ()
 
     @property
     def fields(self) -> tuple[RowField, ...]:

@@ -92,6 +92,11 @@ def holds_for(family: Family, columns: Iterable[int]) -> bool:
     return any(column_set <= available for column_set in family)
 
 
+def smallest(family: Family) -> list[int] | None:
+    """Return the sorted columns of the family's smallest set, or None if the family is empty."""
+    return min(map(sorted, family), key=lambda columns: (len(columns), columns), default=None)
+
+
 def renamed(family: Family, new_indices: Callable[[int], Iterable[int]]) -> Family:
     """Map a family to new column indices.
 

@@ -274,8 +274,13 @@ class Catalogs:
         if node.options:
             entry = connectors.hinted(entry, dict(node.options))
         if key not in self._read or self._read[key][0] != entry:
-            self._read[key] = entry, table_relation(node.path[-1], entry, self, text)
+            name = self.qualified_name(node.path)
+            self._read[key] = entry, table_relation(node.path[-1], entry, self, text, name)
         return self._read[key][1]
+
+    def qualified_name(self, path: Sequence[str]) -> str:
+        """Return a table's full name, without the default catalog and database."""
+        return ".".join(self.path(path)).removeprefix("default_catalog.default_database.")
 
     def apply_settings(self, zone: datetime.tzinfo, batch: bool) -> None:
         """Update the session settings that affect how queries are bound."""

@@ -6,13 +6,13 @@ import importlib
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import singledispatchmethod
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from flowyarn.common.types import Row
-from flowyarn.config.check import check, hide_secrets, without_secrets
+from flowyarn.config.check import check, find, hide_secrets, without_secrets
 from flowyarn.config.options import JARS
 from flowyarn.datastream.stream_execution_environment import ignored_option_reason
-from flowyarn.errors import SqlError
+from flowyarn.errors import ConfigurationError, ProgramError, SqlError
 from flowyarn.records.data_types import DataTypes, RowField
 from flowyarn.system.read_only import read_only_scope
 from flowyarn.table.binder.builder import project
@@ -20,12 +20,13 @@ from flowyarn.table.catalog_backend import WritableCatalogBackend
 from flowyarn.table.connectors.old_options import upgrade_options
 from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.functions.analytic import function_names
-from flowyarn.table.functions.operators import like
+from flowyarn.table.functions.string_patterns import like
 from flowyarn.table.functions.type_rules import with_nullability
 from flowyarn.table.plan.relations import Relation
 from flowyarn.table.schema import Schema
 from flowyarn.table.session.alter_table import altered
 from flowyarn.table.session.catalogs import View
+from flowyarn.table.session.create_like import merged
 from flowyarn.table.session.describe_function import describe_function
 from flowyarn.table.session.insert_binder import InsertBinder
 from flowyarn.table.session.show_create import definition, expression_text
@@ -63,11 +64,6 @@ from flowyarn.table.table_result import TableResult
 if TYPE_CHECKING:
     from flowyarn.table.table_environment import TableEnvironment
 
-#: Parts that CREATE TABLE ... LIKE can exclude.
-_EXCLUDABLE_PARTS: Final = frozenset(
-    ("CONSTRAINTS", "GENERATED", "OPTIONS", "PARTITIONS", "WATERMARKS")
-)
-
 
 def _text(text: str) -> TableResult:
     """Return a result that consists of a single string."""
@@ -80,6 +76,12 @@ def _condition(node: Show) -> Callable[[str], bool]:
         return lambda name: True
     pattern = node.pattern.lower() if node.any_case else node.pattern
     return lambda name: like(name.lower() if node.any_case else name, pattern) != node.negated
+
+
+def _current_key(key: str) -> str:
+    """Return the key that replaces a deprecated option key, or else `key` itself."""
+    option = find(key)
+    return key if option is None or "<" in option.key else option.key
 
 
 def _python_function(target: str) -> Any:
@@ -178,7 +180,16 @@ class StatementExecutor:
         if node.query is None:
             return TableResult()
         insert = Insert(node.path, node.query, position=node.position)
-        return self._session.insert([self._insertion(insert)])
+        try:
+            result = self._session.submit([self._insertion(insert)])
+        except (ProgramError, ConfigurationError):
+            path = self._catalogs.path(node.path)
+            if owner is None:
+                self._catalogs.discard(path)
+            else:
+                owner.drop(*path[1:])
+            raise
+        return self._session.awaited(result)
 
     def _table_descriptor(
         self, node: CreateTable, default_connector: str | None
@@ -187,33 +198,14 @@ class StatementExecutor:
 
         `default_connector` is used if the table's options do not specify a connector.
         """
+        if node.like:
+            base = self._catalogs.find(node.like, self._text, node.position)
+            if not isinstance(base, TableDescriptor):
+                raise self._text.error("LIKE requires a table, not a view", node.position)
+            node = merged(node, base, self._text)
         columns, options = node.columns, dict(node.options)
         watermark, primary_key = node.watermark, node.primary_key
         partition_keys = node.partitioned_by
-        if node.like:
-            like_table = self._catalogs.find(node.like, self._text, node.position)
-            if not isinstance(like_table, TableDescriptor):
-                raise self._text.error("LIKE requires a table, not a view", node.position)
-            excluded = _EXCLUDABLE_PARTS if "ALL" in node.excluded else node.excluded
-            like_columns = like_table.schema.columns
-            inherited = [
-                column
-                for column in like_columns
-                if column.expression is None or "GENERATED" not in excluded
-            ]
-            declared_names = [column.name for column in columns]
-            columns = (
-                *[column for column in inherited if column.name not in declared_names],
-                *columns,
-            )
-            if "OPTIONS" not in excluded:
-                options = {**like_table.get_options(), **options}
-            if "WATERMARKS" not in excluded:
-                watermark = watermark or like_table.schema.watermark
-            if "CONSTRAINTS" not in excluded:
-                primary_key = primary_key or like_table.schema.primary_key
-            if "PARTITIONS" not in excluded:
-                partition_keys = partition_keys or like_table.partition_keys
         if node.query is not None and not columns:
             fields = self._relation(node.query).fields
             columns = tuple([Column(column.name, column.data_type) for column in fields])
@@ -379,6 +371,12 @@ class StatementExecutor:
             catalog = self._catalog_of(node)
             owner, databases = self._owner_of(catalog, node), self._catalogs.databases_of(catalog)
             prefix, existed = (catalog, name), name in databases
+            if owner is None and not node.cascade and self._catalogs.names(place=(catalog, name)):
+                raise self._text.error(
+                    f"database {name!r} is not empty",
+                    node.position,
+                    "use DROP DATABASE ... CASCADE to drop the tables as well",
+                )
             if existed and owner is not None:
                 owner.drop_database(name, node.cascade)
             databases[:] = [database for database in databases if database != name]
@@ -417,8 +415,13 @@ class StatementExecutor:
     @_run.register
     def _(self, node: Reset) -> TableResult:
         configuration = self._environment.get_config().get_configuration()
-        for key in [node.key] if node.key else list(configuration.to_dict()):
+        defaults = self._session.env._client_options
+        for key in {*configuration.to_dict(), *defaults}:
+            if node.key and _current_key(key) != _current_key(node.key):
+                continue
             configuration.remove_config(key)
+            if key in defaults:
+                configuration.set_string(key, defaults[key])
         return TableResult()
 
     @_run.register

@@ -71,7 +71,8 @@ class InsertBinder:
                 project(LogicalValues((), ((),)), keys), self._session.config.settings
             )
             partition = tuple(values[0]) if values else None
-        return Insertion(rows, table, node.path[-1], node.overwrite, partition)
+        name = self._session.catalogs.qualified_name(node.path)
+        return Insertion(rows, table, node.path[-1], node.overwrite, partition, name)
 
     def _constants(self, node: Insert, table: TableDescriptor) -> dict[str, Expression]:
         """Return the static partition values of the PARTITION clause, by column name."""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from flowyarn.config import options
 from flowyarn.datastream import StreamExecutionEnvironment
-from flowyarn.datastream.transformations import walk
+from flowyarn.datastream.transformations import is_bounded, walk
 from flowyarn.records.data_types import DataTypes
 from flowyarn.system.read_only import read_only_scope
 from flowyarn.table import connectors
@@ -22,9 +22,10 @@ from flowyarn.table.catalog_store import CatalogStore
 from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.expression import Expression, named_functions, with_users_operators
 from flowyarn.table.functions.external_conversion import as_local, map_leaf_types
+from flowyarn.table.functions.time_zones import time_zone
 from flowyarn.table.functions.type_inference import without_names
-from flowyarn.table.plan.relations import Relation
-from flowyarn.table.runtime.evaluation.calculation import time_zone
+from flowyarn.table.optimizer.column_pruning import ColumnPruning
+from flowyarn.table.plan.relations import Relation, walk_relations
 from flowyarn.table.schema import Schema
 from flowyarn.table.session.catalogs import Catalogs, View
 from flowyarn.table.session.sink_planning import Insertion, write, written
@@ -161,6 +162,30 @@ class TableSession:
             self._uids = uids
             self.env._transformations = [step for step in other_operators if step.id not in reached]
 
+    @contextmanager
+    def _resolved_mode(self, queries: Sequence[Relation]) -> Iterator[None]:
+        """Replace the runtime mode AUTOMATIC with BATCH or STREAMING inside the `with` block."""
+        configuration = self.env.get_configuration()
+        if configuration.get(options.RUNTIME_MODE) != "AUTOMATIC":
+            yield
+            return
+        key = options.RUNTIME_MODE.key
+        automatic = configuration.get_string(key, None) or "AUTOMATIC"
+        configuration.set_string(key, "BATCH" if self._suits_batch(queries) else "STREAMING")
+        try:
+            yield
+        finally:
+            configuration.set_string(key, automatic)
+
+    def _suits_batch(self, queries: Sequence[Relation]) -> bool:
+        """Return whether all sources of the queries are bounded and insert-only."""
+        sources = {rows for query in queries for rows in walk_relations(query) if not rows.inputs}
+        if any(source.is_updating for source in sources):
+            return False
+        with self.own_job():
+            translation = self.translation()
+            return is_bounded([translation.records(source)._transformation for source in sources])
+
     def collect(self, relation: Relation) -> TableResult:
         """Start a query and return a result that provides its rows."""
         localized = _in_session_time_zone(relation)
@@ -168,22 +193,29 @@ class TableSession:
         width = self.config.get_configuration().get(options.TABLE_COLUMN_WIDTH)
         if constant is not None:
             return TableResult(relation.fields, constant, width=width)
-        with self.own_job():
+        with self._resolved_mode([relation]), self.own_job():
+            with_kinds = not self.config.settings.batch
             stream = self.translation().rows(localized, in_one_place=True)
             rows = stream.execute_and_collect("collect")
         rows.converted(without_names(DataTypes.ROW(relation.fields)))
         client = rows.get_job_client()
-        with_kinds = not self.config.settings.batch
         return TableResult(relation.fields, rows, client, with_kinds, width)
 
     def insert(self, insertions: Sequence[Insertion], job_name: str = "") -> TableResult:
+        """Start a job that runs the insertions, and wait for it if `table.dml-sync` is set."""
+        return self.awaited(self.submit(insertions, job_name))
+
+    def submit(self, insertions: Sequence[Insertion], job_name: str = "") -> TableResult:
         """Start a job that runs the insertions."""
         tables = [".".join(self.catalogs.path((insertion.name,))) for insertion in insertions]
         name = job_name or self.config.get("pipeline.name", "") or f"insert-into_{','.join(tables)}"
-        with self.own_job():
+        with self._resolved_mode([insertion.relation for insertion in insertions]), self.own_job():
             write(self.translation(), insertions)
             client = self.env.execute_async(name)
-        result = TableResult(job_client=client)
+        return TableResult(job_client=client)
+
+    def awaited(self, result: TableResult) -> TableResult:
+        """Return an insertion's result, after its job has finished if `table.dml-sync` is set."""
         if self.config.get_configuration().get(options.TABLE_DML_SYNC):
             result.wait()
         return result
@@ -195,14 +227,16 @@ class TableSession:
         self, insertions: Sequence[Insertion], details: Sequence[ExplainDetail] = ()
     ) -> str:
         """Return the execution plan of the insertions."""
-        rows = [written(self.config.settings, insertion).rows for insertion in insertions]
-        return self.explain(rows, details)
+        with self._resolved_mode([insertion.relation for insertion in insertions]):
+            rows = [written(self.config.settings, insertion).rows for insertion in insertions]
+            return self.explain(rows, details)
 
     @read_only_scope()
     def explain(self, relations: Sequence[Relation], details: Sequence[ExplainDetail] = ()) -> str:
         """Return the execution plan of the queries."""
         changes = ExplainDetail.CHANGELOG_MODE in details
-        plans = ["\n".join(relation.explained(changes=changes)) for relation in relations]
+        pruned = map(ColumnPruning().pruned, relations)
+        plans = ["\n".join(relation.explained(changes=changes)) for relation in pruned]
         text = "== Optimized Execution Plan ==\n" + "\n\n".join(plans) + "\n"
         if ExplainDetail.PLAN_ADVICE in details:
             text += "\nNo available advice...\n"
@@ -214,7 +248,7 @@ class TableSession:
 
     def _json_plan(self, relations: Sequence[Relation]) -> str:
         """Return the operator graph of the queries, in the format of `env.get_execution_plan()`."""
-        with self.own_job():
+        with self._resolved_mode(relations), self.own_job():
             for relation in relations:
                 blackhole = TableDescriptor("blackhole", Schema.new_builder().build())
                 connectors.write(self.translation().rows(relation), blackhole, "nowhere")

@@ -7,6 +7,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from msgspec import structs
+
+from flowyarn.datastream.operator_specs import CalcSpec
+from flowyarn.datastream.transformations import OperatorTransformation, Transformation, walk
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataTypes
 from flowyarn.table import connectors
@@ -27,6 +31,7 @@ from flowyarn.table.plan.settings import Settings
 from flowyarn.table.plan.traits import EVERYTHING, RequiredTraits, holds_for
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn.table.translation import Translation
+from flowyarn.table.translation.meanings import digest
 
 _TEXT: Final = DataTypes.STRING(False)
 _BOOLEAN: Final = DataTypes.BOOLEAN(False)
@@ -42,6 +47,7 @@ class Insertion:
         overwrites: Whether the rows replace the table's contents, or the partitions that they are
             written to.
         partition: The partition of all rows, if the statement specifies it.
+        qualified_name: See `Catalogs.qualified_name`. Empty for an anonymous table.
     """
 
     relation: Relation
@@ -49,6 +55,7 @@ class Insertion:
     name: str
     overwrites: bool = False
     partition: Sequence[Any] | None = None
+    qualified_name: str = ""
 
 
 def sink_rows(
@@ -147,7 +154,31 @@ def _write(translation: Translation, insertion: Insertion, sink_input: SinkInput
         sink = connectors.overwrite(stream, table, name, insertion.partition)
     else:
         sink = connectors.write(stream, table, name)
-    sink.uid(translation.uid(f"Sink-{name}", insertion.relation))
+    meaning = translation.meanings.sink(sink_input.rows, table, insertion.qualified_name)
+    translation.identify(sink._transformation, f"Sink-{name}", meaning)
+    for number, operator in enumerate(_sink_parts(stream._transformation, sink._transformation)):
+        part = structs.replace(
+            meaning,
+            digest=digest(meaning.digest, number),
+            label=f"{meaning.label} ({operator.name})",
+        )
+        translation.identify(operator, f"Sink-{name}", part)
+
+
+def _sink_parts(rows: Transformation, sink: Transformation) -> list[Transformation]:
+    """Return the operators that a connector has added in front of its sink and that may have state.
+
+    An example is the operator that stores the partitions that are not committed yet.
+    """
+    upstream = {step.id for step in walk([rows])}
+    return [
+        step
+        for step in walk([sink])
+        if step.id not in upstream
+        and step.uid is None
+        and isinstance(step, OperatorTransformation)
+        and not isinstance(step.spec, CalcSpec)
+    ]
 
 
 def written(settings: Settings, insertion: Insertion) -> SinkInput:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import re
 from collections.abc import Callable
 from decimal import Decimal
 from functools import partial
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from flowyarn.records.data_types import DataType, DataTypes
 from flowyarn.table.sql.balanced_trees import chained
-from flowyarn.table.sql.json_calls import JSON_CALLS, json_aggregate, json_call
+from flowyarn.table.sql.json_calls import JSON_CALLS, json_aggregate, json_call, json_part
 from flowyarn.table.sql.nodes import (
     AllQuery,
     Call,
@@ -44,7 +45,7 @@ _COMPARISONS: Final = ("=", "<>", "!=", "<", "<=", ">", ">=")
 _OPPOSITES: Final = {"=": "<>", "<>": "=", "<": ">=", ">=": "<", ">": "<=", "<=": ">"}
 #: Functions that are called without parentheses.
 _BARE_CALLS: Final = frozenset(
-    ("CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP", "LOCALTIME", "LOCALTIMESTAMP")
+    ("CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP", "LOCALTIME", "LOCALTIMESTAMP", "PI")
 )
 UNITS: Final = [
     "MILLISECOND",
@@ -69,6 +70,10 @@ UNITS: Final = [
 ]
 _SECONDS: Final = {"SECOND": 1, "MINUTE": 60, "HOUR": 3600, "DAY": 86400, "WEEK": 604800}
 _MONTHS: Final = {"MONTH": 1, "QUARTER": 3, "YEAR": 12}
+_SINGLE_DIGIT: Final = re.compile(r"(?<![\d.])\d(?!\d)")
+_ZONE_SUFFIX: Final = re.compile(r"[:T ].*[Z+-]")
+#: The units that are reserved words, and therefore cannot be an alias after `(a - b)`.
+_INTERVAL_FIELDS: Final = ("YEAR", "MONTH", "DAY", "HOUR", "MINUTE", "SECOND")
 
 
 class ExpressionParser(TokenReader):
@@ -246,11 +251,11 @@ class ExpressionParser(TokenReader):
             return self._time_literal()
         if self.ahead().kind is TokenKind.STRING and keyword == "X":
             return self._bytes()
-        if keyword == "INTERVAL" and following != "(":
+        if keyword == "INTERVAL":
             return self._interval()
         if keyword == "CASE":
             return self._case()
-        if keyword in _BARE_CALLS and following != "(":
+        if keyword in _BARE_CALLS and following not in ("(", "."):
             self.advance()
             return Call(keyword, position=position)
         if keyword in ("CAST", "TRY_CAST") and following == "(":
@@ -301,22 +306,30 @@ class ExpressionParser(TokenReader):
         if self.starts_query():
             return ScalarQuery(self.in_brackets(self.query), position=position)
         items = self.in_brackets(lambda: self.several(self.expression))
-        return items[0] if len(items) == 1 else Call("ROW", tuple(items), position=position)
+        if len(items) > 1:
+            return Call("ROW", tuple(items), position=position)
+        [item] = items
+        if isinstance(item, Call) and item.name == "-" and self.token.keyword in _INTERVAL_FIELDS:
+            unit = Word(self._interval_units()[0])
+            return Call("$DIFFERENCE", (unit, *item.arguments), position=position)
+        return item
 
     def _time_literal(self) -> Literal:
         type_name, position = self.advance().keyword, self.token.position
         text = self.string()
-        text = f"0{text}" if text[1:2] == ":" else text
         _, _, fraction = text.partition(".")
+        padded = _SINGLE_DIGIT.sub(r"0\g<0>", text)
         try:
+            if _ZONE_SUFFIX.search(text):
+                raise ValueError("a literal has no time zone")
             if type_name == "DATE":
                 return Literal(
-                    datetime.date.fromisoformat(text), DataTypes.DATE(False), position=position
+                    datetime.date.fromisoformat(padded), DataTypes.DATE(False), position=position
                 )
             if type_name == "TIME":
-                time = datetime.time.fromisoformat(text)
+                time = datetime.time.fromisoformat(padded)
                 return Literal(time, DataTypes.TIME(len(fraction), False), position=position)
-            moment = datetime.datetime.fromisoformat(text)
+            moment = datetime.datetime.fromisoformat(padded)
             return Literal(moment, DataTypes.TIMESTAMP(len(fraction), False), position=position)
         except ValueError:
             form = {"DATE": "2026-01-31", "TIME": "23:59:59"}.get(
@@ -337,13 +350,19 @@ class ExpressionParser(TokenReader):
             raise self.source.error(f"{text!r} is not hexadecimal", position) from None
         return Literal(value, DataType("BINARY", (len(value),), False), position=position)
 
-    def _interval(self) -> Literal:
+    def _interval(self) -> Node:
         position = self.advance().position
-        sign = -1 if self.take_one("+-") == "-" else 1
+        sign = -1 if self.take_one(("+", "-")) == "-" else 1
         text_position = self.token.position
-        text = self.string().strip()
-        first = self.unit()
-        last = self.unit() if self.take("TO") else first
+        amount: Node | None = None
+        if self.token.kind is TokenKind.STRING:
+            text = self.string().strip()
+        elif self.token.kind is TokenKind.NUMBER:
+            text = self.advance().text
+        else:
+            text = "1"
+            amount = self.in_brackets(self.expression) if self.at("(") else self._name_or_call()
+        first, last = self._interval_units()
         if text.startswith("-"):
             sign, text = -sign, text[1:]
         value = _interval_of(text, first, last)
@@ -351,18 +370,20 @@ class ExpressionParser(TokenReader):
             raise self.source.error(
                 f"{text!r} is not a valid {first} TO {last} interval", text_position
             )
-        if isinstance(value, int):
-            return Literal(
-                sign * value, DataType("INTERVAL_YEAR_MONTH", (), False), position=position
-            )
-        return Literal(sign * value, DataType("INTERVAL_DAY_TIME", (), False), position=position)
+        literal = Literal(sign * value, _interval_type(first, last).not_null(), position=position)
+        return literal if amount is None else Call("*", (amount, literal), position=position)
+
+    def _interval_units(self) -> tuple[str, str]:
+        """Parse `unit [TO unit]` and return the first and the last unit."""
+        first = self.unit()
+        return first, self.unit() if self.take("TO") else first
 
     def unit(self) -> str:
         """Parse a time unit such as `SECOND` or `DAYS` and return its singular form.
 
         A precision after the unit is ignored.
         """
-        keyword = self.token.keyword
+        keyword = self.token.keyword.removeprefix("SQL_TSI_").replace("FRAC_SECOND", "NANOSECOND")
         unit = keyword if keyword in UNITS else keyword.removesuffix("S")
         if unit not in UNITS:
             self.fail("a unit of time (SECOND, MINUTE, HOUR, DAY, MONTH, YEAR)")
@@ -376,9 +397,12 @@ class ExpressionParser(TokenReader):
         subject = None if self.at("WHEN") else self.expression()
         branches = []
         while self.take("WHEN"):
-            condition = self.expression()
-            if subject is not None:
-                condition = Call("=", (subject, condition), position=condition.position)
+            if subject is None:
+                condition = self.expression()
+            else:
+                values = self.several(self.expression)
+                operator = "=" if len(values) == 1 else "IN"
+                condition = Call(operator, (subject, *values), position=values[0].position)
             self.need("THEN")
             branches.append((condition, self.expression()))
         if not branches:
@@ -390,6 +414,8 @@ class ExpressionParser(TokenReader):
     def _cast(self, safe: bool, position: int) -> Cast:
         value = self.expression()
         self.need("AS")
+        if self.take("INTERVAL"):
+            return Cast(value, _interval_type(*self._interval_units()), safe, position=position)
         return Cast(value, self.data_type(), safe, position=position)
 
     # ---------------------------------------------------------------------------------- calls
@@ -400,8 +426,10 @@ class ExpressionParser(TokenReader):
         self.need("(")
         distinct = self.take_one(("DISTINCT", "ALL")) == "DISTINCT"
         arguments = () if self.at(")") else self._arguments(name)
+        ignore_nulls = self._ignores_nulls()
         order_by = tuple(self.several(self.sort_item)) if self.take("ORDER", "BY") else ()
         self.need(")")
+        ignore_nulls = self._ignores_nulls() or ignore_nulls
         if self.take("WITHIN", "GROUP"):
             self.reject("WITHIN GROUP")
         condition = None
@@ -410,14 +438,17 @@ class ExpressionParser(TokenReader):
             self.need("WHERE")
             condition = self.expression()
             self.need(")")
-        ignore_nulls = self.take("IGNORE", "NULLS")
-        self.take("RESPECT", "NULLS")
+        ignore_nulls = self._ignores_nulls() or ignore_nulls
         over = None
         if self.take("OVER"):
             over = self.over() if self.at("(") else Over(name=self.name())
         return Call(
             name, arguments, distinct, condition, order_by, ignore_nulls, over, position=position
         )
+
+    def _ignores_nulls(self) -> bool:
+        """Parse an optional RESPECT NULLS or IGNORE NULLS."""
+        return not self.take("RESPECT", "NULLS") and self.take("IGNORE", "NULLS")
 
     def _arguments(self, name: str) -> tuple[Node, ...]:
         """Parse the arguments of a call, including the keywords that some functions use."""
@@ -438,9 +469,12 @@ class ExpressionParser(TokenReader):
         if name == "POSITION":
             first = self._sum()
             self.need("IN")
-            return first, self.expression()
+            text = self.expression()
+            return (first, text, self.expression()) if self.take("FROM") else (first, text)
         if name in ("JSON_ARRAYAGG", "JSON_OBJECTAGG"):
             return json_aggregate(self, name)
+        if name == "JSON_STRING":
+            return tuple(map(json_part, self.several(self.expression)))
         arguments = self.several(self._argument)
         if name in ("FLOOR", "CEIL", "CEILING") and self.take("TO"):
             return *arguments, Word(self.unit())
@@ -454,7 +488,7 @@ class ExpressionParser(TokenReader):
             arguments.append(self.expression())
             if self.take("FOR"):
                 arguments.append(self.expression())
-        if not self.at(")") and not self.at("ORDER", "BY"):
+        if not (self.at(")") or self.at("ORDER", "BY") or self.ahead().keyword == "NULLS"):
             self.fail(", or )")
         return tuple(arguments)
 
@@ -565,7 +599,17 @@ def type_of_number(value: int | float | Decimal) -> DataType:
         return DataTypes.DECIMAL(len(str(abs(value))), 0, False)
     _, digits, exponent = value.as_tuple()
     scale = max(0, -int(exponent))
-    return DataTypes.DECIMAL(max(len(digits), scale), scale, False)
+    # As in Flink, the zero before the decimal point counts as a digit.
+    return DataTypes.DECIMAL(max(len(digits), scale + (scale < 38)), scale, False)
+
+
+def _interval_type(first: str, last: str) -> DataType:
+    name = "INTERVAL_YEAR_MONTH" if first in _MONTHS else "INTERVAL_DAY_TIME"
+    return DataType(name, (first,) if first == last and first in _MONTHS | _SECONDS else ())
+
+
+def _duration(seconds: int | Decimal) -> datetime.timedelta:
+    return datetime.timedelta(milliseconds=int(seconds * 1000))
 
 
 def _interval_of(text: str, first: str, last: str) -> int | datetime.timedelta | None:
@@ -575,14 +619,13 @@ def _interval_of(text: str, first: str, last: str) -> int | datetime.timedelta |
             years, _, months = text.partition("-") if last != first else (text, "", "0")
             return int(years) * _MONTHS[first] + int(months)
         if last == first:
-            amount = float(text) if first == "SECOND" else int(text)
-            return datetime.timedelta(seconds=amount * _SECONDS[first])
+            return _duration((Decimal(text) if first == "SECOND" else int(text)) * _SECONDS[first])
         units = ["DAY", "HOUR", "MINUTE", "SECOND"]
         units = units[units.index(first) : units.index(last) + 1]
         parts = text.replace(" ", ":").split(":")
         if len(parts) != len(units):
             return None
-        seconds = sum(float(part) * _SECONDS[unit] for part, unit in zip(parts, units, strict=True))
-        return datetime.timedelta(seconds=seconds)
-    except (KeyError, ValueError):
+        pairs = zip(parts, units, strict=True)
+        return _duration(sum(Decimal(part) * _SECONDS[unit] for part, unit in pairs))
+    except (KeyError, ValueError, ArithmeticError):
         return None

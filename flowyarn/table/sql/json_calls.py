@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from flowyarn.records.data_types import DataType, DataTypes
@@ -39,13 +40,32 @@ def json_call(reader: ExpressionParser, name: str, position: int) -> Node:
             reader.need("ON", "ERROR")
             arguments.append(Word(behavior))
     elif name == "JSON_QUERY":
+        returning = reader.data_type() if reader.take("RETURNING") else _TEXT
         arguments += [Word(_wrapper(reader)), *_behaviors(reader, _QUERY_BEHAVIORS)]
+        try:
+            return json_query_call(arguments, returning, position)
+        except ValueError as error:
+            raise reader.source.error(str(error), position) from None
     else:
-        returning = reader.data_type() if reader.take("RETURNING") else None
+        returning = reader.data_type() if reader.take("RETURNING") else _TEXT
         arguments += _behaviors(reader, _VALUE_BEHAVIORS)
-        if returning is not None:
+        if returning != _TEXT:
             return Cast(Call(name, tuple(arguments), position=position), returning)
     return Call(name, tuple(arguments), position=position)
+
+
+def json_query_call(arguments: Sequence[Node], returning: DataType, position: int = -1) -> Node:
+    """Return a call of JSON_QUERY with a result type.
+
+    Raises:
+        ValueError: If JSON_QUERY cannot return that type.
+    """
+    is_array = returning.name == "ARRAY"
+    if (returning.parameters[0] if is_array else returning).name != "VARCHAR":
+        raise ValueError(f"JSON_QUERY returns STRING or ARRAY<STRING>, not {returning}")
+    if is_array and any(isinstance(n, Word) and n.word == "EMPTY OBJECT" for n in arguments):
+        raise ValueError("JSON_QUERY cannot return EMPTY OBJECT as an ARRAY")
+    return Call("JSON_QUERY", (*arguments, *[Word("ARRAY")] * is_array), position=position)
 
 
 def json_aggregate(reader: ExpressionParser, name: str) -> tuple[Node, ...]:
@@ -77,8 +97,8 @@ def _at_arguments_end(reader: ExpressionParser) -> bool:
 
 def json_part(value: Node) -> Node:
     """Mark a nested JSON constructor call as raw JSON; return other arguments unchanged."""
-    if isinstance(value, Call) and value.name in _CONSTRUCTORS:
-        return Call("$JSON", (value,), position=value.position)
+    if isinstance(value, Call) and value.name.upper() in (*_CONSTRUCTORS, "JSON"):
+        return Call("$RAW_JSON", (value,), position=value.position)
     return value
 
 

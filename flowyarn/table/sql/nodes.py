@@ -414,7 +414,8 @@ class CreateTable(Node):
     partitioned_by: tuple[str, ...] = ()
     comment: str | None = None
     like: tuple[str, ...] = ()
-    excluded: frozenset[str] = frozenset()
+    #: Pairs such as ("EXCLUDING", "OPTIONS").
+    like_options: tuple[tuple[str, str], ...] = ()
     query: Query | None = None
     temporary: bool = False
     if_not_exists: bool = False
@@ -498,8 +499,7 @@ class CreateNamespace(Node):
 class Drop(Node):
     """DROP TABLE, VIEW, FUNCTION, DATABASE or CATALOG.
 
-    With `cascade`, a database in an external catalog is dropped together with its tables. Tables
-    that are registered in the session are dropped with their database in either case.
+    With `cascade`, a database is dropped together with its tables and views.
     """
 
     kind: str

@@ -156,6 +156,8 @@ class QueryParser(ExpressionParser):
                     hints.ttls[table] = ttl
             elif name == "LOOKUP":
                 self._lookup_hint(dict(inner.options()), hints, token.position)
+            elif name == "OPTIONS":
+                inner.options()  # as in Flink, the hint has an effect only after a table name
             elif name in _STRATEGIES:
                 inner.in_brackets(lambda: inner.several(inner.path))
             else:

@@ -204,14 +204,13 @@ class StatementParser(QueryParser):
         if self.take("LIKE"):
             table = replace(table, like=self.path())
             if self.at("("):
-                table = replace(table, excluded=self.in_brackets(self._excluded))
+                table = replace(table, like_options=self.in_brackets(self._like_options))
         if self.take("AS"):
             table = replace(table, query=self.query())
         return table
 
-    def _excluded(self) -> frozenset[str]:
-        """Parse the options of a LIKE clause and return the excluded features."""
-        excluded = set()
+    def _like_options(self) -> tuple[tuple[str, str], ...]:
+        options = []
         while not self.at(")"):
             action = self.need_one(("INCLUDING", "EXCLUDING", "OVERWRITING"))
             feature = self.need_one(
@@ -225,9 +224,8 @@ class StatementParser(QueryParser):
                     "WATERMARKS",
                 )
             )
-            if action == "EXCLUDING":
-                excluded.add(feature)
-        return frozenset(excluded)
+            options.append((action, feature))
+        return tuple(options)
 
     def _column_or_constraint(self, table: CreateTable) -> CreateTable:
         position = self.token.position

@@ -77,6 +77,8 @@ def _call(node: Call) -> str:
         return f"({arguments[0]} IN ({', '.join(arguments[1:])}))"
     if node.name == "ITEM":
         return f"{arguments[0]}[{arguments[1]}]"
+    if node.name == "$DIFFERENCE":
+        return f"({arguments[1]} - {arguments[2]}) {arguments[0]}"
     if node.name == "EXTRACT":
         return f"EXTRACT({' FROM '.join(arguments)})"
     if node.name in ("FLOOR", "CEIL") and len(arguments) == 2:

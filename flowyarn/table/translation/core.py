@@ -1,4 +1,4 @@
-"""Shared translation logic: operator placement, partitioning, and uids for restoring state.
+"""Shared translation logic: operator placement, partitioning, and the identity of state.
 
 The changes of a row must stay in order. FORWARD and HASH edges preserve the order between two
 subtasks. Rebalancing loses the order, and no downstream exchange can restore it. Row-wise operators
@@ -8,7 +8,6 @@ combine rows receive them partitioned by key (`Translation.keyed`).
 
 from __future__ import annotations
 
-import hashlib
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
@@ -16,10 +15,11 @@ from functools import singledispatch
 from typing import Any
 
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation
-from flowyarn.datastream import DataStream, StreamExecutionEnvironment
+from flowyarn.datastream import DataStream, KeyedStream, StreamExecutionEnvironment
 from flowyarn.datastream import operator_specs as specs
 from flowyarn.datastream.output_types import OutputType
 from flowyarn.datastream.transformations import (
+    StateMeaning,
     Transformation,
     UnionTransformation,
     forward_parallelism,
@@ -27,8 +27,10 @@ from flowyarn.datastream.transformations import (
 from flowyarn.records.data_types import DataType, DataTypes
 from flowyarn.table import connectors
 from flowyarn.table.binder.builder import identity, project
+from flowyarn.table.functions.canonical_values import is_nested
 from flowyarn.table.functions.external_conversion import changes
 from flowyarn.table.functions.type_rules import FLOATS
+from flowyarn.table.optimizer.column_pruning import ColumnPruning
 from flowyarn.table.plan.expressions import Apply, Expression, Reference, hidden_constants
 from flowyarn.table.plan.relations import (
     Calc,
@@ -36,20 +38,20 @@ from flowyarn.table.plan.relations import (
     StateTtl,
     StreamScan,
     TableScan,
-    walk_relations,
 )
 from flowyarn.table.plan.settings import Settings
-from flowyarn.table.plan.traits import EVERYTHING, RequiredTraits
+from flowyarn.table.plan.traits import EVERYTHING, RequiredTraits, smallest
 from flowyarn.table.plan.windows import WindowColumns
 from flowyarn.table.runtime.evaluation.calculation import Calculation
 from flowyarn.table.runtime.evaluation.types import row_type
-from flowyarn.table.runtime.operators.changelog import ChangelogSpec
+from flowyarn.table.runtime.operators.changelog import ChangelogSpec, NestedKey
 from flowyarn.table.runtime.operators.non_deterministic import (
     NonDeterministicMaterializer,
     RowExpander,
 )
 from flowyarn.table.runtime.operators.windows import WindowQueryFunction
 from flowyarn.table.translation.calc import computed
+from flowyarn.table.translation.meanings import Meanings
 
 #: The type of the extra trailing column that holds the row kind.
 KIND = DataTypes.TINYINT(False)
@@ -69,6 +71,8 @@ class Translation:
     ) -> None:
         self.env = env
         self.settings = settings
+        self.meanings = Meanings(settings.zone)
+        self._pruning = ColumnPruning()
         self._uids = uids
         self._streams: defaultdict[int, dict[RequiredTraits, DataStream]] = defaultdict(dict)
         #: Keeps the relations cached in `_streams` alive, so that their `id` values are not reused.
@@ -105,11 +109,11 @@ class Translation:
         table = connectors.narrowed(relation.table, conditions)
         if table == relation.table:
             return relation
-        scan_key = table, relation.name, relation.watermarks
+        scan_key = table, relation.qualified_name, relation.watermarks
         for scan in self._narrowed:
-            if (scan.table, scan.name, scan.watermarks) == scan_key:
+            if (scan.table, scan.qualified_name, scan.watermarks) == scan_key:
                 return scan
-        self._narrowed.append(replace(relation, table=table))
+        self._narrowed.append(replace(relation, table=table, pushed_filters=tuple(conditions)))
         return self._narrowed[-1]
 
     def rows(
@@ -130,14 +134,15 @@ class Translation:
             keys: The indices of the columns to partition the rows by.
             in_one_place: Whether to send all rows to a single subtask.
         """
-        relation = project(relation, changed("$TO_RECORD", relation))
+        relation = self._pruning.pruned(project(relation, changed("$TO_RECORD", relation)))
         calc = relation
         if not isinstance(calc, Calc):
             calc = Calc(relation, None, tuple(identity(relation)))
         kind = row_type(relation.fields, local_times)
         stream = described(computed(self, calc, needs, rows=kind), relation)
+        stream._transformation.query_digest = self.meanings.query(relation)
         if keys:
-            return stream.key_by(*keys)._plain()
+            return key_by(stream, keys, relation.types)._plain()
         branches = _split_by_parallelism(stream)
         if in_one_place and len(branches) == 1:
             return stream.set_parallelism(1)
@@ -205,33 +210,41 @@ class Translation:
         Args:
             by_batch: See `KeyedProcessSpec`.
         """
-        keyed = stream.key_by(*keys) if keys else stream.key_by(one_key)
+        keyed = key_by(stream, keys, relation.inputs[0].types)
         spec: specs.OperatorSpec = specs.KeyedProcessSpec(function=function, by_batch=by_batch)
         if isinstance(function, WindowQueryFunction):
             spec = specs.WindowTablesSpec(function=function)
         output = keyed._operator(type(relation).__name__, spec)
-        return self.with_state(output, relation, in_one_place=not keys)
+        return self.with_state(output, relation, keys, in_one_place=not keys)
 
     def with_state(
-        self, stream: DataStream, relation: Relation, *, in_one_place: bool = False
+        self,
+        stream: DataStream,
+        relation: Relation,
+        keys: Sequence[int] = (),
+        *,
+        in_one_place: bool = False,
     ) -> DataStream:
-        """Give a stateful operator a uid derived from its relation.
+        """Identify the state of the stream's last operator by the meaning of its relation.
 
-        The uid prevents an operator that computes something else from restoring the state.
+        Args:
+            keys: See `Meanings.state`.
         """
         if in_one_place:
             stream.set_parallelism(1)
-        return described(stream.uid(self.uid(type(relation).__name__, relation)), relation)
+        meaning = self.meanings.state(relation, keys)
+        self.identify(stream._transformation, type(relation).__name__, meaning)
+        return described(stream, relation)
 
-    def uid(self, name: str, relation: Relation) -> str:
-        """Return an operator uid that is unique in the job and stable for the same query."""
-        lines = [f"{part.summary} {part.types}" for part in walk_relations(relation)]
-        digest = hashlib.sha256("\n".join(lines).encode()).hexdigest()
-        uid = f"{name}-{digest[:16]}"
+    def identify(self, operator: Transformation, name: str, meaning: StateMeaning) -> None:
+        """Set the meaning of an operator's state, and a uid that is unique in the job."""
+        uid = f"{name}-{meaning.digest[:16]}"
         self._uids[uid] += 1
-        return f"{uid}-{self._uids[uid]}"
+        operator.uid, operator.state_meaning = f"{uid}-{self._uids[uid]}", meaning
 
-    def materialized(self, relation: Relation, rows_of: RowExpander) -> DataStream:
+    def materialized(
+        self, relation: Relation, rows_of: RowExpander, stream: DataStream | None = None
+    ) -> DataStream:
         """Apply a non-deterministic function to each row of the relation's only input.
 
         The results are stored in state, so that retractions repeat the emitted values.
@@ -239,17 +252,18 @@ class Translation:
         Args:
             relation: The relation to translate.
             rows_of: Computes the output rows for an input row.
+            stream: The input records, if they have extra fields for `rows_of`.
         """
         input_relation = relation.inputs[0]
-        stream = self.stream(input_relation)
-        order = min(
-            input_relation.traits.order,
-            key=len,
-            default=frozenset(range(len(input_relation.fields))),
+        if stream is None:
+            stream = self.stream(input_relation)
+        width, order = len(input_relation.fields), smallest(input_relation.traits.order)
+        if order is None:
+            order = list(range(width))
+        function = NonDeterministicMaterializer(
+            rows_of, self.changes(relation, expires=True), width
         )
-        keys = [column for column in sorted(order) if _may_be_key(input_relation.types[column])]
-        function = NonDeterministicMaterializer(rows_of, self.changes(relation))
-        return self.keyed(relation, stream, keys, function)
+        return self.keyed(relation, stream, order, function)
 
     # ------------------------------------------------------------------------------------ state
 
@@ -258,6 +272,8 @@ class Translation:
         relation: Relation,
         needs: RequiredTraits = EVERYTHING,
         fixed: Sequence[int] = (),
+        *,
+        expires: bool = False,
     ) -> ChangelogSpec:
         """Return the changelog specification for the function that computes a relation.
 
@@ -265,10 +281,12 @@ class Translation:
             relation: The relation that the function computes.
             needs: The traits that the consumer requires.
             fixed: The columns that an update does not change.
+            expires: Whether `table.exec.state.ttl` applies to the function's state. It must not
+                apply to state that the function removes by itself as time advances.
         """
         input_updates = any(map(self.updates, relation.inputs))
         by = None if needs.by is None else tuple(sorted(needs.by.difference(fixed)))
-        batch, ttl_ms = self.settings.batch, self.settings.ttl_ms
+        batch, ttl_ms = self.settings.batch, self.settings.ttl_ms if expires else 0
         floats = any(kind in str(data_type) for data_type in relation.types for kind in FLOATS)
         return ChangelogSpec(
             input_updates, self.updates(relation), by, batch, 0 if batch else ttl_ms, floats
@@ -321,9 +339,14 @@ def changed(function: str, relation: Relation) -> list[tuple[str, Expression]]:
     ]
 
 
-def _may_be_key(kind: DataType) -> bool:
-    """Return whether a type can be a partitioning key. Maps cannot, as they are unordered."""
-    return not any(prefix in str(kind) for prefix in ("MAP<", "MULTISET<"))
+def key_by(stream: DataStream, keys: Sequence[int], types: Sequence[DataType]) -> KeyedStream:
+    """Partition a stream by the values of the fields `keys`, or by a constant if there are none.
+
+    `types` contains the types of all fields.
+    """
+    if any(is_nested(types[key]) for key in keys):
+        return stream.key_by(NestedKey(tuple(keys)))
+    return stream.key_by(*keys) if keys else stream.key_by(one_key)
 
 
 def one_key(record: Any) -> int:

@@ -10,12 +10,16 @@ from flowyarn.datastream import DataStream, KeyedStream
 from flowyarn.datastream import operator_specs as specs
 from flowyarn.datastream.output_types import UNKNOWN
 from flowyarn.records.data_types import DataTypes
-from flowyarn.table.binder.builder import filtered, identity
+from flowyarn.table.binder.builder import filtered, identity, without_time_bounds
 from flowyarn.table.plan.expressions import Apply, Expression
 from flowyarn.table.plan.joins import Interval, Join, TemporalJoin
 from flowyarn.table.plan.relations import Relation
 from flowyarn.table.plan.traits import RequiredTraits
-from flowyarn.table.runtime.operators.interval_join import IntervalPairs, OuterIntervalJoin
+from flowyarn.table.runtime.operators.interval_join import (
+    IntervalJoin,
+    IntervalPairs,
+    ProcTimeIntervalJoin,
+)
 from flowyarn.table.runtime.operators.join import (
     BatchJoin,
     BoundedJoiner,
@@ -25,16 +29,22 @@ from flowyarn.table.runtime.operators.join import (
     WindowJoin,
 )
 from flowyarn.table.runtime.operators.windows import WindowQueryFunction
-from flowyarn.table.translation.core import Translation, one_key, translate
+from flowyarn.table.translation.core import Translation, key_by, translate
 
 
 @translate.register
 def _(relation: Join, translation: Translation, needs: RequiredTraits) -> DataStream:
     widths = len(relation.left.fields), len(relation.right.fields)
-    matching = JoinCondition(widths, relation.condition, translation.settings.zone)
     equal = _join_keys(relation, translation)
     interval = None if translation.settings.batch else relation.interval
-    times = (None, None) if interval is None else (interval.left, interval.right)
+    condition = relation.condition
+    times: tuple[int | None, int | None] = None, None
+    if interval is not None and interval.in_event_time:
+        times = interval.left, interval.right
+    elif interval is not None:
+        # The operator's clock decides, since the PROCTIME() columns were evaluated upstream.
+        condition = without_time_bounds(relation)
+    matching = JoinCondition(widths, condition, translation.settings.zone)
     keyed = [
         _key_input(
             side, translation, [pair[n] for pair in equal], relation.kind == "INNER", times[n]
@@ -52,7 +62,7 @@ def _(relation: Join, translation: Translation, needs: RequiredTraits) -> DataSt
             keyed[1], relation.summary.partition("(")[0], spec, UNKNOWN
         )
     joined = translation.with_state(joined, relation, in_one_place=not equal)
-    if interval is None:
+    if interval is None or not interval.in_event_time:
         return joined
     delay = specs.DelayWatermarksSpec(delay_ms=interval.reach_ms)
     return translation.in_place(joined, lambda way: way._operator("DelayWatermarks", delay))
@@ -65,12 +75,13 @@ def _interval_join(
 
     An outer join emits an unmatched row once no matching row can arrive anymore.
     """
-    if relation.kind == "INNER":
+    if relation.kind == "INNER" and interval.in_event_time:
         lower, upper = Time.milliseconds(interval.lower_ms), Time.milliseconds(interval.upper_ms)
         pairs = keyed[0].interval_join(keyed[1]).between(lower, upper)
         joined: DataStream = pairs.process(IntervalPairs(matching), None)
         return joined
-    function = OuterIntervalJoin(relation.kind, matching, interval)
+    join_class = IntervalJoin if interval.in_event_time else ProcTimeIntervalJoin
+    function = join_class(relation.kind, matching, interval)
     spec = specs.CoProcessSpec(function=function, keyed=True)
     return keyed[0]._two_input_operator(keyed[1], "IntervalJoin", spec, UNKNOWN)
 
@@ -88,7 +99,7 @@ def _(relation: TemporalJoin, translation: Translation, needs: RequiredTraits) -
         matching,
         (relation.left_time, relation.right_time),
         (translation.updates(relation.left), translation.updates(relation.right)),
-        translation.changes(relation),
+        translation.changes(relation, expires=True),
     )
     spec = specs.CoProcessSpec(function=function, keyed=True)
     joined = keyed[0]._two_input_operator(keyed[1], "TemporalJoin", spec, UNKNOWN)
@@ -153,4 +164,5 @@ def _key_input(
     columns = [*identity(relation), *[(f"$key{n}", key) for n, key in enumerate(keys)]]
     stream = translation.calc(relation, translation.stream(relation), None, columns, time)
     width = len(relation.fields)
-    return stream.key_by(*range(width, width + len(keys))) if keys else stream.key_by(one_key)
+    types = [column.data_type for _, column in columns]
+    return key_by(stream, range(width, width + len(keys)), types)

@@ -42,7 +42,7 @@ from flowyarn.table.runtime.operators.row_windows import RowWindowAggregation
 from flowyarn.table.runtime.operators.upserts import SinkUpsertMaterializer
 from flowyarn.table.runtime.operators.windows import TumblingAggregation, aggregation
 from flowyarn.table.runtime.vectorized.local_aggregate import LocalAggregate, may_combine
-from flowyarn.table.translation.core import Translation, one_key, translate
+from flowyarn.table.translation.core import Translation, key_by, translate
 
 #: In BATCH mode, a Top-N up to this size is maintained incrementally instead of by a full sort.
 _INCREMENTAL_TOP_N_MAX: Final = 1_000
@@ -138,7 +138,9 @@ def _(relation: Rank, translation: Translation, needs: RequiredTraits) -> DataSt
     batch, place = translation.settings.batch, len(relation.input.fields)
     if relation.by_time and not batch:
         return _ranked_by_time(relation, translation)
-    changes = translation.changes(relation, needs, (*relation.keys, place))
+    changes = translation.changes(
+        relation, needs, (*relation.keys, place), expires=not relation.windowed
+    )
     stream = translation.stream(relation.input)
     if batch and (relation.last is None or relation.last > _INCREMENTAL_TOP_N_MAX):
         everything = BatchSort(
@@ -177,7 +179,7 @@ def _ranked_by_time(relation: Rank, translation: Translation) -> DataStream:
         input_relation.times[time] == ROWTIME,
         "ROWS",
         None,
-        translation.changes(relation),
+        translation.changes(relation, expires=True),
     )
     stream = translation.keyed(
         relation, translation.stream(input_relation), relation.keys, function
@@ -224,21 +226,25 @@ def _(relation: Sort, translation: Translation, needs: RequiredTraits) -> DataSt
 
 @translate.register
 def _(relation: ChangelogNormalize, translation: Translation, needs: RequiredTraits) -> DataStream:
-    function = ChangelogNormalizeFunction(translation.changes(relation))
+    function = ChangelogNormalizeFunction(translation.changes(relation, expires=True))
     stream = translation.stream(relation.input)
     return translation.keyed(relation, stream, relation.keys, function)
 
 
 @translate.register
 def _(relation: Upserts, translation: Translation, needs: RequiredTraits) -> DataStream:
-    function = SinkUpsertMaterializer(translation.changes(relation, needs, relation.keys))
+    function = SinkUpsertMaterializer(
+        translation.changes(relation, needs, relation.keys, expires=True)
+    )
     stream = translation.stream(relation.input)
     return translation.keyed(relation, stream, relation.keys, function)
 
 
 @translate.register
 def _(relation: OverAggregate, translation: Translation, needs: RequiredTraits) -> DataStream:
-    stream, changes = translation.stream(relation.input), translation.changes(relation)
+    is_time_bounded = relation.frame.unit == "RANGE" and relation.frame.first is not None
+    changes = translation.changes(relation, expires=not is_time_bounded)
+    stream = translation.stream(relation.input)
     if translation.settings.batch:
         frames = OverFrames(relation.order, relation.aggregates, relation.frame, changes)
         return translation.keyed(relation, stream, relation.keys, frames)
@@ -264,7 +270,7 @@ def _(relation: Match, translation: Translation, needs: RequiredTraits) -> DataS
     # CEP orders records by timestamp, so the time column becomes the record timestamp.
     if in_event_time:
         stream = translation.calc(relation.input, stream, None, columns, time)
-    keyed = stream.key_by(*relation.keys) if relation.keys else stream.key_by(one_key)
+    keyed = key_by(stream, relation.keys, relation.input.types)
     comparator = RowComparator(relation.order[1:]).compare if len(relation.order) > 1 else None
     pattern_stream = CEP.pattern(keyed, pattern_of(relation, zone), comparator)
     if not in_event_time:

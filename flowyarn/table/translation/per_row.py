@@ -14,13 +14,13 @@ from flowyarn.table.binder.builder import identity, is_volatile
 from flowyarn.table.plan.expressions import Constant
 from flowyarn.table.plan.joins import LookupJoin
 from flowyarn.table.plan.relations import Calc, Correlate, StateTtl, Union
-from flowyarn.table.plan.traits import RequiredTraits
+from flowyarn.table.plan.traits import EVERYTHING, RequiredTraits
 from flowyarn.table.plan.windows import AssignWindows
 from flowyarn.table.runtime.evaluation.types import record_type
 from flowyarn.table.runtime.operators.changelog import INSERT
 from flowyarn.table.runtime.operators.correlate import Correlation
 from flowyarn.table.runtime.operators.join import JoinCondition
-from flowyarn.table.runtime.operators.lookup import LookupFunction
+from flowyarn.table.runtime.operators.lookup import BundledRows, LookupFunction
 from flowyarn.table.runtime.operators.windows import SessionRows, WindowAssignment
 from flowyarn.table.translation.calc import computed
 from flowyarn.table.translation.core import KIND, Translation, described, translate
@@ -120,6 +120,9 @@ def _with_sessions(relation: AssignWindows, translation: Translation) -> DataStr
 def _(relation: LookupJoin, translation: Translation, needs: RequiredTraits) -> DataStream:
     widths = len(relation.input.fields), len(relation.table.fields)
     zone = translation.settings.zone
+    # The table can change before a row is retracted, so the matches of updating rows are stored.
+    forwards_needs = _is_identified_by_input(relation, needs)
+    materializes = translation.updates(relation) and not forwards_needs
     function = LookupFunction(
         connectors.lookup(relation.table.table, [name for _, name in relation.keys]),
         tuple([value for value, _ in relation.keys]),
@@ -127,12 +130,23 @@ def _(relation: LookupJoin, translation: Translation, needs: RequiredTraits) -> 
         JoinCondition(widths, relation.condition, zone),
         zone,
         relation.retry or (0, 0),
+        translation.changes(relation),
+        bundles=materializes,
     )
-    stream = translation.in_place(
-        translation.stream(relation.input, needs),
-        # Rows with a pending lookup are stored in state.
-        lambda way: translation.with_state(
-            AsyncDataStream.ordered_wait(way, function, 0, _LOOKUPS_MAX), relation
-        ),
-    )
-    return described(stream, relation)
+
+    def looked_up(branch: DataStream) -> DataStream:
+        output = AsyncDataStream.ordered_wait(branch, function, 0, _LOOKUPS_MAX)
+        meaning = translation.meanings.pending_lookups(relation)
+        translation.identify(output._transformation, "LookupJoin", meaning)
+        return described(output, relation)
+
+    rows = translation.stream(relation.input, needs if forwards_needs else EVERYTHING)
+    stream = translation.in_place(rows, looked_up)
+    return translation.materialized(relation, BundledRows(), stream) if materializes else stream
+
+
+def _is_identified_by_input(relation: LookupJoin, needs: RequiredTraits) -> bool:
+    """Return whether each input row has one output row, which the consumer finds by its input."""
+    if relation.kind != "LEFT" or not relation.uses_primary_key or needs.by is None:
+        return False
+    return all(column < len(relation.input.fields) for column in needs.by)

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from msgspec import structs
+
 from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.types import Row
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.datastream import DataStream
 from flowyarn.datastream import operator_specs as specs
 from flowyarn.datastream.functions import ProcessFunction
+from flowyarn.datastream.transformations import OperatorTransformation, walk
 from flowyarn.errors import ProgramError, SqlError
 from flowyarn.table import connectors
 from flowyarn.table.binder.builder import identity
@@ -28,6 +31,7 @@ from flowyarn.table.runtime.evaluation.types import record_type
 from flowyarn.table.runtime.operators.windows import to_time
 from flowyarn.table.translation.calc import computed
 from flowyarn.table.translation.core import Translation, changed, described, translate
+from flowyarn.table.translation.meanings import digest
 
 
 @translate.register
@@ -36,6 +40,7 @@ def _(relation: TableScan, translation: Translation, needs: RequiredTraits) -> D
     columns = changed("$FROM_TYPED_RECORD" if typed else "$FROM_RECORD", relation)
     strategy = _watermarks(relation, translation, columns)
     stream = connectors.read(translation.env, relation.table, relation.name, strategy)
+    _identify_source(relation, translation, stream)
     return _as_values(relation, translation, _with_kinds(relation, translation, stream), columns)
 
 
@@ -53,6 +58,20 @@ def _(relation: StreamScan, translation: Translation, needs: RequiredTraits) -> 
     if strategy is None:
         return stream
     return translation.in_place(stream, lambda way: way.assign_timestamps_and_watermarks(strategy))
+
+
+def _identify_source(relation: Relation, translation: Translation, stream: DataStream) -> None:
+    """Identify the state of the operators that read a table. A connector may create several."""
+    meaning = translation.meanings.state(relation)
+    operators = [
+        step
+        for step in walk([stream._transformation])
+        if isinstance(step, OperatorTransformation)
+        and not isinstance(step.spec, specs.TimestampsAndWatermarksSpec)
+    ]
+    for number, operator in enumerate(operators):
+        part = structs.replace(meaning, digest=digest(meaning.digest, number))
+        translation.identify(operator, "Source", part)
 
 
 def _watermarks(
@@ -99,7 +118,9 @@ def _as_values(
 
 @translate.register
 def _(relation: LogicalValues, translation: Translation, needs: RequiredTraits) -> DataStream:
-    return translation.env.from_collection(relation.rows, record_type(relation.types))
+    stream = translation.env.from_collection(relation.rows, record_type(relation.types))
+    _identify_source(relation, translation, stream)
+    return stream
 
 
 @translate.register

@@ -22,7 +22,7 @@ from flowyarn.formats.json.format import encode
 from flowyarn.records.data_types import DataType, DataTypes, RowType
 from flowyarn.system.error_text import describe
 from flowyarn.system.standard_streams import print_to_stderr
-from flowyarn.table import EnvironmentSettings, TableEnvironment, TableResult
+from flowyarn.table import TableEnvironment, TableResult
 from flowyarn.table.functions.analytic import function_names
 from flowyarn.table.session.executor import StatementExecutor
 from flowyarn.table.sql.nodes import Insert, Node, Query, Show, StatementSet, StopJob
@@ -63,7 +63,7 @@ class Shell:
         verbose: bool,
         cluster: Callable[[], RestClient],
     ) -> None:
-        self._environment = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
+        self._environment = TableEnvironment.create()
         self._statements = StatementExecutor(self._environment)
         self._is_embedded = is_embedded
         self._as_json = as_json

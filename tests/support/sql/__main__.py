@@ -18,6 +18,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from .dimensions import DIMENSIONS, planted_difference
 from .planted import RELATIONS, found
 from .queries import KINDS
 from .smallest import Difference, smallest
@@ -33,6 +34,8 @@ _TRIES: Final = 12
 def main() -> int:
     """Run random queries until the query count or the time limit is reached."""
     arguments = _arguments()
+    if arguments.dimension:
+        return _run_dimension(arguments)
     if arguments.planted:
         return _print_planted(arguments.seed)
     wanted = Wanted(
@@ -98,6 +101,12 @@ def _arguments() -> argparse.Namespace:
         choices=[*SOURCES, "changes", "kafka"],
         help="sources of the input tables",
     )
+    add(
+        "--dimension",
+        choices=DIMENSIONS,
+        help="test this dimension with its own oracle instead of DuckDB; "
+        "combines with --seed, --runs, --seconds, --queries and --planted",
+    )
     add("--parallelism", type=int, default=0)
     add("--mode", choices=["streaming", "batch"])
     add(
@@ -125,6 +134,30 @@ def _arguments() -> argparse.Namespace:
     )
     add("--refused", action="store_true", help="also print rejected queries")
     return parser.parse_args()
+
+
+def _run_dimension(arguments: argparse.Namespace) -> int:
+    """Run the queries of a dimension, or plant its bugs, and return the exit code."""
+    name, seed, queries = arguments.dimension, arguments.seed, arguments.queries or 40
+    if arguments.planted:
+        texts = {bug: planted_difference(name, bug, seed, queries) for bug in DIMENSIONS[name].BUGS}
+        for bug, text in texts.items():
+            print(f"{bug}: {text[:200] or 'NOT FOUND'!r}")
+        return int(not all(texts.values()))
+    counts: defaultdict[str, Counter[str]] = defaultdict(Counter)
+    until = time.monotonic() + arguments.seconds
+    with suppress(KeyboardInterrupt):
+        while (
+            sum(map(Counter.total, counts.values())) < arguments.runs and time.monotonic() < until
+        ):
+            for kind, text in DIMENSIONS[name].differences(seed, queries):
+                counts[kind]["wrong" if text else "right"] += 1
+                if text:
+                    options = f"--dimension {name} --seed {seed} --queries {queries} --runs 1"
+                    print(f"scripts/random-sql {options}  # {kind}\n  {text[:1000]}", flush=True)
+            seed += 1
+    _print_table(counts)
+    return int(any(count["wrong"] for count in counts.values()))
 
 
 def _again(arguments: argparse.Namespace, seed: int, number: int) -> str:
@@ -158,7 +191,7 @@ def _print_planted(seed: int) -> int:
 def _print_table(counts: dict[str, Counter[str]]) -> None:
     words = ["right", "wrong", "refused"]
     print(f"{'kind':17}{''.join([f'{word:>9}' for word in words])}")
-    for kind in [*KINDS, "all"]:
+    for kind in dict.fromkeys([*KINDS, *counts, "all"]):
         count = sum(counts.values(), Counter()) if kind == "all" else counts.get(kind)
         if count is not None:
             print(f"{kind:17}{''.join([f'{count[word]:9}' for word in words])}")

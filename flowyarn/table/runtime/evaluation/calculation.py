@@ -3,26 +3,20 @@
 from __future__ import annotations
 
 import dataclasses
-import datetime
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
-from zoneinfo import ZoneInfo
 
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation
 from flowyarn.common.types import RowKind, row_maker
+from flowyarn.table.functions.time_zones import time_zone
 from flowyarn.table.plan.expressions import Expression, UserCall, references, walk
 from flowyarn.table.runtime.evaluation.rows import RowFunction, row_filter, row_projection
 from flowyarn.table.runtime.evaluation.types import record_type
 
 if TYPE_CHECKING:
     import pyarrow as pa
-
-
-def time_zone(name: str) -> datetime.tzinfo:
-    """Return the time zone with the specified name."""
-    return datetime.UTC if name in ("UTC", "Z", "Etc/UTC") else ZoneInfo(name)
 
 
 @dataclass(frozen=True)

@@ -116,6 +116,8 @@ class RowSource:
                 return template.format(*values, t=variable)
         else:
             call_it = function.function(types) if function.typed else function.function
+            if function.stateful:
+                call_it = call_it([isinstance(argument, Constant) for argument in arguments])
             name = self._name(call_it)
             fit = numeric_coercion(expression.data_type) if function.fits else None
             fit_name = "" if fit is None else self._name(fit)

@@ -8,7 +8,13 @@ from typing import Any, Final
 
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
-from flowyarn.table.functions.aggregates import Distinct, Kernel, UserAggregateKernel, kernel
+from flowyarn.table.functions.aggregates import (
+    NULL_ELEMENT,
+    Distinct,
+    Kernel,
+    UserAggregateKernel,
+    kernel,
+)
 from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.runtime.operators.changelog import (
     ChangelogSpec,
@@ -37,6 +43,12 @@ def _argument(aggregate: Aggregate) -> Callable[[Record], Any]:
         def take(record: Record) -> Any:
             values = get_arguments(record)
             return None if skips_nulls and None in values else values
+
+    elif aggregate.name == "ARRAY_AGG":
+        index = arguments[0]
+
+        def take(record: Record) -> Any:
+            return NULL_ELEMENT if record[index] is None else record[index]
 
     elif arguments:
         index = arguments[0]
@@ -224,7 +236,7 @@ class GroupAggregation(QueryFunction, KeyedProcessFunction):
         """Return the group after adding or retracting a record, or None if it is then empty."""
         aggregator, removes = self._aggregator, self._changes.is_retraction(record)
         if previous is None and removes:
-            return None  # the group's state has expired
+            return None  # the row was never added, or the group has expired
         group = aggregator.start() if previous is None else list(previous)
         if type(record) is Partial:
             group = aggregator.merged([group, record.group])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pickle
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from operator import itemgetter
@@ -19,7 +18,7 @@ from flowyarn.datastream.state import (
 )
 from flowyarn.datastream.state_ttl import StateTtlConfig
 from flowyarn.records.batch import MAX_WATERMARK
-from flowyarn.table.functions.not_a_number import encode_nan
+from flowyarn.table.functions.canonical_values import canonical, from_canonical
 
 INSERT: Final = 0
 UPDATE_BEFORE: Final = 1
@@ -51,7 +50,8 @@ class ChangelogSpec:
         upsert_key: The fields by which a consumer finds the row that an update replaces.
             UPDATE_BEFORE is omitted if these fields are unchanged. With None, it is always emitted.
         at_end: Whether results are emitted only at the end of a key's input.
-        ttl_ms: The time-to-live of idle state, or 0 to retain state indefinitely.
+        ttl_ms: The time-to-live of idle state, or 0 to retain state indefinitely. With a TTL, an
+            unchanged row is emitted again, so that its state in downstream operators is refreshed.
         floats: Whether rows may contain NaN, which is not equal to itself.
     """
 
@@ -79,6 +79,7 @@ class ChangelogSpec:
     ) -> list[Record]:
         """Return the changelog records for each pair of an old row and its replacement."""
         has_row_kind, upsert_key, floats = self.output_has_row_kind, self.upsert_key, self.floats
+        refreshes = self.ttl_ms > 0
         records: list[Record] = []
         for before, after in zip(befores, afters, strict=True):
             if before is None:
@@ -86,7 +87,9 @@ class ChangelogSpec:
                     records.append((*after, INSERT) if has_row_kind else after)
             elif after is None:
                 records.append((*before, DELETE))
-            elif before != after and not (floats and encode_nan(before) == encode_nan(after)):
+            elif refreshes or (
+                before != after and not (floats and canonical(before) == canonical(after))
+            ):
                 if upsert_key is None or (
                     upsert_key and any([before[field] != after[field] for field in upsert_key])
                 ):
@@ -119,15 +122,6 @@ class ChangelogSpec:
             descriptor.enable_time_to_live(ttl)
 
 
-def identity(row: Record) -> Any:
-    """Return a hashable lookup key: the row itself, unless it contains NaN, arrays or maps."""
-    try:
-        hash(row)
-    except TypeError:
-        return pickle.dumps(row)
-    return encode_nan(row)
-
-
 def at_end(ctx: KeyedProcessFunction.Context | KeyedCoProcessFunction.Context) -> None:
     """Register a timer that fires at the end of the current key's input."""
     ctx.timer_service().register_event_time_timer(MAX_WATERMARK)
@@ -146,6 +140,22 @@ def fields(indices: Sequence[int]) -> Callable[[Record], Record]:
     return itemgetter(*indices)
 
 
+@dataclass(frozen=True)
+class NestedKey:
+    """A key selector for fields of which at least one is nested.
+
+    The key is a frozenset that contains the canonical form of the fields. No flat key has that
+    type, so `key_fields` can recognize the key.
+    """
+
+    indices: tuple[int, ...]
+
+    def __call__(self, record: Any) -> frozenset[Record]:
+        return frozenset((tuple([canonical(record[index]) for index in self.indices]),))
+
+
 def key_fields(key: Any, count: int) -> Record:
     """Convert a key that consists of `count` fields to a tuple of these fields."""
+    if type(key) is frozenset:
+        return tuple(map(from_canonical, *key))
     return () if not count else (key,) if count == 1 else tuple(key)

@@ -7,8 +7,8 @@ from typing import Any
 
 from flowyarn.datastream.functions import FlatMapFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
+from flowyarn.table.functions.time_zones import time_zone
 from flowyarn.table.plan.expressions import Expression
-from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.runtime.evaluation.rows import row_projection
 from flowyarn.table.runtime.operators.changelog import ChangelogSpec, QueryFunction, Record
 

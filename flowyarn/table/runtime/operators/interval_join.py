@@ -1,4 +1,4 @@
-"""Interval joins: match rows whose event times differ by a bounded amount."""
+"""Interval joins: match rows whose event times or processing times differ by a bounded amount."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from flowyarn.datastream.functions import ProcessJoinFunction
 from flowyarn.datastream.process_functions import KeyedCoProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.datastream.state import MapStateDescriptor
+from flowyarn.datastream.time_domain import TimeDomain
+from flowyarn.records.batch import MAX_WATERMARK
 from flowyarn.table.plan.joins import Interval
-from flowyarn.table.runtime.operators.changelog import QueryFunction, Record
+from flowyarn.table.runtime.operators.changelog import QueryFunction, Record, at_end
 from flowyarn.table.runtime.operators.join import LEFT, OUTER, RIGHT, JoinCondition
 from flowyarn.table.runtime.operators.windows import to_ms
 
@@ -34,17 +36,17 @@ class IntervalPairs(QueryFunction, ProcessJoinFunction):
         return [row + match for match in matches]
 
 
-class OuterIntervalJoin(QueryFunction, KeyedCoProcessFunction):
-    """Outer interval join. Pads an unmatched row with NULLs once no match can arrive.
+class IntervalJoin(QueryFunction, KeyedCoProcessFunction):
+    """Event-time interval join. Pads an unmatched outer row with NULLs once no match can arrive.
 
     Args:
-        kind: "LEFT", "RIGHT" or "FULL".
+        kind: "INNER", "LEFT", "RIGHT" or "FULL".
         matching: The remaining condition that a pair must satisfy.
         interval: The time fields and the bounds on their difference.
     """
 
     def __init__(self, kind: str, matching: JoinCondition, interval: Interval) -> None:
-        self._outer = OUTER[kind]
+        self._outer = OUTER.get(kind, (False, False))
         self._matching = matching
         self._times = interval.left, interval.right
         lower, upper = interval.lower_ms, interval.upper_ms
@@ -70,7 +72,7 @@ class OuterIntervalJoin(QueryFunction, KeyedCoProcessFunction):
         self, side: int, record: Record, ctx: KeyedCoProcessFunction.Context
     ) -> Iterator[Record]:
         matching, row = self._matching, self._matching.row(side, record)
-        time_ms = to_ms(row[self._times[side]])
+        time_ms, completed_ms = self._times_ms(side, row, ctx)
         matches = []
         has_key = matching.has_key(side, record, False)
         if has_key:
@@ -78,13 +80,23 @@ class OuterIntervalJoin(QueryFunction, KeyedCoProcessFunction):
         for match in matches:
             yield matching.pair(side, row, match)
         last_ms = time_ms + self._bounds[side][1]
-        if has_key and last_ms > ctx.timer_service().current_watermark():
+        if has_key and last_ms > completed_ms:
             span = time_ms // self._span_ms
             entries = self._spans[side].get(span) or []
             self._spans[side].put(span, [*entries, (time_ms, row, bool(matches))])
-            ctx.timer_service().register_event_time_timer(last_ms)
+            self._expire_after(last_ms, ctx)
         elif not matches and self._outer[side]:
             yield matching.pair(side, row, None)
+
+    def _times_ms(
+        self, side: int, row: Record, ctx: KeyedCoProcessFunction.Context
+    ) -> tuple[int, int]:
+        """Return the row's time, and the time up to which all rows have arrived."""
+        return to_ms(row[self._times[side]]), ctx.timer_service().current_watermark()
+
+    def _expire_after(self, last_ms: int, ctx: KeyedCoProcessFunction.Context) -> None:
+        """Register a timer that fires once all rows up to `last_ms` have arrived."""
+        ctx.timer_service().register_event_time_timer(last_ms)
 
     def _find_matches(self, side: int, row: Record, time_ms: int) -> list[Record]:
         """Return the matching rows of the other input, and mark them as matched if needed."""
@@ -121,3 +133,42 @@ class OuterIntervalJoin(QueryFunction, KeyedCoProcessFunction):
             for row_ms, row, joined in entries:
                 if row_ms <= time_ms and not joined and self._outer[side]:
                     yield self._matching.pair(side, row, None)
+
+
+class ProcTimeIntervalJoin(IntervalJoin):
+    """Processing-time interval join, in which a row's time is the time of its arrival.
+
+    Processing-time timers do not fire after the end of the input. An outer join therefore has one
+    event-time timer for each key with stored rows, which emits the remaining unmatched rows.
+    """
+
+    def _times_ms(
+        self, side: int, row: Record, ctx: KeyedCoProcessFunction.Context
+    ) -> tuple[int, int]:
+        now_ms = ctx.timer_service().current_processing_time()
+        return now_ms, now_ms - 1  # more rows can arrive in the current millisecond
+
+    def _expire_after(self, last_ms: int, ctx: KeyedCoProcessFunction.Context) -> None:
+        ctx.timer_service().register_processing_time_timer(last_ms + 1)
+        if any(self._outer):
+            at_end(ctx)
+
+    def on_timer(
+        self, timestamp: int, ctx: KeyedCoProcessFunction.OnTimerContext
+    ) -> Iterator[Record]:
+        if ctx.time_domain() is TimeDomain.EVENT_TIME:
+            yield from self._flush()
+            return
+        yield from super().on_timer(timestamp - 1, ctx)
+        if any(self._outer) and all(spans.is_empty() for spans in self._spans):
+            ctx.timer_service().delete_event_time_timer(MAX_WATERMARK)
+
+    def _flush(self) -> Iterator[Record]:
+        """Remove all rows of the key, and emit the unmatched outer rows."""
+        for side, spans in enumerate(self._spans):
+            if self._outer[side]:
+                for span in sorted(spans.keys()):
+                    for _, row, joined in spans.get(span) or []:
+                        if not joined:
+                            yield self._matching.pair(side, row, None)
+            spans.clear()

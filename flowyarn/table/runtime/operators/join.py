@@ -12,8 +12,10 @@ from typing import Any, Final
 
 from flowyarn.datastream.process_functions import KeyedCoProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
+from flowyarn.datastream.time_domain import TimeDomain
+from flowyarn.table.functions.canonical_values import canonical
+from flowyarn.table.functions.time_zones import time_zone
 from flowyarn.table.plan.expressions import Expression
-from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.runtime.evaluation.rows import row_filter
 from flowyarn.table.runtime.operators.changelog import (
     DELETE,
@@ -23,8 +25,8 @@ from flowyarn.table.runtime.operators.changelog import (
     QueryFunction,
     Record,
     at_end,
-    identity,
 )
+from flowyarn.table.runtime.operators.retention import IdleKeyTimer
 from flowyarn.table.runtime.operators.windows import Timeline, WindowQueryFunction, to_ms
 
 LEFT: Final = 0
@@ -125,26 +127,39 @@ class RegularJoin(QueryFunction, KeyedCoProcessFunction):
             matches = matching.matching_rows(
                 side, row, [entry for entry, _, _ in other_rows.values()]
             )
-        entries = [other_rows.get(identity(match)) for match in matches]
-        match_count = sum(entry[1] for entry in entries if entry)
-        row_key = identity(row)
+        # A row may have expired since it was read above.
+        entries = [entry for match in matches if (entry := other_rows.get(canonical(match)))]
+        match_count = sum(entry[1] for entry in entries)
+        row_key = canonical(row)
         before = side_rows.get(row_key) or (row, 0, 0)
         count = before[1] + (-1 if removes else 1)
         if count > 0:
             side_rows.put(row_key, (row, count, match_count))
         else:
             side_rows.remove(row_key)
+        change = DELETE if removes else INSERT
+        if count < 0:
+            # The row was never added or has expired. As in Flink, its retraction is still joined.
+            # It must not cancel the match of a different row.
+            candidates, entries = entries, []
+            for entry in candidates:
+                other, times, other_matches = entry
+                is_padded = self._outer[1 - side] and not other_matches
+                if self._has_lost_match(1 - side, entry):
+                    entries.append(entry)
+                elif not is_padded and self._kind not in ("SEMI", "ANTI"):
+                    yield from [
+                        self._output_record(matching.pair(side, row, other), DELETE)
+                    ] * times
         if self._kind in ("SEMI", "ANTI"):
             yield from self._semi(side, row, removes, entries, match_count)
             return
-        change = DELETE if removes else INSERT
         if not match_count and self._outer[side]:
             yield self._output_record(matching.pair(side, row, None), change)
         for entry in entries:
-            assert entry is not None, "a matching row must be in state"
             other, times, matches_before = entry
             after = matches_before + (-1 if removes else 1)
-            other_rows.put(identity(other), (other, times, after))
+            other_rows.put(canonical(other), (other, times, after))
             is_other_outer = self._outer[1 - side]
             for _ in range(times):
                 if is_other_outer and not matches_before and not removes:
@@ -153,18 +168,32 @@ class RegularJoin(QueryFunction, KeyedCoProcessFunction):
                 if is_other_outer and not after and removes:
                     yield self._output_record(matching.pair(side, None, other), INSERT)
 
+    def _has_lost_match(self, side: int, entry: tuple[Record, int, int]) -> bool:
+        """Return whether the match count of a stored row includes a row that has expired."""
+        if not self._ttls_ms[1 - side]:
+            return False
+        row, _, match_count = entry
+        return match_count > sum(
+            times
+            for other, times, _ in self._rows[1 - side].values()
+            if self._matching.matching_rows(side, row, [other])
+        )
+
     def _semi(
         self, side: int, row: Record, removes: bool, entries: list[Any], match_count: int
     ) -> Iterator[Record]:
         """Yield the changes to the left rows that have a match (SEMI) or have none (ANTI)."""
         is_semi = self._kind == "SEMI"
         if side == LEFT:
+            if self._ttls_ms[RIGHT]:
+                for entry in entries:  # as in other joins, a match restarts the row's TTL
+                    self._rows[RIGHT].put(canonical(entry[0]), entry)
             if bool(match_count) == is_semi:
                 yield self._output_record(row, DELETE if removes else INSERT)
             return
         for other, times, before in entries:
             after = before + (-1 if removes else 1)
-            self._rows[LEFT].put(identity(other), (other, times, after))
+            self._rows[LEFT].put(canonical(other), (other, times, after))
             if bool(before) != bool(after):
                 change = INSERT if bool(after) == is_semi else DELETE
                 yield from [self._output_record(other, change)] * times
@@ -289,7 +318,7 @@ class TemporalRowTimeJoin(QueryFunction, KeyedCoProcessFunction):
     """Event-time temporal join: joins each row with the version that was valid at its time.
 
     Rows are buffered until the watermark reaches their time. Versions that are no longer needed are
-    then removed.
+    then removed. With a TTL, the versions of a key expire when neither input has used the key.
 
     Args:
         outer: Whether to emit a row padded with NULLs if no version matches.
@@ -312,14 +341,17 @@ class TemporalRowTimeJoin(QueryFunction, KeyedCoProcessFunction):
         self._changes = changes
 
     def open(self, runtime_context: RuntimeContext) -> None:
+        self._idle = IdleKeyTimer(runtime_context, self._changes.ttl_ms)
+        changes = replace(self._changes, ttl_ms=0)
         #: State: time in ms -> the rows that wait for the watermark to reach it.
-        self._waiting = runtime_context.get_map_state(self._changes.map_state("waiting"))
+        self._waiting = runtime_context.get_map_state(changes.map_state("waiting"))
         #: State: time from which a version of the right row is valid -> `(row,)`, or `(None,)` if
         #: the row was deleted then.
-        self._versions = runtime_context.get_map_state(self._changes.map_state("versions"))
+        self._versions = runtime_context.get_map_state(changes.map_state("versions"))
 
     def process_element1(self, value: Record, ctx: KeyedCoProcessFunction.Context) -> Any:
         """Buffer a row until the watermark reaches its time, or join a late row immediately."""
+        self._idle.refresh(ctx.timer_service())
         time_ms = to_ms(value[self._times[LEFT]])
         if time_ms <= ctx.timer_service().current_watermark():
             return self._joined([value], time_ms)
@@ -335,10 +367,20 @@ class TemporalRowTimeJoin(QueryFunction, KeyedCoProcessFunction):
         row = None if change == DELETE else self._matching.row(RIGHT, value)
         time_ms = to_ms(value[self._times[RIGHT]])
         self._versions.put(time_ms, (row,))
+        self._idle.refresh(ctx.timer_service())
         ctx.timer_service().register_event_time_timer(time_ms)
 
     def on_timer(self, timestamp: int, ctx: KeyedCoProcessFunction.OnTimerContext) -> list[Record]:
         """Join the rows that were buffered for `timestamp`, and remove obsolete versions."""
+        timers = ctx.timer_service()
+        if ctx.time_domain() == TimeDomain.PROCESSING_TIME:
+            # A row or version ahead of the watermark is still needed. Its timer restarts the TTL.
+            if self._idle.has_expired(timestamp, timers) and self._waiting.is_empty():
+                watermark_ms = timers.current_watermark()
+                if all(start_ms <= watermark_ms for start_ms in self._versions):
+                    self._versions.clear()
+            return []
+        self._idle.refresh(timers)
         results = self._joined(self._waiting.get(timestamp) or [], timestamp)
         self._waiting.remove(timestamp)
         for time_ms in self._version_start_times(timestamp)[:-1]:

@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
 from flowyarn.datastream.async_functions import AsyncFunction
+from flowyarn.table.functions.time_zones import time_zone
 from flowyarn.table.plan.expressions import Expression
-from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.runtime.evaluation.rows import row_projection
-from flowyarn.table.runtime.operators.changelog import QueryFunction
+from flowyarn.table.runtime.operators.changelog import ChangelogSpec, QueryFunction
 from flowyarn.table.runtime.operators.join import LEFT, JoinCondition
 
 if TYPE_CHECKING:
@@ -48,6 +48,21 @@ class TableLookup(Protocol):
         """Return the rows of each key. May block, and may omit keys that have no rows."""
 
 
+class BundledRows:
+    """The `RowExpander` for the records of a `LookupFunction` that bundles its results."""
+
+    def open(self, runtime_context: RuntimeContext) -> None:
+        """Do nothing."""
+
+    def close(self) -> None:
+        """Do nothing."""
+
+    def rows(self, row: Record) -> Sequence[Record]:
+        """Return the joined rows from the last field."""
+        joined: Sequence[Record] = row[-1]
+        return joined
+
+
 class LookupFunction(QueryFunction, AsyncFunction):
     """Looks up the keys of all pending records in one batch, and caches the results.
 
@@ -58,6 +73,9 @@ class LookupFunction(QueryFunction, AsyncFunction):
         matching: The condition that selects the matching rows for a record.
         zone: The session time zone.
         retry: The number of retries after a lookup miss, and the delay before each retry in ms.
+        changes: The changelog mode, or None for insert-only input.
+        bundles: Whether to emit each record once, with all its joined rows in an extra field in
+            front of the row kind. `BundledRows` unpacks the field.
     """
 
     def __init__(
@@ -68,7 +86,11 @@ class LookupFunction(QueryFunction, AsyncFunction):
         matching: JoinCondition,
         zone: str,
         retry: tuple[int, int] = (0, 0),
+        changes: ChangelogSpec | None = None,
+        bundles: bool = False,
     ) -> None:
+        self._changes = changes or ChangelogSpec()
+        self._bundles = bundles
         self._retries, self._delay_ms = retry
         self._lookup = lookup
         self._keys = keys
@@ -86,11 +108,21 @@ class LookupFunction(QueryFunction, AsyncFunction):
 
     async def async_invoke(self, value: Record) -> list[Record]:
         (key,) = self._key_of([value])
-        rows = [] if None in key else await self._rows(key)
-        matches = self._matching.matching_rows(LEFT, value, rows)
+        if not self._changes.input_has_row_kind:
+            return self._joined(value, [] if None in key else await self._rows(key))
+        # A retraction is looked up in case no matches are stored for it, but is never retried.
+        load = self._get_or_load if self._changes.is_retraction(value) else self._rows
+        row, change = value[:-1], value[-1]
+        joined = self._joined(row, [] if None in key else await load(key))
+        if self._bundles:
+            return [(*row, joined, change)]
+        return [(*joined_row, change) for joined_row in joined]
+
+    def _joined(self, row: Record, table_rows: list[Record]) -> list[Record]:
+        matches = self._matching.matching_rows(LEFT, row, table_rows)
         if matches or not self._outer:
-            return [value + match for match in matches]
-        return [self._matching.pair(LEFT, value, None)]
+            return [row + match for match in matches]
+        return [self._matching.pair(LEFT, row, None)]
 
     async def _rows(self, key: Record) -> list[Record]:
         rows = await self._get_or_load(key)

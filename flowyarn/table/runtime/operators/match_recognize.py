@@ -18,9 +18,9 @@ from flowyarn.cep import (
 )
 from flowyarn.cep.functions import Match as Found
 from flowyarn.datastream.runtime_context import RuntimeContext
+from flowyarn.table.functions.time_zones import time_zone
 from flowyarn.table.plan.expressions import TRUE
 from flowyarn.table.plan.ordering import Match, MatchValue, Order, Variable
-from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.runtime.evaluation.rows import row_filter, row_projection
 from flowyarn.table.runtime.operators.aggregation import Aggregator
 from flowyarn.table.runtime.operators.changelog import QueryFunction, Record, fields

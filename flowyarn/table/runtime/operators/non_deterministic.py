@@ -7,12 +7,12 @@ from typing import Protocol
 
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
+from flowyarn.table.functions.canonical_values import canonical
 from flowyarn.table.runtime.evaluation.calculation import Calculation
 from flowyarn.table.runtime.operators.changelog import (
     ChangelogSpec,
     QueryFunction,
     Record,
-    identity,
 )
 
 
@@ -55,10 +55,14 @@ class NonDeterministicMaterializer(QueryFunction, KeyedProcessFunction):
     """Retracts a row with the same non-deterministic values that it was emitted with.
 
     This lets downstream operators find the row by its values, even if they include results of
-    UUID() or RAND().
+    UUID(), RAND() or a lookup.
+
+    Args:
+        width: The number of leading fields that identify an input row.
     """
 
-    def __init__(self, rows_of: RowExpander, changes: ChangelogSpec) -> None:
+    def __init__(self, rows_of: RowExpander, changes: ChangelogSpec, width: int) -> None:
+        self._width = width
         self._rows_of = rows_of
         self._changes = changes
 
@@ -73,7 +77,7 @@ class NonDeterministicMaterializer(QueryFunction, KeyedProcessFunction):
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> list[Record]:
         """Compute and store the output for an added row, or reuse it for a retracted row."""
         row, change = value[:-1], value[-1]
-        row_key = identity(row)
+        row_key = canonical(row[: self._width])
         before: list[list[Record]] = self._outputs.get(row_key) or []
         if not self._changes.is_retraction(value):
             rows = list(self._rows_of.rows(row))

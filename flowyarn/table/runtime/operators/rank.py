@@ -11,7 +11,7 @@ from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.metrics.names import LATE_RECORDS
-from flowyarn.table.functions.not_a_number import index_of
+from flowyarn.table.functions.canonical_values import index_of
 from flowyarn.table.plan.ordering import Order
 from flowyarn.table.runtime.operators.changelog import (
     DELETE,
@@ -169,7 +169,7 @@ class TopNFunction(QueryFunction, KeyedProcessFunction):
         row = changes.without_kind(value)
         rows = self._rows.value() or []
         if self._window_end is not None:
-            due_ms = self._timeline.timer_ms(to_ms(row[self._window_end])) - 1
+            due_ms = self._timeline.last_ms(to_ms(row[self._window_end]))
             if due_ms <= ctx.timer_service().current_watermark():
                 return None
             ctx.timer_service().register_event_time_timer(due_ms)
@@ -180,12 +180,14 @@ class TopNFunction(QueryFunction, KeyedProcessFunction):
         if removes:
             position = index_of(row, rows)
             if position < 0:
-                return None  # the row's state has expired, so its change is dropped
+                return None  # the row was never added or has expired
             after = rows[:position] + rows[position + 1 :]
         else:
             bisect = bisect_left if self._latest_first else bisect_right
             position = bisect(rows, self._sort_key(row), key=self._sort_key)
             if position == self._last and not changes.input_has_row_kind:
+                if changes.ttl_ms:
+                    self._rows.update(rows)  # the key is active, so its ranking must not expire
                 return None  # the row ranks after the end of the rank range
             after = [*rows[:position], row, *rows[position:]]
         retained = after if changes.input_has_row_kind else after[: self._last]
@@ -219,7 +221,7 @@ class TopNFunction(QueryFunction, KeyedProcessFunction):
                 removed, added = removed[:1], added[-1:]
             else:
                 removed, added = removed[-1:], added[:1]
-        if removed == added:
+        if removed == added and not self._changes.ttl_ms:
             return []
         if last == self._first and removed and added:
             return self._changes.update(removed[0], added[0])
@@ -296,7 +298,7 @@ class ChangelogNormalizeFunction(QueryFunction, KeyedProcessFunction):
             self._row.clear()
             return [] if before is None else [(*before, DELETE)]
         self._row.update(row)
-        if before == row:
+        if before == row and not self._changes.ttl_ms:
             return None
         if before is None:
             return [(*row, INSERT)]

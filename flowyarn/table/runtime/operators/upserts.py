@@ -6,7 +6,7 @@ from typing import Any
 
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
-from flowyarn.table.functions.not_a_number import encode_nan
+from flowyarn.table.functions.canonical_values import canonical
 from flowyarn.table.runtime.operators.changelog import DELETE, ChangelogSpec, QueryFunction, Record
 
 
@@ -28,11 +28,9 @@ class SinkUpsertMaterializer(QueryFunction, KeyedProcessFunction):
         before: list[Record] = self._rows.value() or []
         row = self._changes.without_kind(value)
         if self._changes.is_retraction(value):
-            row_key = encode_nan(row)
+            row_key = canonical(row)
             indices = [
-                index
-                for index, stored_row in enumerate(before)
-                if encode_nan(stored_row) == row_key
+                index for index, stored_row in enumerate(before) if canonical(stored_row) == row_key
             ]
             if not before:
                 # The key's state has expired, or an old savepoint had none. The sink table may

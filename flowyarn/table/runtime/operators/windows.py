@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import datetime
 from abc import ABC, abstractmethod
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
@@ -19,10 +20,10 @@ from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.metrics.names import LATE_RECORDS
-from flowyarn.table.functions.temporal import EPOCH, MILLISECOND, from_local, to_local
+from flowyarn.table.functions.temporal import EPOCH, MILLISECOND
+from flowyarn.table.functions.time_zones import time_zone, to_local
 from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.plan.windows import Windows
-from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.runtime.operators.aggregation import Aggregator, Partial
 from flowyarn.table.runtime.operators.changelog import (
     ChangelogSpec,
@@ -34,8 +35,6 @@ from flowyarn.table.runtime.operators.changelog import (
 
 if TYPE_CHECKING:
     import pyarrow as pa
-
-_LAST: Final = datetime.timedelta(milliseconds=1)
 
 #: The size of the cache of window columns. All keys share the same windows, so the columns are
 #: computed only once.
@@ -55,6 +54,9 @@ def to_time(time_ms: int) -> datetime.datetime:
 class Timeline:
     """Converts between epoch time and the local time in which windows are defined.
 
+    A clock change skips or repeats local times. A window therefore closes when local time has
+    passed its end for the last time, and several windows can close at the same instant.
+
     Args:
         zone: The time zone of the window bounds, or None if the times are already local.
     """
@@ -72,11 +74,30 @@ class Timeline:
         """Convert the value of a time column to local time in ms."""
         return to_ms(time if self._zone is None else to_local(time, self._zone))
 
-    def timer_ms(self, local_ms: int) -> int:
-        """Convert a local time to the epoch time that timers use."""
+    def instants_ms(self, local_ms: int) -> tuple[int, int]:
+        """Convert a local time to epoch time with the UTC offsets before and after a clock change.
+
+        The first value is smaller for a repeated time and greater for a skipped time. For any other
+        time, the values are equal.
+        """
         if self._zone is None:
-            return local_ms
-        return to_ms(from_local(to_time(local_ms), self._zone))
+            return local_ms, local_ms
+        time = to_time(local_ms)
+        before, after = self._zone.utcoffset(time), self._zone.utcoffset(time.replace(fold=1))
+        assert before is not None and after is not None, "a time zone must have a UTC offset"
+        return local_ms - before // MILLISECOND, local_ms - after // MILLISECOND
+
+    def last_ms(self, end_ms: int) -> int:
+        """Return the last epoch time whose local time is before `end_ms`, which closes a window."""
+        if self._zone is None:
+            return end_ms - 1
+        before_ms, after_ms = self.instants_ms(end_ms - 1)
+        if before_ms <= after_ms:
+            return after_ms
+        # The window ends in skipped time, so it closes at the clock change.
+        instants = range(after_ms, before_ms)
+        position = bisect_left(instants, end_ms, key=lambda ms: self.local_ms(to_time(ms)))
+        return after_ms + position - 1
 
     def local_range_ms(self, time_ms: int) -> tuple[int, int]:
         """Return the local time in ms of an instant, before and after any DST change at it.
@@ -97,7 +118,9 @@ class Timeline:
 
 @lru_cache(_WINDOW_CACHE_SIZE)
 def _window_columns(timeline: Timeline, start_ms: int, end_ms: int) -> Record:
-    return to_time(start_ms), to_time(end_ms), to_time(timeline.timer_ms(end_ms)) - _LAST
+    # The later instant has the same local time as Flink's `window_time`, and is never behind the
+    # watermark when the window closes.
+    return to_time(start_ms), to_time(end_ms), to_time(max(timeline.instants_ms(end_ms - 1)))
 
 
 def _first_and_last_end(windows: Windows, slice_end_ms: Any) -> tuple[Any, Any]:
@@ -217,7 +240,7 @@ class WindowQueryFunction(QueryFunction, ABC):
 
     def last_ms(self, end_ms: int) -> int:
         """Return a window's last timestamp. The window closes when the watermark reaches it."""
-        return self._timeline.timer_ms(end_ms) - 1
+        return self._timeline.last_ms(end_ms)
 
     @abstractmethod
     def ends(self, records: Sequence[Record], side: int) -> Sequence[int | None]:
@@ -329,15 +352,23 @@ class _Windowed(_Aggregation, KeyedProcessFunction):
         super().open(runtime_context)
         self._late = runtime_context.get_metrics_group().counter(LATE_RECORDS)
 
-    def _now(self, ctx: KeyedProcessFunction.Context) -> int:
-        timers = ctx.timer_service()
-        if self._in_event_time:
-            return timers.current_watermark()
-        return timers.current_processing_time()
+    def _local_ms(self, value: Record, ctx: KeyedProcessFunction.Context) -> int:
+        """Return the local time by which a record is assigned to windows."""
+        if self._in_event_time or self._changes.at_end:
+            return self._timeline.local_ms(value[self._time])
+        # The processing time in the record was read upstream, and its window may have closed since.
+        return self._timeline.local_ms(to_time(ctx.timer_service().current_processing_time()))
+
+    def _has_closed(self, end_ms: int, ctx: KeyedProcessFunction.Context) -> bool:
+        """Return whether the watermark has closed the event-time window that ends at `end_ms`."""
+        return (
+            self._in_event_time
+            and self._timeline.last_ms(end_ms) <= ctx.timer_service().current_watermark()
+        )
 
     def _register_timer(self, ctx: KeyedProcessFunction.Context, end_ms: int) -> None:
         """Register a timer for the end of the window."""
-        timers, due_ms = ctx.timer_service(), self._timeline.timer_ms(end_ms) - 1
+        timers, due_ms = ctx.timer_service(), self._timeline.last_ms(end_ms)
         if self._in_event_time:
             timers.register_event_time_timer(due_ms)
         else:
@@ -368,18 +399,15 @@ class SlicedAggregation(_Windowed):
         elif value[self._time] is None:
             return
         else:
-            end = slice_end(self._windows, self._timeline.local_ms(value[self._time]))
+            end = slice_end(self._windows, self._local_ms(value, ctx))
         group = self._slices.get(end)
         if group is None:
             if self._changes.at_end:
                 at_end(ctx)
             else:
-                now = self._now(ctx)
                 ends = window_ends(self._windows, end)
                 open_ends = (
-                    window_end
-                    for window_end in ends
-                    if self._timeline.timer_ms(window_end) - 1 > now
+                    window_end for window_end in ends if not self._has_closed(window_end, ctx)
                 )
                 open_end = next(open_ends, None)
                 if open_end is None:
@@ -452,14 +480,14 @@ class SessionAggregation(_Windowed):
         """Add the record to its session, merging the sessions that it connects."""
         if value[self._time] is None:
             return
-        start = self._timeline.local_ms(value[self._time])
+        start = self._local_ms(value, ctx)
         end = start + self._gap_ms
         sessions = self._sessions.value() or []
         joined = [session for session in sessions if session[0] <= end and start <= session[1]]
-        if not joined and self._timeline.timer_ms(end) - 1 <= self._now(ctx):
+        if not joined and self._has_closed(end, ctx):
             self._late.inc()  # the row is too late to begin a session
             return
-        group = self._joined([session[2] for session in joined], value)
+        group = self._joined([session[2] for session in joined], value, start)
         start, end = (
             min([start, *[session[0] for session in joined]]),
             max([end, *[session[1] for session in joined]]),
@@ -468,7 +496,7 @@ class SessionAggregation(_Windowed):
         self._sessions.update([*sessions, (start, end, group)])
         self._register_timer(ctx, end)
 
-    def _joined(self, groups: list[Any], value: Record) -> Any:
+    def _joined(self, groups: list[Any], value: Record, time_ms: int) -> Any:
         """Merge the accumulators of the sessions that a record connects, and add the record."""
         group = self._aggregator.merged(groups or [self._aggregator.start()])
         self._count(group, value)
@@ -505,9 +533,8 @@ class SessionRows(SessionAggregation):
         #: State: time in ms -> the records that wait for the end of their session.
         self._rows = runtime_context.get_map_state(self._changes.map_state("rows"))
 
-    def _joined(self, groups: list[Any], value: Record) -> None:
-        time = self._timeline.local_ms(value[self._time])
-        self._rows.put(time, [*(self._rows.get(time) or []), value])
+    def _joined(self, groups: list[Any], value: Record, time_ms: int) -> None:
+        self._rows.put(time_ms, [*(self._rows.get(time_ms) or []), value])
 
     def _ended(self, key: Any, start: int, end: int, group: Any) -> Iterator[Record]:
         window = self._timeline.columns(start, end)
@@ -529,6 +556,12 @@ class WindowGroupAggregation(_Windowed):
         #: together.
         self._groups = runtime_context.get_map_state(self._changes.map_state("windows"))
 
+    def _now(self, ctx: KeyedProcessFunction.Context) -> int:
+        timers = ctx.timer_service()
+        if self._in_event_time:
+            return timers.current_watermark()
+        return timers.current_processing_time()
+
     def _ending(self, end: int) -> dict[int, list[Any]]:
         """Return the accumulators of the windows that end at `end`, keyed by window start."""
         stored = self._groups.get(end) or {}
@@ -539,7 +572,7 @@ class WindowGroupAggregation(_Windowed):
         start, end = to_ms(value[self._time - 1]), to_ms(value[self._time])
         groups = self._ending(end)
         if not groups:
-            if self._timeline.timer_ms(end) - 1 <= self._now(ctx):
+            if self._timeline.last_ms(end) <= self._now(ctx):
                 return
             self._register_timer(ctx, end)
         if start not in groups:

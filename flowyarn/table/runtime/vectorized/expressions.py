@@ -14,7 +14,7 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from flowyarn.records.data_types import DataType, DataTypes
+from flowyarn.records.data_types import LENGTH_MAX, DataType, DataTypes
 from flowyarn.table.functions.type_rules import FLOATS, INTEGERS, STRING_TYPES, comparable_type
 from flowyarn.table.plan.expressions import (
     Apply,
@@ -120,7 +120,10 @@ def _(expression: CastTo) -> Column:
     )
     if not widens and not (source_type.name in STRING_TYPES and target_type.name == "VARCHAR"):
         raise NotVectorizable
-    return _operand(expression.value, target_type)
+    operand = _operand(expression.value, target_type)
+    if widens or target_type.parameters[0] == LENGTH_MAX:
+        return operand
+    return lambda batch: pc.utf8_slice_codeunits(operand(batch), 0, target_type.parameters[0])
 
 
 @column.register
@@ -148,6 +151,9 @@ def _(expression: Apply) -> Column:
         common = comparable_type(*types)
         assert common is not None, "the binder has checked that the types are comparable"
         return _applied(_COMPARISONS[name], arguments, common)
+    if name == "/" and expression.data_type.name in INTEGERS:
+        # The unchecked kernel returns 0 for the smallest integer divided by -1.
+        return _applied(pc.divide_checked, arguments, expression.data_type)
     if name in _ARITHMETIC and expression.data_type.name in (*INTEGERS, "DOUBLE"):
         return _applied(_ARITHMETIC[name], arguments, expression.data_type)
     if name in _FUNCTIONS:

@@ -131,7 +131,7 @@ class LocalAggregate:
         if aggregate.name in ("COUNT", "MIN", "MAX"):
             return lists[f"a{number}_{aggregate.name.lower()}"]
         sums, counts = lists[f"a{number}_sum"], lists[f"a{number}_count"]
-        return [(total or 0, count) for total, count in zip(sums, counts, strict=True)]
+        return [(total if count else 0, count) for total, count in zip(sums, counts, strict=True)]
 
     def _slice_ends(self, table: pa.Table) -> pa.Array | None:
         """Return the end of each record's slice in milliseconds, or None if any time is NULL."""

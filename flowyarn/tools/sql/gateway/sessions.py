@@ -13,9 +13,9 @@ from flowyarn.config import options
 from flowyarn.config.check import check, find, hide_secrets
 from flowyarn.errors import SqlError
 from flowyarn.formats.json.format import encode
-from flowyarn.table import EnvironmentSettings, TableEnvironment, TableResult
+from flowyarn.table import TableEnvironment, TableResult
 from flowyarn.table.functions.analytic import function_names
-from flowyarn.table.runtime.evaluation.calculation import time_zone
+from flowyarn.table.functions.time_zones import time_zone
 from flowyarn.table.session.executor import StatementExecutor
 from flowyarn.table.sql.nodes import Node, Query, Show, StopJob
 from flowyarn.table.sql.reader import RESERVED
@@ -41,7 +41,7 @@ class SqlSession:
     """
 
     def __init__(self, properties: Mapping[str, str], cluster: Callable[[], RestClient]) -> None:
-        self._environment = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
+        self._environment = TableEnvironment.create()
         self._statements = StatementExecutor(self._environment, shows_secrets=False)
         self._configuration = self._environment.get_config().get_configuration()
         self._cluster = cluster

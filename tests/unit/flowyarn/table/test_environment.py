@@ -353,7 +353,7 @@ def test_timestamp_ltz_uses_session_time_zone(expression, shown):
 
 
 def test_constant_division_by_zero_raises_sql_error():
-    with pytest.raises(SqlError, match="cannot evaluate the query: .* by zero"):
+    with pytest.raises(SqlError, match="division by zero"):
         StreamTableEnvironment.create().execute_sql("SELECT 1 / 0")
 
 
@@ -469,7 +469,7 @@ def test_dynamic_index_name_is_built_from_row_fields(text, expected):
         ("{x}", "refers to unknown column 'x'"),
         ("{name|yyyy}", "which is not a date or time column"),
         ("{now()}", "needs a time format"),
-        ("{at_|QQQ}", "'Q' in the time pattern"),
+        ("{at_|bbb}", "'b' in the time pattern"),
     ],
 )
 def test_invalid_index_pattern_is_rejected(index, message):

@@ -1,46 +1,14 @@
-"""Tests that operators, functions and casts return the same results as Flink 1.20.3.
-
-Each line of `flinks_answers.jsonl` holds an expression and the result from Flink's batch planner in
-the UTC time zone. The result is either an error, or the type and the value cast to STRING.
-"""
+"""Tests of SQL functions in jobs. functions/test_flink_answers.py compares them with Flink."""
 
 from __future__ import annotations
 
-import json
-import re
 from decimal import Decimal
-from pathlib import Path
 
 import pytest
 
 from flowyarn.errors import SqlError
 from flowyarn.table import EnvironmentSettings, TableEnvironment
-
-ANSWERS = [
-    json.loads(line)
-    for line in Path(__file__).with_name("flinks_answers.jsonl").read_text().splitlines()
-]
-
-#: Expressions whose results are known to differ from Flink's, mapped to the reason.
-DIFFERENT = {
-    "CAST(0.1 AS FLOAT) + CAST(0.2 AS DOUBLE)": "Flink gives the less exact type",
-    "5.5 % 2": "Flink's planner fails",
-    "CAST(1 AS DOUBLE) / 0": "Flink refuses the constant, and gives Infinity for columns",
-    "CAST(0 AS DOUBLE) / 0": "Flink refuses the constant, and gives NaN for columns",
-    "COSH(1)": "the last digit",
-    r"'a%c' LIKE 'a\%c' ESCAPE '\'": "Flink has no backslash as escape character",
-    "LPAD('hi', -1, 'x')": "Flink fails by its own NOT NULL",
-    "CAST(123456 AS DECIMAL(4,1))": "Flink fails by its own NOT NULL",
-    "DATE '2024-02-29' = TIMESTAMP '2024-02-29 00:00:00'": "a day is its midnight",
-    "CAST(ROW(1, 'a') AS STRING)": "Flink's planner fails",
-    "MAP['a', 1, 'b', 2]": "maps keep their order here",
-}
-
-
-def plain(data_type: str) -> str:
-    """Strip string lengths and NOT NULL from a type, because Flink infers them in more cases."""
-    text = re.sub(r"\b(VAR)?CHAR\(\d+\)", "STRING", data_type)
-    return text.replace(" NOT NULL", "")
+from flowyarn.table.expressions import col
 
 
 @pytest.fixture(scope="module")
@@ -50,22 +18,15 @@ def tables() -> TableEnvironment:
     return made
 
 
-@pytest.mark.parametrize(
-    "answer",
-    [answer for answer in ANSWERS if answer["sql"] not in DIFFERENT],
-    ids=lambda answer: answer["sql"],
-)
-def test_expression_result_matches_flink(answer: dict[str, str], tables: TableEnvironment) -> None:
-    expression = answer["sql"]
-    query = f"SELECT CAST(({expression}) AS STRING), ({expression})"
-    if "error" in answer:
-        with pytest.raises(SqlError):
-            list(tables.execute_sql(query).collect())
-        return
-    result = tables.execute_sql(query)
-    ((text, _),) = result.collect()
-    assert text == answer["value"]
-    assert plain(str(result.fields[1].data_type)) == plain(answer["type"])
+def test_percentile_method_accepts_a_list_and_a_frequency(tables: TableEnvironment) -> None:
+    table = tables.from_elements([(1, 3), (5, 1)], ["x", "n"])
+    result = table.select(col("x").percentile(0.5), col("x").percentile([0.5, 1.0], col("n")))
+    assert [tuple(row) for row in result.execute().collect()] == [(3.0, [1.0, 5.0])]
+
+
+def test_quantified_comparison_rejects_several_columns(tables: TableEnvironment) -> None:
+    with pytest.raises(SqlError, match="must return one column, got 2"):
+        tables.sql_query("SELECT 1 > ALL (VALUES (1, 2))")
 
 
 @pytest.mark.parametrize(

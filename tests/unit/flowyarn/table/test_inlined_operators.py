@@ -9,13 +9,13 @@ import pytest
 from flowyarn.common import Types
 from flowyarn.datastream import DataStream, StreamExecutionEnvironment
 from flowyarn.datastream.transformations import (
-    FieldKey,
     OperatorTransformation,
     Transformation,
     UnionTransformation,
     walk,
 )
 from flowyarn.table import StreamTableEnvironment
+from flowyarn.table.runtime.operators.changelog import NestedKey
 
 TOTAL = "SELECT 'sum' AS what, SUM(f0) AS n FROM t"
 
@@ -56,7 +56,7 @@ def _origins(step: Transformation) -> Iterator[OperatorTransformation]:
             yield from _origins(given)
 
 
-def test_nondeterministic_calc_excludes_map_columns_from_state_key() -> None:
+def test_nondeterministic_calc_keys_map_columns_by_their_canonical_form() -> None:
     tables = StreamTableEnvironment.create()
     tables.execute_sql("CREATE TABLE t (k INT) WITH ('connector' = 'datagen')")
     groups = "SELECT k, MAP['n', COUNT(*)] FROM t GROUP BY k"
@@ -65,4 +65,4 @@ def test_nondeterministic_calc_excludes_map_columns_from_state_key() -> None:
     steps = walk([changes._transformation])
     (remembers,) = [one for one in steps if (one.uid or "").startswith("Calc-")]
     assert isinstance(remembers, OperatorTransformation)
-    assert remembers.keys == (FieldKey(fields=(0,)),)
+    assert remembers.keys == (NestedKey((0, 1)),)

@@ -1,0 +1,297 @@
+"""Tests of the state that a changed SQL job restores. The jobs are planned, but do not run."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from flowyarn.connectors.files.table import FileSystem
+from flowyarn.datastream import StreamExecutionEnvironment
+from flowyarn.errors import StateError
+from flowyarn.table import StreamTableEnvironment, TableDescriptor
+from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata
+from flowyarn_engine.checkpoint.restore import Restore
+from flowyarn_engine.checkpoint.state_matching import StateMatch, expected_state, match_state
+from flowyarn_engine.graph import build_job_graph, build_stream_graph
+from flowyarn_engine.graph.job_graph_pb2 import JobGraph
+
+COLUMNS = "k INT, v INT, w INT, ts TIMESTAMP_LTZ(3)"
+COUNT = "SELECT k, COUNT(*) FROM a {} GROUP BY k"
+TUMBLE = (
+    "SELECT k, COUNT(*) FROM TABLE(TUMBLE(TABLE a, DESCRIPTOR(ts), INTERVAL '1' HOUR{})) "
+    "GROUP BY k, window_start, window_end"
+)
+TOP = (
+    "SELECT k, v FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY {}) AS n FROM a) "
+    "WHERE n <= 2"
+)
+MATCH = (
+    "SELECT k, n FROM a MATCH_RECOGNIZE (PARTITION BY k ORDER BY ts MEASURES Y.v AS n "
+    "PATTERN (X Y) DEFINE Y AS Y.v > {})"
+)
+SELF_JOIN = "SELECT x.k, SUM({}.v) FROM a x JOIN a y ON x.k = y.w AND x.v <> y.v GROUP BY x.k"
+
+
+def job(
+    statements: dict[str, str], columns: str = COLUMNS, zone: str = "UTC", path: str = "/data"
+) -> JobGraph:
+    """Return the job that inserts each query into the sink table with its name."""
+    env = StreamExecutionEnvironment.get_execution_environment()
+    tables = StreamTableEnvironment.create(env)
+    tables.get_config().set("table.local-time-zone", zone)
+    watermark = ", WATERMARK FOR ts AS ts" if " ts " in columns else ""
+    for name in "ab":
+        tables.execute_sql(
+            f"CREATE TABLE {name} ({columns}{watermark}) WITH ('format' = 'json', "
+            f"'connector' = 'filesystem', 'path' = '{path}/{name}')"
+        )
+    tables.execute_sql(
+        f"CREATE TABLE u ({columns}, PRIMARY KEY (k) NOT ENFORCED) WITH ('topic' = 'u', "
+        "'connector' = 'upsert-kafka', 'properties.bootstrap.servers' = 'localhost:1', "
+        "'key.format' = 'json', 'value.format' = 'json')"
+    )
+    inserts = tables.create_statement_set()
+    for sink, query in statements.items():
+        tables.execute_sql(f"CREATE TABLE {sink} (k INT, n BIGINT) WITH ('connector' = 'print')")
+        inserts.add_insert_sql(f"INSERT INTO {sink} {query}")
+    inserts.attach_as_datastream()
+    return build_job_graph(build_stream_graph(env._pipeline("job")), job_id="0" * 32).graph
+
+
+def matched(old: JobGraph, new: JobGraph) -> StateMatch:
+    return match_state(expected_state(old), new)
+
+
+def origins(match: StateMatch, prefix: str) -> dict[str, str]:
+    """Map the sinks of the kept operators whose label has a prefix to their previous sinks."""
+    return {
+        " ".join(operator.identity.sinks): " ".join(match.restored[operator.id].identity.sinks)
+        for operator in match.retained
+        if operator.identity.label.startswith(prefix)
+    }
+
+
+@pytest.fixture
+def source_per_filter(monkeypatch: pytest.MonkeyPatch) -> None:
+    def apply_filters(_: Any, table: TableDescriptor, conditions: Sequence[Any]) -> TableDescriptor:
+        return replace(table, options={**table.options, "filter": str(conditions)})
+
+    monkeypatch.setattr(FileSystem, "apply_filters", apply_filters)
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        COUNT.format(""),
+        TUMBLE.format(""),
+        TOP.format("v"),
+        TOP.format("ts"),
+        MATCH.format(1),
+        "SELECT a.k, b.v FROM a LEFT JOIN b ON a.k = b.k",
+        "SELECT a.k, b.v FROM a JOIN b ON a.k = b.k AND a.ts BETWEEN b.ts AND b.ts",
+        "SELECT k, SUM(v) OVER (PARTITION BY k ORDER BY ts) FROM a",
+        "SELECT k, v FROM u",
+        "SELECT k, v FROM (SELECT * FROM a UNION ALL SELECT * FROM b) ORDER BY v LIMIT 3",
+    ],
+)
+def test_unused_column_keeps_state(query: str) -> None:
+    match = matched(job({"s": query}), job({"s": query}, f"unused STRING, {COLUMNS}"))
+    assert {line.split()[0] for line in match.lines()} == {"kept"}
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        (COUNT.format(""), COUNT.format("WHERE w > 1")),
+        (COUNT.format(""), "SELECT x, COUNT(*) * 2 FROM (SELECT v, k AS x FROM a) GROUP BY x"),
+        (SELF_JOIN.format("x"), SELF_JOIN.format("x").replace("GROUP", "WHERE x.v < y.v GROUP")),
+    ],
+)
+def test_filter_or_alias_keeps_state(old: str, new: str) -> None:
+    assert matched(job({"s": old}), job({"s": new})).dropped == []
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        (COUNT.format(""), "SELECT v, COUNT(*) FROM a GROUP BY v"),
+        (COUNT.format(""), "SELECT k, COUNT(*) FROM b GROUP BY k"),
+        (COUNT.format(""), "SELECT k, COUNT(*) FILTER (WHERE v > 0) FROM a GROUP BY k"),
+        ("SELECT k, SUM(v + 1) FROM a GROUP BY k", "SELECT k, SUM(v + 2) FROM a GROUP BY k"),
+        (SELF_JOIN.format("x"), SELF_JOIN.format("y")),
+        (TUMBLE.format(""), TUMBLE.format(", INTERVAL '5' MINUTE")),
+        (TOP.format("v NULLS FIRST"), TOP.format("v NULLS LAST")),
+        (TOP.format("w"), TOP.format("w").replace("k, v", "k, w")),
+        (MATCH.format(1), MATCH.format(2)),
+    ],
+)
+def test_different_computation_drops_state(old: str, new: str) -> None:
+    with pytest.raises(StateError, match="not in the program") as error:
+        matched(job({"s": old}), job({"s": new})).require_all_restored()
+    assert "allowNonRestoredState" in str(error.value.hint) and "uid" not in str(error.value.hint)
+
+
+@pytest.mark.parametrize(
+    ("query", "is_kept"),
+    [
+        (COUNT.format(""), True),
+        (TUMBLE.format(""), False),
+        ("SELECT 1, COUNT(*) FROM a GROUP BY CAST(ts AS DATE)", False),
+        ("SELECT 1, COUNT(*) FROM a GROUP BY FLOOR(ts TO DAY)", False),
+    ],
+)
+def test_time_zone_drops_only_state_that_depends_on_it(query: str, is_kept: bool) -> None:
+    match = matched(job({"s": query}), job({"s": query}, zone="Asia/Tokyo"))
+    assert (match.dropped == []) is is_kept
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT a.k, b.v FROM a LEFT JOIN b ON a.k = b.k WHERE {}",
+        "SELECT a.k, b.v FROM b RIGHT JOIN a ON a.k = b.k WHERE {}",
+        "SELECT a.k, b.v FROM a JOIN b ON a.k = b.k AND a.ts BETWEEN b.ts AND b.ts WHERE {}",
+        "SELECT k, v FROM a WHERE k IN (SELECT k FROM b) AND {}",
+    ],
+)
+def test_filter_on_another_column_keeps_the_state_of_a_join(query: str) -> None:
+    old, new = [job({"s": query.format(condition)}) for condition in ("a.v > 0", "a.w > 0")]
+    assert matched(old, new).dropped == []
+
+
+@pytest.mark.parametrize(
+    "side",
+    ["(SELECT k, v FROM a WHERE w = {})", "(SELECT k, MAX(v) AS v FROM a WHERE w = {} GROUP BY k)"],
+)
+def test_exchanged_inputs_drop_the_state_of_a_self_join(side: str) -> None:
+    def self_join(left: int, right: int) -> JobGraph:
+        sides = f"{side.format(left)} x JOIN {side.format(right)} y"
+        return job({"s": f"SELECT x.k, x.v - y.v FROM {sides} ON x.k = y.k"})
+
+    match = matched(self_join(1, 2), self_join(2, 1))
+    assert [operator.identity.label for operator in match.dropped] == ["Join(k) on a"]
+    for operator in match.retained:
+        assert operator.identity.filters == match.restored[operator.id].identity.filters
+    assert matched(self_join(1, 2), self_join(1, 3)).dropped == []
+
+
+def test_uncommitted_partitions_stay_with_their_sink() -> None:
+    def partitioned(sinks: str) -> JobGraph:
+        env = StreamExecutionEnvironment.get_execution_environment()
+        tables = StreamTableEnvironment.create(env)
+        tables.execute_sql("CREATE TABLE a (k INT, v INT) WITH ('connector' = 'datagen')")
+        inserts = tables.create_statement_set()
+        for sink in sinks:
+            tables.execute_sql(
+                f"CREATE TABLE {sink} (k INT, v INT) PARTITIONED BY (k) WITH ('format' = 'json', "
+                f"'connector' = 'filesystem', 'path' = '/data/{sink}', "
+                "'sink.partition-commit.policy.kind' = 'success-file')"
+            )
+            inserts.add_insert_sql(f"INSERT INTO {sink} SELECT * FROM a")
+        inserts.attach_as_datastream()
+        return build_job_graph(build_stream_graph(env._pipeline("job")), job_id="0" * 32).graph
+
+    new = partitioned("ts")
+    restored = matched(partitioned("st"), new).restored
+    operators = [op for v in new.vertices for op in v.operators if op.name == "PartitionCommit"]
+    sinks = {(*op.identity.sinks, *restored[op.id].identity.sinks) for op in operators}
+    assert sinks == {("s", "s"), ("t", "t")}
+
+
+def test_source_with_another_path_drops_all_state() -> None:
+    statements = {"s": COUNT.format("")}
+    assert matched(job(statements), job(statements, path="/other")).retained == []
+
+
+def test_lines_list_kept_new_and_dropped_state_without_constants() -> None:
+    old = job({"s": COUNT.format(""), "t": "SELECT k, MAX(v) FROM b GROUP BY k"})
+    new = job({"r": "SELECT v + 4711, COUNT(*) FROM a GROUP BY v + 4711", "s": COUNT.format("")})
+    assert matched(old, new).lines() == [
+        "kept     GroupAggregate(k) on a -> s",
+        "kept     Source a -> r; s",
+        "new      GroupAggregate(expression) on a -> r",
+        "dropped  GroupAggregate(k) on b -> t",
+        "dropped  Source b -> t",
+    ]
+
+
+@pytest.mark.usefixtures("source_per_filter")
+@pytest.mark.parametrize(
+    ("bounds", "expected"),
+    [
+        ({"t": 2, "s": 1}, {"s": "s", "t": "t"}),
+        ({"t": 2}, {"t": "t"}),
+        ({"t": 3, "s": 4}, {"s": "s", "t": "t"}),
+        ({"y": 2, "x": 1}, {"x": "s", "y": "t"}),
+        ({"x": 3, "t": 2, "s": 1}, {"s": "s", "t": "t"}),
+    ],
+    ids=["reordered", "removed", "filters", "sinks", "added"],
+)
+def test_statements_that_differ_in_filters_keep_their_own_state(
+    bounds: dict[str, int], expected: dict[str, str]
+) -> None:
+    match = matched(counts({"s": 1, "t": 2}), counts(bounds))
+    assert origins(match, "Source") == origins(match, "GroupAggregate") == expected
+
+
+@pytest.mark.usefixtures("source_per_filter")
+def test_source_that_is_no_longer_shared_restores_its_position_twice() -> None:
+    match = matched(counts({"s": 1, "t": 1}), counts({"s": 1, "t": 2}))
+    assert origins(match, "Source") == {"s": "s t", "t": "s t"}
+    assert origins(match, "GroupAggregate") == {"s": "s", "t": "t"}
+
+
+@pytest.mark.usefixtures("source_per_filter")
+@pytest.mark.parametrize(
+    "bounds",
+    [{"s": 2, "t": 1}, {"x": 3}, {"s": 1, "t": 1}],
+    ids=["sinks exchanged", "unrelated", "sources merged"],
+)
+def test_ambiguous_match_is_rejected(bounds: dict[str, int]) -> None:
+    with pytest.raises(StateError, match=r"ambiguous for (GroupAggregate\(k\) on|Source) a"):
+        matched(counts({"s": 1, "t": 2}), counts(bounds))
+
+
+def counts(bounds: dict[str, int]) -> JobGraph:
+    statements = {sink: COUNT.format(f"WHERE v > {bound}") for sink, bound in bounds.items()}
+    return job(statements, "k INT, v INT")  # a watermark would prevent the filter pushdown
+
+
+def finished(graph: JobGraph) -> CheckpointMetadata:
+    """Return a checkpoint in which all tasks of a job have ended."""
+    checkpoint = CheckpointMetadata(operators=expected_state(graph))
+    for operator in checkpoint.operators:
+        operator.parallelism = graph.vertices[0].parallelism
+        for _ in range(operator.parallelism):
+            operator.subtasks.add(ended=True, watermark=100)
+    return checkpoint
+
+
+def test_finished_source_stays_finished_in_a_changed_job() -> None:
+    new = job({"t": "SELECT k, v FROM b", "s": "SELECT k, v FROM a WHERE v > 0"})
+    restore = Restore(finished(job({"s": "SELECT k, v FROM a"})), "/chk-1", new)
+    states = {v.operators[0].identity.label: restore.for_subtask(v, 0) for v in new.vertices}
+    assert states["Source b"] is None
+    assert states["Source a"] is not None and states["Source a"].ended
+
+
+def test_new_source_does_not_inherit_the_progress_of_its_sink() -> None:
+    new = job({"s": "SELECT k, v FROM b"})
+    new.allow_non_restored_state = True
+    restore = Restore(finished(job({"s": "SELECT k, v FROM a"})), "/chk-1", new)
+    state = restore.for_subtask(new.vertices[0], 0)
+    assert state is not None and not state.ended and not state.HasField("watermark")
+
+
+def test_savepoint_without_identities_is_rejected() -> None:
+    graph = job({"s": COUNT.format("")})
+    saved = expected_state(graph)
+    for operator in saved:
+        operator.id = operator.id[::-1]
+        operator.ClearField("identity")
+    with pytest.raises(StateError) as error:
+        match_state(saved, graph).require_all_restored()
+    assert "in a format that this version reads" in str(error.value.hint)

@@ -13,6 +13,7 @@ GENERATORS: Final = (
     "cli",
     "configuration",
     "connector_options",
+    "flink_differences",
     "metrics",
     "rest_api",
     "sql_functions",

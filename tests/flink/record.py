@@ -1,0 +1,110 @@
+"""Recording of Flink's answers for the corpus. Needs Java 17 and Maven. See README.md."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import subprocess
+import tempfile
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from tests.flink.cases import DIRECTORY, Case, answers_path, areas, read_answers, read_cases
+
+#: The argument of `@flink` -> the release that answers.
+RELEASES: Final = {"1": "1.20.3", "2": "2.3.0"}
+
+_ARTIFACTS: Final = (
+    "flink-clients",
+    "flink-connector-base",
+    "flink-connector-files",
+    "flink-table-api-java-bridge",
+    "flink-table-planner_2.12",
+    "flink-table-runtime",
+)
+_JAVA_OPTIONS: Final = (
+    "-Xmx1500m",
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-Dfile.encoding=UTF-8",
+    "-Duser.language=en",
+    "-Duser.country=US",
+    "-Duser.timezone=UTC",
+    "--add-opens=java.base/java.lang=ALL-UNNAMED",
+    "--add-opens=java.base/java.util=ALL-UNNAMED",
+)
+
+
+def jar_directory(release: str) -> Path:
+    """Return the directory with the jars of a Flink release, downloading them on first use."""
+    user_cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+    cache = (Path("/var/cache") if os.getuid() == 0 else user_cache) / "flowyarn"
+    directory = cache / f"flink-sql-{release}"
+    if directory.exists():
+        return directory
+    coordinates = [("org.apache.flink", artifact, release) for artifact in _ARTIFACTS]
+    dependencies = "".join(
+        f"<dependency><groupId>{group}</groupId><artifactId>{artifact}</artifactId>"
+        f"<version>{version}</version></dependency>"
+        for group, artifact, version in [*coordinates, ("org.slf4j", "slf4j-nop", "1.7.36")]
+    )
+    cache.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=cache) as download:
+        Path(download, "pom.xml").write_text(
+            "<project><modelVersion>4.0.0</modelVersion><groupId>flowyarn</groupId>"
+            "<artifactId>recorder</artifactId><version>1</version>"
+            f"<dependencies>{dependencies}</dependencies></project>"
+        )
+        goal = ["dependency:copy-dependencies", f"-DoutputDirectory={download}/lib"]
+        subprocess.run(["mvn", "-q", "-B", *goal], cwd=download, check=True)
+        if not directory.exists():
+            Path(download, "lib").rename(directory)
+    return directory
+
+
+def ask_flink(release: str, cases: Sequence[Case]) -> Iterator[dict[str, Any]]:
+    """Yield the answer to each case from one JVM."""
+    class_path = f"{jar_directory(release)}/*"
+    command = ["java", *_JAVA_OPTIONS, "-cp", class_path, str(DIRECTORY / "Recorder.java")]
+    requests = "".join(f"{json.dumps(case.request)}\n" for case in cases)
+    process = subprocess.run(command, input=requests, capture_output=True, text=True, check=False)
+    if process.returncode:
+        raise SystemExit(process.stderr)
+    yield from map(json.loads, process.stdout.splitlines())
+
+
+def record(area: str, again: bool) -> None:
+    """Update the answers of an area. Unless `again` is set, only new cases are sent to Flink."""
+    cases = {case.key: case for case in read_cases(area)}
+    answers = {} if again else read_answers(area)
+    missing = [case for key, case in cases.items() if key not in answers]
+    for version in sorted({case.flink for case in missing}):
+        batch = [case for case in missing if case.flink == version]
+        for case, answer in zip(batch, ask_flink(RELEASES[version], batch), strict=True):
+            if "error" in answer:
+                message = " ".join(answer.pop("message").split())
+                print(f"Flink rejects {case.sql}\n    {answer['error']}: {message[:160]}")
+            elif case.is_query:
+                answer["values"].sort(key=json.dumps)
+            answers[case.key] = answer
+    lines = [
+        json.dumps([*key, answers[key]], separators=(",", ":"), sort_keys=True) for key in cases
+    ]
+    answers_path(area).write_text("".join(f"{line}\n" for line in lines), encoding="ascii")
+    print(f"{area}: {len(cases)} cases, {len(missing)} recorded")
+
+
+def main() -> None:
+    """Record the areas that the command line names."""
+    parser = argparse.ArgumentParser(prog="scripts/record-flink", description=__doc__)
+    parser.add_argument("areas", nargs="*", metavar="AREA", help="Corpus files (default: all).")
+    parser.add_argument("--again", action="store_true", help="Also record unchanged cases.")
+    options = parser.parse_args()
+    for area in options.areas or areas():
+        record(area, options.again)
+
+
+if __name__ == "__main__":
+    main()

@@ -381,6 +381,11 @@ class _Reader(SourceReader[HybridSplit]):
         splits = self._reader.snapshot_state(checkpoint_id)
         return [HybridSplit(self._index, split) for split in splits]
 
+    def pending_splits(self) -> list[str]:
+        if self._reader is None:
+            return [split.split_id for split in self._restored]
+        return [_id(self._index, split_id) for split_id in self._reader.pending_splits()]
+
     def pause_or_resume_splits(self, pause: Sequence[str], resume: Sequence[str]) -> None:
         if self._reader is not None:
             prefix = _id(self._index, "")

@@ -441,6 +441,18 @@ class SourceReader(ABC, Generic[S]):
             checkpoint_id: The ID of the checkpoint that is being taken.
         """
 
+    def pending_splits(self) -> Sequence[str]:
+        """Return the IDs of the splits that have records to emit.
+
+        A record is pending if the reader has fetched it but not emitted it, or knows that it waits
+        in the external system. A split with pending records does not become idle, however slowly
+        the job reads, and neither does its reader. The engine calls this method periodically if the
+        watermark strategy has an idle timeout.
+
+        By default, no split is reported, so only the time since a split's last record counts.
+        """
+        return ()
+
     def pause_or_resume_splits(self, pause: Sequence[str], resume: Sequence[str]) -> None:
         """Pause or resume individual splits for watermark alignment.
 

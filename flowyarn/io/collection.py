@@ -110,6 +110,9 @@ class _CollectionReader(SourceReader[PositionedSplit]):
         batch = RecordBatch.from_rows(rows, type_info=self._type) if rows else None
         return SplitBatch(split_id, batch, finished)
 
+    def pending_splits(self) -> list[str]:
+        return [] if self._split is None else [self._split.split_id]
+
     def snapshot_state(self, checkpoint_id: int) -> list[PositionedSplit]:
         if self._split is None:
             return []

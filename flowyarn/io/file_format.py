@@ -9,7 +9,7 @@ reports the file as not splittable. The whole file is then a single split.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, BinaryIO, Final
 
 from flowyarn.errors import InputError
@@ -37,11 +37,15 @@ UNKNOWN_END: Final = 1 << 62
 
 @dataclass(frozen=True)
 class FileSplit(PositionedSplit):
-    """The records of a file that start in the byte range `[start, end)`."""
+    """The records of a file that start in the byte range `[start, end)`.
+
+    If `holds_watermark` is true, the reader's watermark does not advance while it reads the split.
+    """
 
     path: str = ""
     start: int = 0
     end: int = UNKNOWN_END
+    holds_watermark: bool = field(default=False, kw_only=True)
 
 
 class FileFormat(ABC):

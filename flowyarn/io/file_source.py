@@ -223,6 +223,9 @@ class FileSource(Source):
         self.paths = paths
         self.interval_ms = interval_ms
         self.splits_files = splits_files
+        #: Whether the watermark waits for all discovered files. Table connectors set this, because
+        #: the files of parallel writers and of partitions cover the same time range.
+        self.files_overlap = False
         #: The working directory of the program, for relative paths. Tasks may run in another
         #: directory, among unpacked archives.
         self.directory = os.getcwd()
@@ -267,7 +270,17 @@ class FileSource(Source):
         paths = [from_directory(self.directory, path) for path in self.paths]
         splits_files = context.batch if self.splits_files is None else self.splits_files
         finder = FileFinder(paths, self.format, splits_files)
-        return FileEnumerator(context, finder, self.interval_ms, restored)
+        return FileEnumerator(
+            context, finder, self.interval_ms, restored, files_overlap=self.files_overlap
+        )
+
+    def uses_enumerator_watermarks(self, split: FileSplit) -> bool:
+        """Return whether a split holds back the watermark for files that may overlap with it.
+
+        Args:
+            split: The split to check.
+        """
+        return split.holds_watermark
 
     def create_reader(self, context: SourceReaderContext) -> SourceReader[FileSplit]:
         """Return a reader that reads splits sequentially using the source's format.

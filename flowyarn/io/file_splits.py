@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any, Final
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.io.base import SplitEnumerator, SplitEnumeratorContext
 from flowyarn.io.compression import is_compressed
 from flowyarn.io.file_format import UNKNOWN_END, FileFormat, FileSplit
@@ -93,8 +95,13 @@ class FileEnumerator(SplitEnumerator[FileSplit]):
     Move complete files into a monitored directory. Each file is read only once, up to the size that
     it had when it was discovered.
 
+    If files may overlap in time, a split holds back its reader's watermark unless it is the last
+    unassigned split, because the reader may receive older records next. The watermark of such
+    splits is sent to the readers that wait for new files.
+
     Args:
         interval_ms: The delay between scans in milliseconds, or None to scan once.
+        files_overlap: Whether a file may contain older records than the files before it.
     """
 
     def __init__(
@@ -103,11 +110,18 @@ class FileEnumerator(SplitEnumerator[FileSplit]):
         finder: FileFinder,
         interval_ms: int | None,
         restored: Any = None,
+        *,
+        files_overlap: bool = False,
     ) -> None:
         self._context = context
         self._finder = finder
         self._interval_ms = interval_ms
-        left, seen, complete = restored if restored is not None else ((), (), False)
+        self._files_overlap = files_overlap
+        left, seen, complete, *reached = restored if restored is not None else ((), (), False)
+        #: The highest watermark of the finished splits that held back their reader's watermark.
+        self._reached_ms: int = reached[0] if reached else NO_TIMESTAMP
+        #: The last watermark that was sent to each reader since its last split request.
+        self._sent_ms: dict[int, int] = {}
         self._unassigned: deque[FileSplit] = deque(left)
         self._seen: set[str] = set(seen)
         self._complete = complete
@@ -141,15 +155,32 @@ class FileEnumerator(SplitEnumerator[FileSplit]):
 
     def _serve(self) -> None:
         while self._unassigned and self._waiting_readers:
-            self._context.assign_split(self._unassigned.popleft(), self._waiting_readers.popleft())
+            split = self._unassigned.popleft()
+            if self._files_overlap and self._unassigned:
+                split = replace(split, holds_watermark=True)
+            self._context.assign_split(split, self._waiting_readers.popleft())
         while self._complete and self._waiting_readers:
             self._context.signal_no_more_splits(self._waiting_readers.popleft())
+        # Readers are still waiting only if every discovered split has been assigned.
+        for reader in self._waiting_readers:
+            if self._reached_ms > self._sent_ms[reader]:
+                self._sent_ms[reader] = self._reached_ms
+                self._context.send_watermark(reader, self._reached_ms)
 
     def handle_split_request(self, subtask_index: int) -> None:
         """Assign a split as soon as one is available."""
         self._waiting_readers.append(subtask_index)
+        self._sent_ms[subtask_index] = NO_TIMESTAMP
+        self._serve()
+
+    def handle_split_watermark(self, timestamp_ms: int) -> None:
+        self._reached_ms = max(self._reached_ms, timestamp_ms)
         self._serve()
 
     def snapshot_state(self, checkpoint_id: int) -> Any:
-        """Return the unassigned splits, the discovered paths, and whether discovery is complete."""
-        return list(self._unassigned), sorted(self._seen), self._complete
+        """Return the unassigned splits, the discovered paths, and whether discovery is complete.
+
+        The watermark of the finished splits follows as a fourth element, if there is one.
+        """
+        state = list(self._unassigned), sorted(self._seen), self._complete
+        return state if self._reached_ms == NO_TIMESTAMP else (*state, self._reached_ms)

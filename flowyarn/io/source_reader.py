@@ -8,6 +8,7 @@ position after the block. `SourceReaderBase` implements `SourceReader` on top of
   and those records are skipped, so a split reader does not need per-record positions.
 * It runs a blocking split reader on a fetcher thread, which reads a few blocks ahead.
 * It reads splits sequentially or concurrently (`concurrent`), and can pause them.
+* It reports a split as pending until a fetch finds no records, so that a backlog is never idle.
 
 Reading from the same position must return the same records in the same order. If a split reader
 cannot guarantee this, for example for a table with concurrent writers, it must set `Block.whole`.
@@ -106,7 +107,7 @@ class SplitReader(ABC, Generic[P]):
 
         Returns:
             The next block, or None if no data is available yet. Only a blocking reader may return
-            None.
+            None. The split can become idle only after None or a block without records.
         """
 
     def keep_alive(self) -> None:
@@ -152,7 +153,7 @@ class ConvertingReader(SplitReader[P]):
 class _OpenSplit(Generic[P]):
     """A split that is being read, with its reader, current block and progress."""
 
-    __slots__ = ("block", "emitted", "paused", "reader", "skip", "split")
+    __slots__ = ("block", "caught_up", "emitted", "paused", "reader", "skip", "split")
 
     def __init__(self, split: P, reader: SplitReader[P]) -> None:
         self.split = split
@@ -161,6 +162,7 @@ class _OpenSplit(Generic[P]):
         self.emitted = 0  # records of `block` that were emitted or skipped
         self.skip = split.skip  # records to skip, starting with the next block
         self.paused = False
+        self.caught_up = False  # whether the last fetch on the task thread found no records
 
     def state(self) -> P:
         """Return the split, positioned after the last emitted record."""
@@ -233,6 +235,11 @@ class SourceReaderBase(SourceReader[P]):
         """
         return [open_split.state() for open_split in self._open] + list(self._waiting)
 
+    def pending_splits(self) -> list[str]:
+        """Return the IDs of all splits, except those that have emitted all available records."""
+        splits = [open_split.split for open_split in self._open if self._is_pending(open_split)]
+        return [split.split_id for split in (*splits, *self._waiting)]
+
     def pause_or_resume_splits(self, pause: Sequence[str], resume: Sequence[str]) -> None:
         """Pause or resume reading from open splits.
 
@@ -282,12 +289,22 @@ class SourceReaderBase(SourceReader[P]):
             self._fetchers[split.split_id] = fetcher
             fetcher.start()
 
+    def _is_pending(self, open_split: _OpenSplit[P]) -> bool:
+        if _has_records(open_split.block):
+            return True
+        fetcher = self._fetchers.get(open_split.split.split_id)
+        return not open_split.caught_up if fetcher is None else fetcher.is_pending()
+
     def _fill(self, open_split: _OpenSplit[P]) -> bool:
         """Ensure that the split has a current block. Return False if none is available."""
         if open_split.block is not None:
             return True
         fetcher = self._fetchers.get(open_split.split.split_id)
-        open_split.block = fetcher.poll() if fetcher is not None else open_split.reader.fetch()
+        if fetcher is None:
+            open_split.block = open_split.reader.fetch()
+            open_split.caught_up = not _has_records(open_split.block)
+        else:
+            open_split.block = fetcher.poll()
         if open_split.block is None:
             return False
         open_split.emitted = 0
@@ -339,6 +356,10 @@ class SourceReaderBase(SourceReader[P]):
         return SplitBatch(open_split.split.split_id, part, finished=True)
 
 
+def _has_records(block: Block | None) -> bool:
+    return block is not None and block.batch is not None and len(block.batch) > 0
+
+
 class _Fetcher(threading.Thread, Generic[P]):
     """A thread that reads ahead in one split and closes the split reader on exit."""
 
@@ -350,6 +371,7 @@ class _Fetcher(threading.Thread, Generic[P]):
         self._error: BaseException | None = None
         self._room = threading.Semaphore(FETCHED_BLOCKS_MAX)
         self._stopped = False
+        self._caught_up = False  # whether the last fetch found no records
 
     def run(self) -> None:
         try:
@@ -359,6 +381,7 @@ class _Fetcher(threading.Thread, Generic[P]):
                 block = None
                 while not self._stopped and block is None:
                     block = self._reader.fetch()
+                    self._caught_up = not _has_records(block)
                 if block is not None:
                     self._blocks.append(block)
                     self._wake()
@@ -378,6 +401,11 @@ class _Fetcher(threading.Thread, Generic[P]):
         if self._error is not None and not self._blocks:
             raise self._error
         return None
+
+    def is_pending(self) -> bool:
+        """Return whether records are queued, or the split may have more records to fetch."""
+        # Copy the queue, because the fetcher thread appends to it.
+        return not self._caught_up or any(map(_has_records, self._blocks.copy()))
 
     def stop(self) -> None:
         """Signal the thread to stop."""

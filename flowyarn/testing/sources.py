@@ -20,7 +20,7 @@ from flowyarn.system.cloudpickle_io import dumps, loads
 from flowyarn.testing.harness import OperatorHarness
 from flowyarn_engine.coordination.source import SourceCoordinator
 from flowyarn_engine.operators.operator import PollStatus
-from flowyarn_engine.operators.sources.operator import SPLITS_STATE
+from flowyarn_engine.operators.sources.operator import SPLITS_STATE, SourceReaderOperator
 from flowyarn_engine.state.snapshot import items_of, items_piece
 
 #: The number of simulation steps during which the job may fail. It then runs to completion.
@@ -31,6 +31,9 @@ MORE_STEPS: Final = 100
 PARALLELISM_MAX: Final = 3
 #: The time without progress after which the source counts as stalled, in seconds.
 RETRY_TIMEOUT_S: Final = 30.0
+#: The number of batches that a source may always emit without having reported pending records.
+#: Records can arrive between the report and the poll.
+UNREPORTED_BATCHES_MAX: Final = 10
 #: The duration of one wait for a reader's background thread, in seconds.
 _WAIT_S: Final = 0.002
 
@@ -43,13 +46,17 @@ def check_source(source: Source, expected: Iterable[Any], seed: int = 0) -> None
     last checkpoint, or from the beginning if it has none. A few hundred records are enough. Run the
     check with several seeds, for example with `pytest.mark.parametrize`.
 
+    The readers must also report unread records in `SourceReader.pending_splits`. Otherwise, an idle
+    timeout would let the watermark pass those records in a slow job.
+
     Args:
         source: The source to check. It is pickled, as it would be for a cluster.
         expected: The expected records, in any order. They are compared by their `repr`.
         seed: The random seed. The same seed reproduces the same sequence of events.
 
     Raises:
-        AssertionError: If records are lost, duplicated or unexpected, or if the source stalls.
+        AssertionError: If records are lost, duplicated or unexpected, if the source stalls, or if
+            most batches were not reported as pending.
 
     Example:
         >>> from flowyarn.datastream.connectors import NumberSequenceSource
@@ -68,6 +75,10 @@ def check_source(source: Source, expected: Iterable[Any], seed: int = 0) -> None
     lost, extra = expected_counts - actual_counts, actual_counts - expected_counts
     assert not lost and not extra, (
         f"seed {seed}: lost {_summarize(lost)}, extra {_summarize(extra)}"
+    )
+    assert run.unreported_batches <= max(run.reported_batches, UNREPORTED_BATCHES_MAX), (
+        f"seed {seed}: {run.unreported_batches} batches were emitted while pending_splits() "
+        "returned no split, so an idle timeout would make unread records late"
     )
 
 
@@ -114,6 +125,8 @@ class SourceRun:
         self._spec = SourceSpec(source=self._source)
         self._readers: list[OperatorHarness] = []
         self._coordinator: _Coordinator | None = None
+        #: The numbers of batches that were emitted with and without a pending split.
+        self.reported_batches = self.unreported_batches = 0
         self._checkpoint_id = 0
         self._last: _Checkpoint | None = None
         self._begin(rng.randint(1, PARALLELISM_MAX))
@@ -239,7 +252,7 @@ class SourceRun:
         elif action == 2:
             self._call()
         elif not self.ended[index]:
-            status = reader.chain.poll(self.rng.randrange(1, 5))
+            status = self._poll(reader)
             self.ended[index] = status == PollStatus.END
             if status == PollStatus.NOTHING and not (any(self._up) or any(self._down)):
                 reader.mailbox.wait_for(_WAIT_S)  # the reader may use a background thread
@@ -247,6 +260,19 @@ class SourceRun:
         self._up[index].extend(payload for _, payload in reader.events)
         reader.events.clear()
         return status != PollStatus.NOTHING
+
+    def _poll(self, reader: OperatorHarness) -> str:
+        """Poll a reader, and count whether it had reported the emitted records as pending."""
+        operator = reader.chain.source
+        assert isinstance(operator, SourceReaderOperator)
+        pending, emitted_before = operator.pending_splits(), len(reader.emitted)
+        status = reader.chain.poll(self.rng.randrange(1, 5))
+        if len(reader.emitted) > emitted_before:
+            if pending:
+                self.reported_batches += 1
+            else:
+                self.unreported_batches += 1
+        return status
 
     def _call(self) -> None:
         calls, self.calls = self.calls, []

@@ -190,15 +190,19 @@ class EventTime:
             self.emit_watermark(watermarks[-1][1])
         return watermarks
 
-    def periodic(self, late_ms: int = 0) -> bool:
+    def periodic(self, late_ms: int = 0, *, pending: bool = False) -> bool:
         """Update the watermark and check whether the input has become idle.
 
         Args:
             late_ms: The delay of this call relative to its scheduled time.
+            pending: Whether the input has unread records. Such an input is not idle, because the
+                watermark of the other inputs would make those records late.
 
         Returns:
             Whether `watermark` advanced.
         """
+        if pending:
+            self._active, self.idle = True, False
         if self._idle_timeout_ms is not None and self._quiet_ms(late_ms) > self._idle_timeout_ms:
             self.idle = True
             return False

@@ -103,8 +103,9 @@ class OldCsvTable(Connector):
         watermarks: WatermarkStrategy | None,
     ) -> DataStream:
         form = CsvReaderFormat(_csv_schema(table), table.option(IGNORE_PARSE_ERRORS))
-        source = FileSource.for_record_stream_format(form, table.option(PATH))
-        return env.from_source(source.build(), watermarks, name)
+        source = FileSource.for_record_stream_format(form, table.option(PATH)).build()
+        source.files_overlap = True
+        return env.from_source(source, watermarks, name)
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         if QUOTE_CHARACTER.key in table.options:

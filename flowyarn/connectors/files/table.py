@@ -116,7 +116,9 @@ class FileSystem(Connector):
             builder = FileSource.for_bulk_file_format(file_format, path)
         if (interval := table.option(MONITOR_INTERVAL)) is not None:
             builder.monitor_continuously(interval)
-        return env.from_source(builder.build(), watermarks, name)
+        source = builder.build()
+        source.files_overlap = True
+        return env.from_source(source, watermarks, name)
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         return self._write(rows, table, overwrites=False)

@@ -97,7 +97,7 @@ class HiveSource(FileSource):
     ) -> SplitEnumerator[FileSplit]:
         """Create an enumerator that discovers files once or periodically."""
         finder = _Finder(self.parts, self.format, context.batch)
-        return FileEnumerator(context, finder, self.interval_ms, restored)
+        return FileEnumerator(context, finder, self.interval_ms, restored, files_overlap=True)
 
     def __repr__(self) -> str:
         return "HiveSource()"

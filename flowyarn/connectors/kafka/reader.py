@@ -53,6 +53,7 @@ class _Partition:
         offset: The offset of the next message to emit.
         fetched: The offset after `messages` and any transaction markers that follow them.
         ended: Whether the split ends after `messages`.
+        saw_eof: Whether the client has reported a partition EOF event at least once.
     """
 
     def __init__(self, split: KafkaPartitionSplit) -> None:
@@ -66,6 +67,7 @@ class _Partition:
         self.columns: RecordBatch | None = None
         self.paused = False
         self.ended = False
+        self.saw_eof = False
 
     @property
     def split(self) -> KafkaPartitionSplit:
@@ -87,6 +89,7 @@ class _Partition:
 
     def end_at(self, offset: int) -> None:
         """Handle a partition EOF event. `offset` is the offset of the next record to be written."""
+        self.saw_eof = True
         stop = self.stop
         if stop is not None and offset >= stop:
             offset = stop
@@ -161,11 +164,22 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
     def _pending(self) -> int:
         """Return the number of records not yet emitted, based on the last known end offsets."""
         self._fetcher.refresh_end_offsets(list(self._partitions))
-        count = 0
-        for key, partition in self._partitions.items():
-            unfetched = self._fetcher.ends.get(key, 0) - partition.fetched
-            count += len(partition.messages) - partition.next + max(unfetched, 0)
-        return count
+        return sum(map(self._lag, self._partitions.values()))
+
+    def _lag(self, partition: _Partition) -> int:
+        unfetched = self._fetcher.ends.get(partition.key, 0) - partition.fetched
+        return len(partition.messages) - partition.next + max(unfetched, 0)
+
+    def pending_splits(self) -> list[str]:
+        """Return the split IDs of the partitions whose lag is positive or not yet known."""
+        self._fetcher.refresh_end_offsets(list(self._partitions))
+        # The client reports a negative end offset until the broker has answered the first fetch.
+        return [
+            partition.split_id
+            for key, partition in self._partitions.items()
+            if self._lag(partition)
+            or not (partition.saw_eof or self._fetcher.ends.get(key, -1) >= 0)
+        ]
 
     def notify_no_more_splits(self) -> None:
         """Finish reading once the assigned partitions have ended."""

@@ -99,6 +99,7 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         self._stopped = False
         self._reuses_objects = reuses_objects(context)
         self._watermarks: SplitWatermarks | None = None
+        self._has_idle_timeout = False
         self._interval_ms = 0
         self._periodic_ms = 0
         self._alignment: SourceAlignment | None = None
@@ -146,6 +147,7 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         self._watermarks = SplitWatermarks(
             strategy, context.clock, self.output, watermarks=not context.batch
         )
+        self._has_idle_timeout = strategy.idle_timeout_ms is not None
         self._interval_ms = auto_watermark_interval_ms(context)
         if self._watermarks.silent:
             return
@@ -164,11 +166,16 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         now_ms = self.context.clock.now_ms()
         if 0 < self._periodic_ms <= now_ms:
             with self.context.user_code():
-                self._watermarks.periodic(now_ms - self._periodic_ms)
+                pending = self.pending_splits() if self._has_idle_timeout else ()
+                self._watermarks.periodic(now_ms - self._periodic_ms, pending)
             self._periodic_ms = now_ms + self._interval_ms
             self.context.register_timer(self._periodic_ms)
         if self._alignment is not None:
             self._alignment.report(now_ms)
+
+    def pending_splits(self) -> frozenset[str]:
+        """Return the IDs of the splits that have unread records. Runs user code."""
+        return frozenset(() if self._reader is None else self._reader.pending_splits())
 
     def poll(self, max_rows: int) -> str:
         reader = self._reader

@@ -1,7 +1,8 @@
 """Per-split timestamps and watermarks in a source.
 
 Splits are read at different rates, so each split has its own watermark generator (`EventTime`). The
-source's watermark is the minimum of the split watermarks, excluding idle and finished splits.
+source's watermark is the minimum of the split watermarks, excluding idle and finished splits. A
+split with pending records (`SourceReader.pending_splits`) is never idle.
 
 A source can declare a split to be *enumerator-driven* (`Source.uses_enumerator_watermarks`). The
 watermark of such a split is the last watermark that the enumerator sent before assigning the split.
@@ -10,6 +11,8 @@ finishes, the watermark generated from its records is reported to the enumerator
 """
 
 from __future__ import annotations
+
+from collections.abc import Container
 
 from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.watermark_strategy import WatermarkStrategy
@@ -115,16 +118,17 @@ class SplitWatermarks:
         self._left_ms = split.watermark
         return NO_TIMESTAMP
 
-    def periodic(self, late_ms: int) -> None:
+    def periodic(self, late_ms: int, pending: Container[str] = ()) -> None:
         """Update the watermark and idleness of every split. Runs user code.
 
         Args:
             late_ms: The delay of this call relative to its scheduled time.
+            pending: The IDs of the splits that have unread records.
         """
         for split_id, split in self._splits.items():
             if split_id in self.paused or split_id in self._enumerator_driven:
                 split.stay_active()
-            split.periodic(late_ms)
+            split.periodic(late_ms, pending=split_id in pending)
         if self._splits:
             self.emit()
             return

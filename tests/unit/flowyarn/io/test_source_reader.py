@@ -1,6 +1,7 @@
 """Tests for blocking, concurrent, paused and failing split readers."""
 
 import threading
+from queue import SimpleQueue
 
 import pytest
 from deadline import DEADLINE_S
@@ -182,3 +183,35 @@ def test_split_reader_error_propagates_from_poll_next(gate):
     with pytest.raises(ValueError, match="mine"):
         reader.take()
     reader.close()
+
+
+def test_blocking_split_is_pending_until_a_fetch_finds_no_records():
+    fetching, results = threading.Semaphore(0), SimpleQueue()
+
+    class Scripted(SplitReader):
+        blocking = True
+
+        def fetch(self):
+            fetching.release()
+            return results.get()
+
+    def finish_fetch(block):
+        results.put(block)
+        assert fetching.acquire(timeout=DEADLINE_S)
+
+    reader = reader_of([])
+    reader.create_split_reader = lambda split: Scripted()
+    assert reader.pending_splits() == ["0"], "the split is not open yet"
+    reader.poll_next(1)
+    try:
+        assert fetching.acquire(timeout=DEADLINE_S)
+        assert reader.pending_splits() == ["0"], "the first fetch is slow"
+        finish_fetch(Block(RecordBatch.from_rows([1, 2]), 1))
+        finish_fetch(None)
+        for _ in range(2):
+            assert reader.pending_splits() == ["0"]
+            reader.take(1)
+        assert reader.pending_splits() == []
+    finally:
+        results.put(Block(None, 1, finished=True))
+        reader.close()

@@ -62,6 +62,14 @@ def test_source_checker_detects_a_source_that_loses_records() -> None:
             check_source(Forgetful(1, 200), range(1, 201), seed)
 
 
+def test_source_checker_detects_a_reader_that_does_not_report_pending_splits(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(_NumberReader, "pending_splits", lambda self: [])
+    with pytest.raises(AssertionError, match="idle timeout would make unread records late"):
+        check_source(NumberSequenceSource(1, 200), range(1, 201))
+
+
 def test_sink_checker_detects_a_sink_that_does_not_flush_at_checkpoints(tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match=r"lost \d+ \("):
         for seed in range(5):

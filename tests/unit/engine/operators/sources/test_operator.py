@@ -22,6 +22,7 @@ from flowyarn.io.base import (
     SplitEnumerator,
 )
 from flowyarn.io.collection import CollectionSource
+from flowyarn.io.file_source import FileSource, StreamFormat
 from flowyarn.io.number_seq import NumberSequenceSource
 from flowyarn.io.source_reader import (
     Block,
@@ -173,6 +174,8 @@ class Split(SplitReader):
         self.blocks = list(split.position)
 
     def fetch(self):
+        if self.blocks[0] is None:  # the split stays open without further records
+            return None
         block = self.blocks.pop(0)
         return Block(RecordBatch.from_rows(block), tuple(self.blocks), not self.blocks)
 
@@ -258,19 +261,33 @@ def test_split_holds_back_watermark_before_its_first_record():
 
 
 def test_idle_split_does_not_hold_back_watermark():
-    job = Job(
-        BlocksSource(((100,), (200,), (900,)), ((50,), (60,), (70,))), strategy=ascending(idle=1)
-    )
+    job = Job(BlocksSource(((100,), (200,), None), ((50,), None)), strategy=ascending(idle=1))
     harness = job.subtasks[0]
     job.poll()
     job.poll()
-    harness.advance_time(400)
+    harness.advance_time(200)
     job.poll()  # reads the first split
+    job.poll()  # finds no records in either split
     harness.advance_time(600)
     assert harness.records == [100, 50, 200]
+    assert harness.watermarks == [49]
+    harness.advance_time(200)
     assert harness.watermarks == [49, 199]
     harness.advance_time(600)
     assert [one.value for one in harness.emitted if one.kind == "status"] == [True]
+
+
+@pytest.mark.parametrize("hybrid", [False, True])
+@pytest.mark.parametrize("rows", [1, 10])
+def test_split_with_pending_records_is_not_idle_however_slowly_the_job_reads(rows, hybrid):
+    source = BlocksSource(((100, 200, 300), (400, 500)), ((10, 20, 30), (40, 50)))
+    job = Job(HybridSource([source]) if hybrid else source, strategy=ascending(idle=1))
+    harness = job.subtasks[0]
+    while len(job.records) < 10:
+        job.poll(rows=rows)
+        if 0 < len(job.records) < 10:
+            harness.advance_time(5000)
+    assert not late_records(harness) and not statuses(harness)
 
 
 def test_reader_without_splits_becomes_idle():
@@ -373,8 +390,8 @@ def test_watermark_alignment_ignores_finished_and_idle_sources():
         BlocksSource(((1,), (500,), (900,), (950,))), strategy=aligned(10), shared=shared, name="1"
     )
     ends = Job(BlocksSource(((5,),)), strategy=aligned(10), shared=shared, name="2")
-    rests = Job(BlocksSource(((7,), (8,))), strategy=aligned(10, idle=1), shared=shared, name="3")
-    for job in (ahead, ends, rests):
+    rests = Job(BlocksSource(((7,), None)), strategy=aligned(10, idle=1), shared=shared, name="3")
+    for job in (ahead, ends, rests, rests):
         job.poll(rows=1)
     let_time_pass(ahead, ends, rests)
     assert poll_all(ahead) == PollStatus.NOTHING and ahead.records == [1, 500]
@@ -717,3 +734,65 @@ def test_hybrid_source_emits_no_late_records_when_a_split_enumerator_provides_wa
     assert job.records == [100, 190, 110, 180, 200, 300, 400]
     assert not late_records(harness)
     assert 289 in harness.watermarks
+
+
+# ------------------------------------------------------------------------------- overlapping files
+
+
+class OverlappingFiles(FileSource):
+    """A source of text files with one timestamp per line. `LOOKS` triggers its scans."""
+
+    def __init__(self, directory, interval_ms):
+        super().__init__(StreamFormat.text_line_format(), (str(directory),), interval_ms)
+        self.files_overlap = True
+
+    def create_enumerator(self, context, restored=None):
+        context.call_async = lambda work, handler, **_: LOOKS.append(lambda: handler(work(), None))
+        return super().create_enumerator(context, restored)
+
+
+def file_job(directory, parallelism, interval_ms):
+    strategy = ascending(idle=1).with_timestamp_assigner(lambda line, _: int(line))
+    return Job(OverlappingFiles(directory, interval_ms), parallelism, strategy)
+
+
+def read_new_files(job, directory, **files):
+    for name, times in files.items():
+        (directory / name).write_text("".join(f"{time}\n" for time in times))
+    LOOKS[-1]()
+    for _ in range(20):
+        for index, harness in enumerate(job.subtasks):
+            job.poll(index, rows=1)
+            harness.advance_time(200)
+
+
+@pytest.mark.parametrize("interval_ms", [None, 1])
+@pytest.mark.parametrize("parallelism", [1, 2])
+def test_overlapping_files_have_no_late_records(table, tmp_path, parallelism, interval_ms):
+    job = file_job(tmp_path, parallelism, interval_ms)
+    read_new_files(job, tmp_path, a=[10, 500, 900], b=[20, 400, 800], c=[30, 300, 700])
+    assert len(job.records) == 9
+    for harness in job.subtasks:
+        harness.emitted[:] = [
+            element._replace(value=int(element.value)) for element in harness.emitted
+        ]
+        assert not late_records(harness)
+
+
+@pytest.mark.parametrize("parallelism", [1, 3])
+def test_watermark_of_a_monitored_directory_reaches_the_newest_file(table, tmp_path, parallelism):
+    job = file_job(tmp_path, parallelism, 1)
+    read_new_files(job, tmp_path, a=[10, 900], b=[20, 800])
+    assert {harness.watermarks[-1] for harness in job.subtasks} == {899}
+    state = job.coordinator.snapshot(1)
+    job.coordinator = job.make_coordinator()
+    job.coordinator.start(state)
+    job.subtasks = [job.start(index) for index in range(parallelism)]
+    job.deliver()
+    assert {harness.watermarks[-1] for harness in job.subtasks} == {899}
+
+
+def test_watermark_advances_within_the_last_file(table, tmp_path):
+    job = file_job(tmp_path, 1, None)
+    read_new_files(job, tmp_path, a=[10, 900], b=[20, 30, 40])
+    assert job.subtasks[0].watermarks[:2] == [19, 29]

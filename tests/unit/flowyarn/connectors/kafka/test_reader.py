@@ -332,6 +332,22 @@ def test_reader_reports_offset_and_lag_metrics() -> None:
     assert reader.snapshot_state(1)[0].offset == 100
 
 
+def test_partitions_are_pending_while_their_lag_is_positive_or_unknown() -> None:
+    reader, fetcher = reader_of(*[KafkaPartitionSplit("t", number, 0) for number in range(3)])
+    fetcher.ends = {("t", 0): -1001}
+    assert reader.pending_splits() == ["t-0", "t-1", "t-2"]
+    fetcher.ends = {("t", 0): 2, ("t", 1): 3, ("t", 2): 0}
+    fetcher.fetched = [messages(0, 0, 1)]
+    reader.poll_next(1)
+    assert reader.pending_splits() == ["t-0", "t-1"]
+    reader.poll_next(1)
+    assert reader.pending_splits() == ["t-1"]
+    # The last offset is a transaction marker.
+    fetcher.fetched = [[*messages(1, 0, 1), Message(1, 3, error="_PARTITION_EOF")]]
+    reader.poll_next(9)
+    assert reader.pending_splits() == []
+
+
 def test_partition_eof_advances_offset_only_after_buffered_records() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 0))
     fetcher.fetched = [[*messages(0, 0, 1), Message(0, 3, error="_PARTITION_EOF")]]

@@ -587,6 +587,12 @@ TABLE_IDLE_TIMEOUT: ConfigOption[Duration] = _option(
     description="Time without rows after which a source is marked as idle and no longer holds "
     "back the watermark. 0 disables the timeout.",
 )
+TABLE_CDC_DUPLICATES: ConfigOption[bool] = _option(
+    "table.exec.source.cdc-events-duplicate", _BOOLEAN, False,
+    description="Whether changelog sources can deliver a change event more than once. If true, "
+    "queries deduplicate the events by storing the latest row of each key, and each changelog "
+    "source must have a primary key.",
+)
 TABLE_DML_SYNC: ConfigOption[bool] = _option(
     "table.dml-sync", _BOOLEAN, False,
     description="Whether an INSERT statement waits for its job to finish.",

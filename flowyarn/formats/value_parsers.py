@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import re
 from collections.abc import Callable
 from decimal import Decimal
 from typing import Any
@@ -26,6 +27,10 @@ from flowyarn.common.types import Row
 #: Converts a string to a value. An invalid string raises `ValueError`, or `ArithmeticError` for
 #: some types, such as decimals.
 Parse = Callable[[str], Any]
+
+_EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
+#: The digits of a fraction of a second that `datetime` drops.
+_NANOS = re.compile(r"\.\d{6}(\d{1,3})")
 
 
 def parser_of(type_info: TypeInformation, separator: str = ";") -> Parse:
@@ -78,7 +83,11 @@ def _parse_instant(text: str) -> Instant:
     value = datetime.datetime.fromisoformat(text)
     if value.tzinfo is None:
         value = value.replace(tzinfo=datetime.UTC)
-    return Instant.of_epoch_milli(round(value.timestamp() * 1_000))
+    elapsed = value - _EPOCH
+    nanos = elapsed.microseconds * 1_000
+    if match := _NANOS.search(text):
+        nanos += int(match[1].ljust(3, "0"))
+    return Instant(elapsed.days * 86_400 + elapsed.seconds, nanos)
 
 
 def _parse_boolean(text: str) -> bool:

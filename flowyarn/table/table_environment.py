@@ -606,6 +606,7 @@ class TableEnvironment:
             >>> t_env.from_path("numbers").get_schema().get_field_names()
             ['n']
         """
+        self._session.apply_settings()
         return Table(
             self._session, self._catalogs.relation(TableName(parse_path(path)), SqlText(""))
         )
@@ -643,7 +644,11 @@ class TableEnvironment:
             ['n']
         """
         connectors.check(descriptor)
-        relation = table_relation("*anonymous*", descriptor, self._catalogs, SqlText(""))
+        self._session.apply_settings()
+        catalogs = self._catalogs
+        relation = table_relation(
+            "*anonymous*", descriptor, catalogs, SqlText(""), deduplicates=catalogs.deduplicates
+        )
         return Table(self._session, relation)
 
     def list_tables(self) -> list[str]:

@@ -68,7 +68,13 @@ class KafkaRecordDeserializationSchema(ABC):
 
     The schema is shipped to the tasks, and each subtask has its own copy. If you need only the
     message value, use `KafkaSourceBuilder.set_value_only_deserializer`.
+
+    Attributes:
+        returns_lists: Whether a message can contain any number of records. If true, `deserialize`
+            returns a list of records.
     """
+
+    returns_lists = False
 
     def open(self) -> None:  # noqa: B027
         """Initialize the schema. Called once per subtask, before the first message."""
@@ -136,6 +142,7 @@ class ValueOnly(KafkaRecordDeserializationSchema):
                 hint="set stopping offsets with KafkaSourceBuilder.set_bounded()",
             )
         self.schema = schema
+        self.returns_lists = schema.returns_lists
 
     def open(self) -> None:
         self.schema.open()
@@ -237,7 +244,7 @@ class Decoder:
                 self._explain(messages, error)
                 raise
             rows = [self._row(message, unreadable) for message in messages]
-        if self._values is not None and self._values.returns_lists:
+        if self._schema.returns_lists:
             pairs = zip(messages, rows, strict=True)
             messages = [message for message, records in pairs for _ in records or ()]
             rows = [row for records in rows for row in records or ()]

@@ -48,14 +48,18 @@ from flowyarn.connectors.kafka.record_serialization import (
     KafkaRecordSerializationSchema,
     Messages,
 )
-from flowyarn.connectors.kafka.records import KafkaRecord, KafkaRecordDeserializationSchema
+from flowyarn.connectors.kafka.records import (
+    KafkaRecord,
+    KafkaRecordDeserializationSchema,
+    ValueOnly,
+)
 from flowyarn.connectors.kafka.reducing_upsert_sink import ReducingUpsertSink
 from flowyarn.connectors.kafka.sink import KafkaSink
 from flowyarn.connectors.kafka.source import KafkaSource
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import SqlError
 from flowyarn.io.base import DeliveryGuarantee, Sink
-from flowyarn.records.data_types import DataTypes, RowField
+from flowyarn.records.data_types import DataType, DataTypes, RowField
 from flowyarn.table.connector_options import DeclaredOption
 from flowyarn.table.connectors.base import Connector, SinkChangelogMode
 from flowyarn.table.formats import base as formats
@@ -72,6 +76,8 @@ _METADATA: Final[dict[str, Callable[[KafkaRecord], Any]]] = {
     ),
     "headers": lambda record: dict(record.headers),
 }
+#: Prefix of the metadata keys that the value format provides.
+_VALUE_PREFIX: Final = "value."
 _GUARANTEES: Final = {
     "none": DeliveryGuarantee.NONE,
     "at-least-once": DeliveryGuarantee.AT_LEAST_ONCE,
@@ -114,17 +120,30 @@ class KafkaTable(Connector):
 
     def check_metadata(self, table: TableDescriptor) -> None:
         """Reject unknown metadata keys, and non-VIRTUAL metadata other than `timestamp`."""
+        format_metadata = self._format_metadata(table)
         for column in table.schema.metadata:
+            if column.metadata in format_metadata:
+                continue
             if column.metadata not in _METADATA:
                 raise SqlError(
                     f"connector {self.name} does not support the metadata key {column.metadata!r}",
-                    detail=f"supported metadata keys: {', '.join(_METADATA)}",
+                    detail=f"supported metadata keys: {', '.join([*_METADATA, *format_metadata])}",
                 )
             if not column.virtual and column.metadata != "timestamp":
                 raise SqlError(
                     f"metadata {column.metadata!r} is read-only",
                     hint=f"`{column.name}` {column.data_type} METADATA ... VIRTUAL",
                 )
+
+    def metadata_types_of(self, table: TableDescriptor) -> Mapping[str, DataType]:
+        return {**self.metadata_types, **self._format_metadata(table)}
+
+    def _format_metadata(self, table: TableDescriptor) -> dict[str, DataType]:
+        """Return the types of the value format's metadata, by prefixed key."""
+        if self._value_option(table) not in table.options:
+            return {}
+        types = formats.message_format(self._value_format(table)).metadata_types
+        return {_VALUE_PREFIX + key: data_type for key, data_type in types.items()}
 
     def _value_option(self, table: TableDescriptor) -> str:
         """Return the name of the option that specifies the value format."""
@@ -197,24 +216,30 @@ class KafkaTable(Connector):
         end = self._end(table)
         if end is not None:
             builder.set_bounded(end)
-        source = self._deserialized(builder, table).build()
+        source = builder.set_deserializer(self._deserializer(table)).build()
         return env.from_source(source, watermarks, name)
 
-    def _deserialized(self, builder: Any, table: TableDescriptor) -> Any:
+    def _deserializer(self, table: TableDescriptor) -> KafkaRecordDeserializationSchema:
         form = self._value_format(table)
+        value_format = formats.message_format(form)
         keys = self._key_fields(table)
-        if self._has_changelog_format(table) and (keys or table.schema.metadata):
-            raise SqlError(f"format {form.format} does not support key fields or metadata columns")
         values = self._value_fields(table, keys)
-        schema = _reading(form, values)
         if not keys and not table.schema.metadata:
-            return builder.set_value_only_deserializer(schema)
+            schema = _reading(form, values)
+            return _NullableValue(schema) if value_format.reads_tombstones else ValueOnly(schema)
+        value_names, metadata = [field.name for field in values], []
+        for column in table.schema.metadata:
+            if column.metadata not in _METADATA and column.data_type is not None:
+                value_names.append(column.name)
+                key = str(column.metadata).removeprefix(_VALUE_PREFIX)
+                metadata.append(RowField(key, column.data_type))
+        schema = value_format.reading_with_metadata(form.options, values, metadata)
         key_schema = None
         if keys:
             columns = self._key_columns(table, keys)
             key_schema = _reading(table.format_of(KEY_FORMAT.key), columns)
-        return builder.set_deserializer(
-            _RecordDeserializer(table, key_schema, keys, schema, [field.name for field in values])
+        return _RecordDeserializer(
+            table, key_schema, keys, schema, value_names, value_format.reads_tombstones
         )
 
     def _start(self, table: TableDescriptor) -> KafkaOffsetsInitializer:
@@ -264,8 +289,6 @@ class KafkaTable(Connector):
         if TOPIC.key not in table.options:
             raise SqlError(f"table {name!r} is read-only because it has no 'topic' option")
         keys = self._key_fields(table)
-        if keys and self.emits_changes(table):
-            raise SqlError(f"format {self._value_format(table).format} does not support key fields")
         if any(not column.virtual for column in table.schema.metadata):
             raise SqlError(
                 f"metadata columns of table {name!r} are read-only",
@@ -412,8 +435,23 @@ def _reading(form: FormatDescriptor, fields: Sequence[RowField]) -> Deserializat
     return formats.message_format(form).reading(form.options, fields)
 
 
+class _NullableValue(ValueOnly):
+    """Value-only deserializer for a format that reads a tombstone as a row."""
+
+    def deserialize(self, record: KafkaRecord) -> Any:
+        return self.schema.deserialize(record.value)
+
+
 class _RecordDeserializer(KafkaRecordDeserializationSchema):
-    """Deserializer that builds a row from a message's value, key and metadata."""
+    """Deserializer that builds rows from a message's value, key and metadata.
+
+    Args:
+        keys: The columns that `key_schema` reads.
+        values: The columns that `value_schema` reads, including the format's metadata columns.
+        reads_tombstones: See `MessageFormat`.
+    """
+
+    returns_lists = True
 
     def __init__(
         self,
@@ -422,43 +460,55 @@ class _RecordDeserializer(KafkaRecordDeserializationSchema):
         keys: Sequence[str],
         value_schema: DeserializationSchema,
         values: Sequence[str],
+        reads_tombstones: bool,
     ) -> None:
         self._type = formats.row_type(table.schema.read_fields)
         self._key_schema = key_schema
         self._keys = keys
         self._value_schema = value_schema
         self._values = values
-        self._metadata = [str(column.metadata) for column in table.schema.metadata]
+        self._reads_tombstones = reads_tombstones
+        self._metadata = {
+            column.name: str(column.metadata)
+            for column in table.schema.metadata
+            if column.metadata in _METADATA
+        }
         self._latest = table.connector == "upsert-kafka"
 
     def open(self) -> None:
         self._value_schema.open()
         if self._key_schema is not None:
             self._key_schema.open()
-        self._make = row_maker(self._type.get_field_names())
+        self._names = self._type.get_field_names()
+        self._make = row_maker(self._names)
 
-    def deserialize(self, record: KafkaRecord) -> Row | None:
-        """Convert a message to a row, or return None to skip the message."""
-        field_values: dict[str, Any] = {}
-        row_kind = RowKind.UPDATE_AFTER if self._latest else RowKind.INSERT
-        if record.value is None:
-            if not self._latest:
-                return None
-            row_kind = RowKind.DELETE
+    def deserialize(self, record: KafkaRecord) -> list[Row]:
+        """Convert a message to rows, which share the message's key and metadata."""
+        value_rows: Sequence[Any]
+        if record.value is None and self._latest:
+            value_rows = [Row.of_kind(RowKind.DELETE)]
+        elif record.value is None and not self._reads_tombstones:
+            return []
         else:
-            row = self._value_schema.deserialize(record.value)
-            if row is None:
-                return None
-            field_values.update(zip(self._values, row, strict=True))
+            value = self._value_schema.deserialize(record.value)
+            if value is None:
+                return []
+            value_rows = value if self._value_schema.returns_lists else [value]
+        field_values = {name: _METADATA[key](record) for name, key in self._metadata.items()}
         if self._key_schema is not None and record.key is not None:
-            key = self._key_schema.deserialize(record.key)
-            field_values.update(zip(self._keys, key or (), strict=False))
-        names = self._type.get_field_names()
-        values = [field_values.get(name) for name in names[: len(names) - len(self._metadata)]]
-        values += [_METADATA[metadata_key](record) for metadata_key in self._metadata]
-        result = self._make([values])[0]
-        result.set_row_kind(row_kind)
-        return result
+            key_row = self._key_schema.deserialize(record.key)
+            field_values.update(zip(self._keys, key_row or (), strict=False))
+        rows = []
+        for value_row in value_rows:
+            # As in Flink, the value takes precedence for a column that is also in the key.
+            field_values.update(zip(self._values, value_row, strict=False))
+            (row,) = self._make([[field_values.get(name) for name in self._names]])
+            if self._latest and record.value is not None:
+                row.set_row_kind(RowKind.UPDATE_AFTER)
+            elif isinstance(value_row, Row):
+                row.set_row_kind(value_row.get_row_kind())
+            rows.append(row)
+        return rows
 
     def get_produced_type(self) -> TypeInformation:
         return self._type
@@ -487,7 +537,9 @@ class _ProjectingSerializer(SerializationSchema):
         self._places = [names.index(name) for name in field_names]
         written = [column.name for column in columns]
         row = Types.ROW_NAMED(written, [types[place] for place in self._places])
-        self._schema = formats.message_format(form).writing(form.options, columns, row, subject)
+        message_format = formats.message_format(form)
+        self._schema = message_format.writing(form.options, columns, row, subject)
+        self._is_changelog = message_format.is_changelog
         self._all = self._places == list(range(len(names))) and written == list(names)
         self._names = written
 
@@ -500,9 +552,11 @@ class _ProjectingSerializer(SerializationSchema):
     def serialize_all(self, elements: Sequence[Any]) -> list[bytes]:
         if not self._all:
             places = self._places
-            elements = row_maker(self._names)(
-                [[row[place] for place in places] for row in elements]
-            )
+            rows = row_maker(self._names)([[row[place] for place in places] for row in elements])
+            if self._is_changelog:
+                for row, element in zip(rows, elements, strict=True):
+                    row.set_row_kind(element.get_row_kind())
+            elements = rows
         return self._schema.serialize_all(elements)
 
 

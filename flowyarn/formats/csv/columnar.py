@@ -26,6 +26,11 @@ def is_plain(type_info: RowTypeInfo) -> bool:
     )
 
 
+def is_arrow_delimiter(delimiter: str) -> bool:
+    """Return whether Arrow's CSV parser supports a character as the field delimiter."""
+    return delimiter.isascii() and delimiter not in "\0\r\n"
+
+
 def columns_of_csv(
     messages: Sequence[bytes], type_info: RowTypeInfo, delimiter: str, quote: str | None
 ) -> pa.RecordBatch | None:
@@ -38,7 +43,7 @@ def columns_of_csv(
 
     from flowyarn.records.arrow import arrow_schema
 
-    if len(messages) < MESSAGES_MIN or not all(messages):
+    if len(messages) < MESSAGES_MIN or not all(messages) or not is_arrow_delimiter(delimiter):
         return None
     text = b"\n".join(messages)
     has_line_breaks = b"\r" in text or text.count(b"\n") != len(messages) - 1

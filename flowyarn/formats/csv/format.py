@@ -26,8 +26,8 @@ from flowyarn.common.typeinfo import (
 from flowyarn.common.types import Row
 from flowyarn.errors import InputError
 from flowyarn.formats.csv.columnar import columns_of_csv, is_plain
+from flowyarn.formats.csv.fields import RowConverter
 from flowyarn.formats.csv.schema import CsvSchema, CsvSchemaBuilder
-from flowyarn.formats.value_parsers import parser_of
 from flowyarn.io.base import SourceReaderContext
 from flowyarn.io.file_format import FileSplit
 from flowyarn.io.file_source import StreamFormat
@@ -59,12 +59,18 @@ class CsvReaderFormat(StreamFormat):
         schema: The columns and CSV dialect of the files.
         ignores_errors: Whether to skip lines that do not match the schema. By default, such a line
             raises `InputError` when the job runs.
+        nulls_invalid_fields: Whether invalid and missing fields are read as `None`, as with the
+            table option `csv.ignore-parse-errors`. Lines with too many fields are then skipped.
+            This argument takes precedence over `ignores_errors`.
     """
 
-    def __init__(self, schema: CsvSchema, ignores_errors: bool = False) -> None:
+    def __init__(
+        self, schema: CsvSchema, ignores_errors: bool = False, nulls_invalid_fields: bool = False
+    ) -> None:
         check_readable(schema.get_type_info())
         self.schema = schema
         self.ignores_errors = ignores_errors
+        self.nulls_invalid_fields = nulls_invalid_fields
 
     @staticmethod
     def for_schema(schema: CsvSchema) -> CsvReaderFormat:
@@ -85,7 +91,9 @@ class CsvReaderFormat(StreamFormat):
     def open(self, split: FileSplit, context: SourceReaderContext) -> SplitReader[FileSplit]:
         from flowyarn.formats.csv.reader import CsvReader
 
-        return CsvReader(split, context, self.schema, self.ignores_errors)
+        return CsvReader(
+            split, context, self.schema, self.ignores_errors, self.nulls_invalid_fields
+        )
 
     def is_splittable(self, path: str) -> bool:
         from flowyarn.formats.csv.reader import can_split
@@ -147,12 +155,20 @@ class CsvRowDeserializationSchema(DeserializationSchema):
 
     def __init__(self, settings: _CsvRowSettings) -> None:
         self._settings = settings
-        self._parsers: list[Any] = []
+        self._converter: RowConverter | None = None
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**self.__dict__, "_converter": None}
 
     def open(self) -> None:
-        separator = self._settings.array_delimiter
-        types = self._settings.type_info.get_field_types()
-        self._parsers = [parser_of(field_type, separator) for field_type in types]
+        settings = self._settings
+        self._width = len(settings.type_info.get_field_types())
+        self._converter = RowConverter(
+            settings.type_info,
+            settings.array_delimiter,
+            settings.null_literal,
+            settings.ignore_parse_errors,
+        )
 
     def deserialize(self, message: bytes) -> Row | None:
         """Deserialize one CSV line.
@@ -161,19 +177,21 @@ class CsvRowDeserializationSchema(DeserializationSchema):
             message: The UTF-8 encoded line.
 
         Returns:
-            The Row, or None if the line is skipped. Comments are skipped if they are allowed, and
-            malformed lines are skipped if parse errors are ignored.
+            The Row, or None if the line is skipped. Comments are skipped if they are allowed. If
+            parse errors are ignored, invalid and missing fields are None, and a line is skipped if
+            it is empty, is not UTF-8 or has too many fields.
 
         Raises:
             InputError: If the line does not match the row type and parse errors are not ignored.
         """
         settings = self._settings
-        if not self._parsers:
+        if self._converter is None:
             self.open()
+            assert self._converter is not None
         if settings.allow_comments and message.startswith(b"#"):
             return None
         try:
-            return self._parse(message.decode())
+            return self._converter.convert(self._fields(message.decode()))
         except (ValueError, ArithmeticError, csv.Error) as error:
             if settings.ignore_parse_errors:
                 return None
@@ -183,7 +201,7 @@ class CsvRowDeserializationSchema(DeserializationSchema):
                 detail=f"line: {text.rstrip()[:200]}\nreason: {error}",
             ) from error
 
-    def _parse(self, text: str) -> Row:
+    def _fields(self, text: str) -> list[str]:
         settings = self._settings
         reader = csv.reader(
             io.StringIO(text, newline=""),
@@ -193,18 +211,13 @@ class CsvRowDeserializationSchema(DeserializationSchema):
             escapechar=settings.escape,
             doublequote=True,
         )
-        values = next(reader, [])
-        if len(values) != len(self._parsers):
-            raise ValueError(f"found {len(values)} fields, expected {len(self._parsers)}")
-        null = settings.null_literal
-        row = Row(
-            *[
-                None if value == null else parse(value)
-                for parse, value in zip(self._parsers, values, strict=True)
-            ]
-        )
-        row.set_field_names(settings.type_info.get_field_names())
-        return row
+        fields = next(reader, [])
+        if not 0 < len(fields) <= self._width:
+            # Flink allows a delimiter after the last field.
+            if len(fields) != self._width + 1 or fields[-1].strip():
+                raise ValueError(f"found {len(fields)} fields, expected {self._width}")
+            fields.pop()
+        return fields
 
     def deserialize_columns(self, messages: list[bytes]) -> pa.RecordBatch | None:
         """Deserialize CSV lines to Arrow columns, if vectorized parsing is possible.
@@ -278,7 +291,10 @@ class CsvRowDeserializationSchema(DeserializationSchema):
         def set_ignore_parse_errors(
             self, ignore_parse_errors: bool
         ) -> CsvRowDeserializationSchema.Builder:
-            """Set whether to skip malformed lines. By default, they fail the job."""
+            """Set whether invalid and missing fields are None and malformed lines are skipped.
+
+            By default, they fail the job.
+            """
             self._settings.ignore_parse_errors = ignore_parse_errors
             return self
 

@@ -6,6 +6,7 @@ number as a string. If Arrow rejects any message, the whole batch falls back to 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
@@ -21,6 +22,13 @@ _PLAIN: Final = frozenset(
 
 #: The minimum batch size. Below it, Arrow's fixed overhead makes Python's `json` faster.
 MESSAGES_MIN: Final = 50
+
+#: Input that Arrow accepts but the schema does not: unquoted NaN and infinity. Each pattern follows
+#: its first byte, which is much faster to search for.
+_CONSTANTS: Final = (
+    (b"N", re.compile(rb"NaN\s*[,}\]]")),
+    (b"I", re.compile(rb"Inf(?:inity)?\s*[,}\]]")),
+)
 
 
 def is_plain(type_info: RowTypeInfo) -> bool:
@@ -48,6 +56,8 @@ def columns_of_json(messages: Sequence[bytes], type_info: RowTypeInfo) -> pa.Rec
     text = b"\n".join(messages)
     if not _are_objects(messages, text):
         return None
+    if any(first in text and pattern.search(text) for first, pattern in _CONSTANTS):
+        return None
     if not text.isascii():
         try:
             text.decode()
@@ -60,6 +70,8 @@ def columns_of_json(messages: Sequence[bytes], type_info: RowTypeInfo) -> pa.Rec
             json.ReadOptions(use_threads=False, block_size=len(text) + 1),
             json.ParseOptions(explicit_schema=schema, unexpected_field_behavior="ignore"),
         )
+        if b"\\" in text:
+            table.validate(full=True)  # an escaped lone surrogate can result in invalid UTF-8
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
         return None
     if table.num_rows != len(messages):

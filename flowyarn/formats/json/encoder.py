@@ -20,7 +20,7 @@ _PLAIN: Final = frozenset({str, int, float, bool, type(None)})
 _quoted: Final = json.JSONEncoder(ensure_ascii=False).encode
 #: Encodes a list with a newline between the values. Encoded values never contain a newline, so the
 #: result can be split into values again.
-_lines: Final = json.JSONEncoder(ensure_ascii=False, separators=("\n", ":")).encode
+_lines: Final = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=("\n", ":")).encode
 _values: Final = attrgetter("_values")
 
 
@@ -29,7 +29,8 @@ def objects_of(records: Sequence[Any], names: Sequence[str]) -> list[bytes] | No
 
     Returns:
         The objects, or `None` unless every record is a `Row` with one primitive value per name. The
-        result is also `None` if either argument is empty or `names` has duplicates.
+        result is also `None` if either argument is empty, `names` has duplicates, or a float is not
+        finite.
     """
     if not records or not names or len({*names}) < len(names) or {*map(type, records)} != {Row}:
         return None
@@ -44,6 +45,10 @@ def objects_of(records: Sequence[Any], names: Sequence[str]) -> list[bytes] | No
     parts: list[Iterable[str]] = []
     for name, column in zip(names, columns, strict=True):
         start = "," if parts else "{"
-        parts += repeat(f"{start}{_quoted(name)}:"), _lines(column)[1:-1].split("\n")
+        try:
+            lines = _lines(column)
+        except ValueError:  # NaN or infinity
+            return None
+        parts += repeat(f"{start}{_quoted(name)}:"), lines[1:-1].split("\n")
     objects = map("".join, zip(*parts, repeat("}")))
     return list(map(str.encode, objects))

@@ -5,11 +5,13 @@ from __future__ import annotations
 import base64
 import datetime
 import json
+import math
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
 
+from flowyarn.common.java_format import java_float
 from flowyarn.common.serialization import (
     BulkWriterFactory,
     DeserializationSchema,
@@ -17,21 +19,25 @@ from flowyarn.common.serialization import (
 )
 from flowyarn.common.time import Instant
 from flowyarn.common.typeinfo import (
-    BasicType,
-    BasicTypeInfo,
-    ListTypeInfo,
     MapTypeInfo,
     RowTypeInfo,
     TimeIntervalTypeInfo,
     TypeInformation,
     Types,
-    _ArrayTypeInfo,
 )
-from flowyarn.common.types import Row, row_maker
+from flowyarn.common.types import Row
 from flowyarn.errors import ConfigurationError, InputError, TypeMismatchError
 from flowyarn.formats.json.columnar import columns_of_json, is_plain
+from flowyarn.formats.json.decoder import (
+    PARSE_ERRORS,
+    Convert,
+    Converters,
+    JsonParser,
+    MissingLiteralError,
+    element_type,
+    is_bytes,
+)
 from flowyarn.formats.json.encoder import objects_of
-from flowyarn.formats.value_parsers import parser_of
 from flowyarn.io.base import SourceReaderContext
 from flowyarn.io.file_format import FileSplit
 from flowyarn.io.file_source import StreamFormat
@@ -46,8 +52,6 @@ __all__ = [
     "JsonRowDeserializationSchema",
     "JsonRowSerializationSchema",
 ]
-
-Convert = Callable[[Any], Any]
 
 
 class JsonReaderFormat(StreamFormat):
@@ -111,7 +115,14 @@ class JsonRowDeserializationSchema(DeserializationSchema):
     Args:
         type_info: The row type of the records.
         fail_on_missing_field: Whether a missing field is an error. If false, the field is `None`.
-        ignore_parse_errors: Whether invalid messages are skipped instead of raising an error.
+        ignore_parse_errors: Whether an invalid field becomes `None`, and a message that is not a
+            JSON object is skipped, instead of raising an error.
+        timestamp_standard: The notation that timestamps must have, `"SQL"` or `"ISO-8601"`, as in
+            the table option `json.timestamp-format.standard`. `None` accepts both notations, with
+            or without a UTC offset.
+
+    Raises:
+        ConfigurationError: If both `fail_on_missing_field` and `ignore_parse_errors` are true.
 
     Example:
         >>> from flowyarn.common import Types
@@ -123,21 +134,33 @@ class JsonRowDeserializationSchema(DeserializationSchema):
     """
 
     def __init__(
-        self, type_info: RowTypeInfo, fail_on_missing_field: bool, ignore_parse_errors: bool
+        self,
+        type_info: RowTypeInfo,
+        fail_on_missing_field: bool,
+        ignore_parse_errors: bool,
+        timestamp_standard: str | None = None,
     ) -> None:
+        if fail_on_missing_field and ignore_parse_errors:
+            raise ConfigurationError(
+                "fail_on_missing_field and ignore_parse_errors cannot both be enabled"
+            )
         self._type = type_info
         self._fail_on_missing_field = fail_on_missing_field
         self._ignore_parse_errors = ignore_parse_errors
+        self._timestamp_standard = timestamp_standard
         self._convert: Convert | None = None
+        self._parser: JsonParser | None = None
         self._parse: Convert = json.loads
 
     def __getstate__(self) -> dict[str, Any]:
-        return {**self.__dict__, "_convert": None, "_parse": json.loads}
+        return {**self.__dict__, "_convert": None, "_parser": None, "_parse": json.loads}
 
     def open(self) -> None:
-        self._convert = _from_json(self._type, self._fail_on_missing_field)
-        if _has_decimals(self._type):
-            self._parse = _parse_with_literals
+        self._convert = Converters(
+            self._fail_on_missing_field, self._ignore_parse_errors, self._timestamp_standard
+        ).create(self._type)
+        self._parser = JsonParser()
+        self._parse = self._parser.parse
 
     def deserialize(self, message: bytes) -> Row | None:
         """Deserialize a JSON object into a `Row`.
@@ -146,7 +169,8 @@ class JsonRowDeserializationSchema(DeserializationSchema):
             message: The encoded JSON object.
 
         Returns:
-            The row, or `None` if the message is invalid and parse errors are ignored.
+            The row, or `None` if the message is empty. If parse errors are ignored, the result is
+            also `None` for a message that is not a JSON object.
 
         Raises:
             InputError: If the message is not valid JSON or does not match the declared type, unless
@@ -156,10 +180,15 @@ class JsonRowDeserializationSchema(DeserializationSchema):
             self.open()
             assert self._convert is not None
         try:
-            row: Row | None = self._convert(self._parse(message))
+            try:
+                row: Row = self._convert(self._parse(message))
+            except MissingLiteralError:
+                assert self._parser is not None
+                self._parser.retain_literals()
+                row = self._convert(self._parse(message))
             return row
-        except (ValueError, TypeError, ArithmeticError, AttributeError) as error:
-            if self._ignore_parse_errors:
+        except PARSE_ERRORS as error:
+            if self._ignore_parse_errors or not message:
                 return None
             raise InputError(
                 f"JSON message is not a record of type {self._type}",
@@ -229,7 +258,10 @@ class JsonRowDeserializationSchema(DeserializationSchema):
             return self
 
         def ignore_parse_errors(self) -> JsonRowDeserializationSchema.Builder:
-            """Skip invalid messages. By default, they fail the job."""
+            """Read invalid fields as `None`, and skip messages that are not JSON objects.
+
+            By default, both fail the job.
+            """
             self._ignore_parse_errors = True
             return self
 
@@ -244,10 +276,6 @@ class JsonRowDeserializationSchema(DeserializationSchema):
                 raise ConfigurationError(
                     f"a JSON row schema needs a row type, got {self._type}",
                     hint="call type_info(Types.ROW_NAMED(...)) or json_schema(...)",
-                )
-            if self._fail_on_missing_field and self._ignore_parse_errors:
-                raise ConfigurationError(
-                    "fail_on_missing_field and ignore_parse_errors cannot both be enabled"
                 )
             return JsonRowDeserializationSchema(
                 self._type, self._fail_on_missing_field, self._ignore_parse_errors
@@ -347,36 +375,6 @@ class JsonRowSerializationSchema(SerializationSchema):
             return JsonRowSerializationSchema(self._type)
 
 
-class _Number(float):
-    """A float that retains its JSON literal, so that it can be converted to an exact decimal."""
-
-    __slots__ = ("text",)
-
-    text: str
-
-    def __new__(cls, text: str) -> _Number:
-        number = super().__new__(cls, text)
-        number.text = text
-        return number
-
-
-_decode = json.JSONDecoder(parse_float=_Number).decode
-
-
-def _parse_with_literals(message: bytes) -> Any:
-    """Parse JSON like `json.loads`, but retain the literals of floats, which is slower."""
-    return _decode(message.decode(json.detect_encoding(message), "surrogatepass"))
-
-
-def _has_decimals(type_info: TypeInformation) -> bool:
-    if isinstance(type_info, RowTypeInfo):
-        return any(map(_has_decimals, type_info.get_field_types()))
-    if isinstance(type_info, MapTypeInfo):
-        return _has_decimals(type_info._value_type_info)
-    element = _element(type_info)
-    return type_info == Types.BIG_DEC() if element is None else _has_decimals(element)
-
-
 #: Delimits the digits of a decimal that no float can represent, because `json` can only write
 #: integers and floats as numbers. The marker is a lone surrogate, which no encodable string
 #: contains.
@@ -405,124 +403,13 @@ def encode(value: Any) -> str:
     return _EXACT.sub(r"\1", text) if _DIGITS in text else text
 
 
-def _element(type_info: TypeInformation) -> TypeInformation | None:
-    if isinstance(type_info, ListTypeInfo):
-        return type_info.elem_type
-    return type_info._element_type if isinstance(type_info, _ArrayTypeInfo) else None
-
-
-def _is_bytes(type_info: TypeInformation) -> bool:
-    return type_info == Types.PRIMITIVE_ARRAY(Types.BYTE())
-
-
 def _nullable(convert: Convert) -> Convert:
     return lambda value: None if value is None else convert(value)
 
 
-def _from_json(type_info: TypeInformation, strict: bool) -> Convert:
-    """Return a function that converts a parsed JSON value to the given type."""
-    if _is_bytes(type_info):
-        return lambda value: base64.b64decode(value, validate=True)
-    if isinstance(type_info, RowTypeInfo):
-        return _row_from_json(type_info, strict)
-    element = _element(type_info)
-    if element is not None:
-        convert = _nullable(_from_json(element, strict))
-        return lambda values: [convert(value) for value in _require_type(list, values)]
-    if isinstance(type_info, MapTypeInfo):
-        value_of = _nullable(_from_json(type_info._value_type_info, strict))
-        return lambda values: {
-            key: value_of(item) for key, item in _require_type(dict, values).items()
-        }
-    if isinstance(type_info, BasicTypeInfo):
-        return _BASIC[type_info._basic_type](type_info)
-    return parser_of(type_info)
-
-
-def _require_type(kind: type, value: Any) -> Any:
-    if not isinstance(value, kind):
-        raise ValueError(f"{value!r} is not a {kind.__name__}")
-    return value
-
-
-def _row_from_json(type_info: RowTypeInfo, strict: bool) -> Convert:
-    names = type_info.get_field_names()
-    make = row_maker(names)
-    fields = [
-        (name, _from_json(field_type, strict))
-        for name, field_type in zip(names, type_info.get_field_types(), strict=True)
-    ]
-
-    def convert(value: Any) -> Row:
-        _require_type(dict, value)
-        if strict:
-            missing = [name for name in names if name not in value]
-            if missing:
-                raise ValueError(f"missing fields: {', '.join(missing)}")
-        values = [
-            None if (item := value.get(name)) is None else convert_field(item)
-            for name, convert_field in fields
-        ]
-        return make([values])[0]
-
-    return convert
-
-
-def _text(_: TypeInformation) -> Convert:
-    def convert(value: Any) -> str:
-        return value if isinstance(value, str) else json.dumps(value)
-
-    return convert
-
-
-def _integer(type_info: TypeInformation) -> Convert:
-    parse = parser_of(type_info)
-
-    def convert(value: Any) -> int:
-        if isinstance(value, bool | float):
-            raise ValueError(f"{value!r} is not an integer")
-        return int(parse(str(value)))
-
-    return convert
-
-
-def _float(_: TypeInformation) -> Convert:
-    def convert(value: Any) -> float:
-        if isinstance(value, bool):
-            raise ValueError(f"{value!r} is not a number")
-        return float(value)
-
-    return convert
-
-
-def _decimal(_: TypeInformation) -> Convert:
-    return lambda value: Decimal(value.text if isinstance(value, _Number) else str(value))
-
-
-def _boolean(type_info: TypeInformation) -> Convert:
-    parse = parser_of(type_info)
-    return lambda value: value if isinstance(value, bool) else parse(value)
-
-
-_BASIC: dict[BasicType, Callable[[TypeInformation], Convert]] = {
-    BasicType.STRING: _text,
-    BasicType.CHAR: _text,
-    BasicType.BYTE: _integer,
-    BasicType.SHORT: _integer,
-    BasicType.INT: _integer,
-    BasicType.LONG: _integer,
-    BasicType.BIG_INT: _integer,
-    BasicType.FLOAT: _float,
-    BasicType.DOUBLE: _float,
-    BasicType.BIG_DEC: _decimal,
-    BasicType.BOOLEAN: _boolean,
-    BasicType.INSTANT: parser_of,
-}
-
-
 def _to_json(type_info: TypeInformation) -> Convert:
     """Return a function that prepares a value of the given type for JSON encoding."""
-    if _is_bytes(type_info):
+    if is_bytes(type_info):
         return lambda value: base64.b64encode(bytes(value)).decode()
     if isinstance(type_info, RowTypeInfo):
         fields = [
@@ -534,7 +421,7 @@ def _to_json(type_info: TypeInformation) -> Convert:
         return lambda row: {
             name: item(value) for (name, item), value in zip(fields, row, strict=True)
         }
-    element = _element(type_info)
+    element = element_type(type_info)
     if element is not None:
         convert = _nullable(_to_json(element))
         return lambda values: [convert(value) for value in values]
@@ -554,6 +441,9 @@ def _key(key: Any) -> str:
 
 
 def _scalar_to_json(value: Any) -> Any:
+    if isinstance(value, float):
+        # JSON has no literals for NaN and infinity, so Flink writes them as strings.
+        return value if math.isfinite(value) else java_float(value)
     if isinstance(value, Instant):
         timestamp = datetime.datetime.fromtimestamp(value.seconds, datetime.UTC)
         fraction = f".{value.nanos:09d}".rstrip("0") if value.nanos else ""

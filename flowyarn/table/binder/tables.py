@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 
+from flowyarn.config.options import TABLE_CDC_DUPLICATES
+from flowyarn.errors import SqlError
 from flowyarn.system.text import nearest
 from flowyarn.table import connectors
 from flowyarn.table.binder.builder import project
@@ -23,18 +25,33 @@ from flowyarn.table.table_descriptor import TableDescriptor
 
 
 def table_relation(
-    name: str, table: TableDescriptor, functions: Functions, text: SqlText, qualified_name: str = ""
+    name: str,
+    table: TableDescriptor,
+    functions: Functions,
+    text: SqlText,
+    qualified_name: str = "",
+    deduplicates: bool = False,
 ) -> Relation:
     """Return a relation with all columns of a table, in declaration order.
 
+    Args:
+        deduplicates: Whether to remove duplicate change events if the table is a changelog.
+
     Raises:
-        SqlError: If a computed column or the watermark is invalid.
+        SqlError: If a computed column or the watermark is invalid, or if a changelog without a
+            primary key is to be deduplicated.
     """
     table, columns = _as_read(table)
     scan: Relation = TableScan(
         name, table, connectors.emits_changes(table), qualified_name=qualified_name
     )
-    if connectors.emits_upserts(table):
+    deduplicates = deduplicates and connectors.emits_changes(table)
+    if deduplicates and not table.schema.primary_key:
+        raise SqlError(
+            f"{TABLE_CDC_DUPLICATES.key} requires a primary key on the changelog table {name!r}",
+            hint="PRIMARY KEY (column) NOT ENFORCED",
+        )
+    if deduplicates or connectors.emits_upserts(table):
         keys = tuple([scan.names.index(key) for key in table.schema.primary_key])
         scan = ChangelogNormalize(scan, keys)
     schema, idle_timeout = table.schema, table.option(IDLE_TIMEOUT)

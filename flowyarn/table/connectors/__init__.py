@@ -127,7 +127,7 @@ def emits_upserts(table: TableDescriptor) -> bool:
 
 def metadata_types(table: TableDescriptor) -> Mapping[str, DataType]:
     """Return the types in which the table's connector reads metadata, by key."""
-    return _connector_of(table).metadata_types
+    return _connector_of(table).metadata_types_of(table)
 
 
 def emits_typed_values(table: TableDescriptor) -> bool:

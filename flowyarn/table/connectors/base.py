@@ -161,6 +161,10 @@ class Connector:
         column = table.schema.metadata[0]
         raise SqlError(f"the connector {self.name} has no metadata {column.metadata!r}")
 
+    def metadata_types_of(self, table: TableDescriptor) -> Mapping[str, DataType]:
+        """Return `metadata_types`. Override this method if the metadata depends on the table."""
+        return self.metadata_types
+
     def is_missing(self, table: TableDescriptor, name: str) -> bool:
         """Return whether `read` and `write` would create the table.
 

@@ -226,7 +226,7 @@ class Json(_NamedFieldFormat):
         return self._set("fail-on-missing-field", fail_on_missing_field)
 
     def ignore_parse_errors(self, ignore_parse_errors: bool) -> Self:
-        """Set whether to skip data that cannot be parsed."""
+        """Set whether to read invalid fields as NULL and skip messages that cannot be parsed."""
         return self._set("ignore-parse-errors", ignore_parse_errors)
 
 

@@ -17,7 +17,7 @@ from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.serialization import DeserializationSchema, SerializationSchema
 from flowyarn.common.typeinfo import RowTypeInfo
 from flowyarn.errors import SqlError
-from flowyarn.records.data_types import DataTypes, RowField
+from flowyarn.records.data_types import DataType, DataTypes, RowField
 from flowyarn.system.plugins import Plugins
 from flowyarn.system.text import nearest
 from flowyarn.table.connector_options import DeclaredOption, as_option
@@ -79,9 +79,14 @@ class MessageFormat(Format, ABC):
 
     Attributes:
         is_changelog: Whether messages carry a row kind, so that rows can be updated and deleted.
+        reads_tombstones: Whether the deserializer accepts `None` for a message without a value. By
+            default, such a message is skipped.
+        metadata_types: The metadata that the format can read from a message, with its types.
     """
 
     is_changelog = False
+    reads_tombstones = False
+    metadata_types: Mapping[str, DataType] = {}
 
     @abstractmethod
     def reading(
@@ -93,6 +98,24 @@ class MessageFormat(Format, ABC):
             options: The format options.
             fields: The columns to read.
         """
+
+    def reading_with_metadata(
+        self,
+        options: Mapping[str, str],
+        fields: Sequence[RowField],
+        metadata: Sequence[RowField],
+    ) -> DeserializationSchema:
+        """Return a schema like `reading`, whose rows end with metadata fields.
+
+        A format that declares `metadata_types` must override this method.
+
+        Args:
+            options: The format options.
+            fields: The physical columns to read.
+            metadata: The metadata to append. Each name is a key of `metadata_types`.
+        """
+        assert not metadata, f"{type(self).__name__} does not read metadata"
+        return self.reading(options, fields)
 
     @abstractmethod
     def writing(

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from flowyarn.common.serialization import DeserializationSchema, SerializationSchema
+from flowyarn.common.time import Instant
 from flowyarn.common.typeinfo import RowTypeInfo, Types
 from flowyarn.common.types import Row, RowKind
 from flowyarn.formats.json.format import (
@@ -21,6 +22,13 @@ from flowyarn.formats.json.format import (
 from flowyarn.records.data_types import RowField
 from flowyarn.table.connector_options import DeclaredOption, option_value
 from flowyarn.table.formats.base import row_type
+from flowyarn.table.formats.change_metadata import (
+    CANAL_METADATA,
+    DEBEZIUM_METADATA,
+    MAXWELL_METADATA,
+    OGG_METADATA,
+    MetadataField,
+)
 from flowyarn.table.formats.options import (
     DATABASE_INCLUDE,
     IGNORE_PARSE_ERRORS,
@@ -65,12 +73,26 @@ class _ChangeFormat(TextFormat):
     options: Collection[DeclaredOption] = (IGNORE_PARSE_ERRORS, TIMESTAMP_STANDARD)
     is_changelog = True
     _form: _MessageLayout
+    _metadata: Mapping[str, MetadataField]
+
+    def __init__(self) -> None:
+        self.metadata_types = {key: field.data_type for key, field in self._metadata.items()}
 
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
+        return self.reading_with_metadata(options, fields, ())
+
+    def reading_with_metadata(
+        self, options: Mapping[str, str], fields: Sequence[RowField], metadata: Sequence[RowField]
+    ) -> DeserializationSchema:
         ignores_errors = option_value(options, IGNORE_PARSE_ERRORS)
-        return _ChangelogDeserializer(self._form, row_type(fields), options, ignores_errors)
+        metadata_fields = [
+            replace(self._metadata[field.name], data_type=field.data_type) for field in metadata
+        ]
+        return _ChangelogDeserializer(
+            self._form, row_type(fields), options, ignores_errors, metadata_fields
+        )
 
     def writing(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
@@ -83,6 +105,7 @@ class Debezium(_ChangeFormat):
 
     options = (*_ChangeFormat.options, SCHEMA_INCLUDE)
     _form = _MessageLayout("op", ("c", "r"), "u", "d")
+    _metadata = DEBEZIUM_METADATA
 
 
 class Canal(_ChangeFormat):
@@ -90,18 +113,21 @@ class Canal(_ChangeFormat):
 
     options = (*_ChangeFormat.options, *_INCLUDED.values())
     _form = _MessageLayout("type", ("INSERT",), "UPDATE", "DELETE", ("CREATE",), False, True)
+    _metadata = CANAL_METADATA
 
 
 class Maxwell(_ChangeFormat):
     """The `maxwell-json` format for Maxwell."""
 
     _form = _MessageLayout("type", ("insert",), "update", "delete", has_before_after=False)
+    _metadata = MAXWELL_METADATA
 
 
 class GoldenGate(_ChangeFormat):
     """The `ogg-json` format for Oracle GoldenGate."""
 
     _form = _MessageLayout("op_type", ("I",), "U", "D")
+    _metadata = OGG_METADATA
 
 
 class _ChangelogDeserializer(JsonRowDeserializationSchema):
@@ -115,12 +141,23 @@ class _ChangelogDeserializer(JsonRowDeserializationSchema):
         row: RowTypeInfo,
         options: Mapping[str, str],
         ignores_errors: bool,
+        metadata: Sequence[MetadataField],
     ) -> None:
+        self._metadata = {f"$metadata{index}": field for index, field in enumerate(metadata)}
+        metadata_types = [field.data_type.to_type_info() for field in metadata]
+        json_types = [
+            Types.LONG() if field.to_micros else type_info
+            for field, type_info in zip(metadata, metadata_types, strict=True)
+        ]
         change = Types.ROW_NAMED(["kind", "row"], [Types.INT(), row])
-        changes = Types.ROW_NAMED(["changes"], [Types.OBJECT_ARRAY(change)])
-        super().__init__(changes, False, ignores_errors)
+        changes = Types.ROW_NAMED(
+            ["changes", *self._metadata], [Types.OBJECT_ARRAY(change), *json_types]
+        )
+        super().__init__(changes, False, ignores_errors, option_value(options, TIMESTAMP_STANDARD))
         self._form = form
-        self._row = row
+        self._row = Types.ROW_NAMED(
+            [*row.get_field_names(), *self._metadata], [*row.get_field_types(), *metadata_types]
+        )
         self._included = {
             field: pattern
             for field, option in _INCLUDED.items()
@@ -130,15 +167,16 @@ class _ChangelogDeserializer(JsonRowDeserializationSchema):
     def open(self) -> None:
         super().open()
         parse = self._parse
-        self._parse = lambda message: {"changes": list(self._changes(parse(message)))}
+        self._parse = lambda message: self._envelope(parse(message))
 
     def deserialize(self, message: bytes) -> list[Row] | None:  # type: ignore[override]
         record = super().deserialize(message)
         if record is None:
             return None
+        metadata = self._metadata_values(record) if self._metadata else ()
         rows = []
         for row_kind, values in record[0]:
-            row = Row.of_kind(_KINDS[row_kind], *values)
+            row = Row.of_kind(_KINDS[row_kind], *values, *metadata)
             row.set_field_names(self._row.get_field_names())
             rows.append(row)
         return rows
@@ -148,6 +186,25 @@ class _ChangelogDeserializer(JsonRowDeserializationSchema):
 
     def get_produced_type(self) -> RowTypeInfo:
         return self._row
+
+    def _envelope(self, message: dict[str, Any]) -> dict[str, Any]:
+        """Return the changes and the metadata of a message as one JSON object."""
+        envelope = {"changes": list(self._changes(message))}
+        for name, field in self._metadata.items():
+            try:
+                envelope[name] = field.read(message)
+            except (ValueError, TypeError):
+                if not self._ignore_parse_errors:
+                    raise
+        return envelope
+
+    def _metadata_values(self, record: Row) -> list[Any]:
+        values = list(record)[1:]
+        for index, field in enumerate(self._metadata.values()):
+            if field.to_micros and values[index] is not None:
+                seconds, micros = divmod(values[index], 1_000_000)
+                values[index] = Instant(seconds, micros * 1_000)
+        return values
 
     def _changes(self, message: dict[str, Any]) -> Iterator[dict[str, Any]]:
         form = self._form
@@ -172,7 +229,7 @@ class _ChangelogDeserializer(JsonRowDeserializationSchema):
             for row_kind in kinds:
                 is_old = row_kind in (RowKind.UPDATE_BEFORE, RowKind.DELETE)
                 row = before if is_old else after
-                if row is None:
+                if not isinstance(row, dict):
                     raise ValueError(
                         f"change event {operation!r} is missing its row; PostgreSQL requires "
                         "REPLICA "

@@ -13,16 +13,16 @@ IGNORE_PARSE_ERRORS: ConfigOption[bool] = ConfigOption(
     "ignore-parse-errors",
     OptionType.BOOLEAN,
     default=False,
-    description="Whether the source skips a message or line that cannot be parsed, instead of "
-    "failing the job.",
+    description="Whether the source reads an invalid field as NULL and skips a message or line "
+    "that cannot be parsed, instead of failing the job.",
 )
 TIMESTAMP_STANDARD: ConfigOption[str] = ConfigOption(
     "timestamp-format.standard",
     OptionType.ENUM,
     default="SQL",
     choices=tuple(DATE_TIME_SEPARATORS),
-    description="Format in which the sink writes timestamps. `SQL` separates date and time with a "
-    "space, and `ISO-8601` with `T`. The source reads both formats.",
+    description="Format of the timestamps that are read and written. `SQL` separates date and time "
+    "with a space, and `ISO-8601` with `T`.",
 )
 FAIL_ON_MISSING_FIELD: ConfigOption[bool] = ConfigOption(
     "fail-on-missing-field",
@@ -33,10 +33,18 @@ FAIL_ON_MISSING_FIELD: ConfigOption[bool] = ConfigOption(
 )
 
 # CSV
+CSV_IGNORE_PARSE_ERRORS: ConfigOption[bool] = ConfigOption(
+    "ignore-parse-errors",
+    OptionType.BOOLEAN,
+    default=False,
+    description="Whether the source reads invalid and missing fields as NULL and skips lines with "
+    "too many fields, instead of failing the job.",
+)
 FIELD_DELIMITER: ConfigOption[str] = ConfigOption(
     "field-delimiter",
     default=",",
-    description="Character that separates fields. Write a tab as `\\t`.",
+    description="Character that separates fields. Java escape sequences are allowed, such as "
+    "`\\t`, `\\u0001` and `\\001`.",
 )
 ARRAY_DELIMITER: ConfigOption[str] = ConfigOption(
     "array-element-delimiter",
@@ -77,6 +85,13 @@ CHARSET: ConfigOption[str] = ConfigOption(
     "charset",
     default="UTF-8",
     description="Character encoding of a STRING column.",
+)
+ENDIANNESS: ConfigOption[str] = ConfigOption(
+    "endianness",
+    OptionType.ENUM,
+    default="big-endian",
+    choices=("big-endian", "little-endian"),
+    description="Byte order of a numeric column.",
 )
 
 # Changelog formats

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
+import struct
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.serialization import (
@@ -14,7 +16,8 @@ from flowyarn.common.serialization import (
 )
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation, Types
 from flowyarn.common.types import Row, row_maker
-from flowyarn.errors import SqlError
+from flowyarn.errors import InputError, SqlError
+from flowyarn.formats.csv.columnar import is_arrow_delimiter
 from flowyarn.formats.csv.format import (
     CsvBulkWriters,
     CsvReaderFormat,
@@ -37,8 +40,10 @@ from flowyarn.table.formats.options import (
     ALLOW_COMMENTS,
     ARRAY_DELIMITER,
     CHARSET,
+    CSV_IGNORE_PARSE_ERRORS,
     DATE_TIME_SEPARATORS,
     DISABLE_QUOTING,
+    ENDIANNESS,
     ESCAPE_CHARACTER,
     FAIL_ON_MISSING_FIELD,
     FIELD_DELIMITER,
@@ -48,6 +53,19 @@ from flowyarn.table.formats.options import (
     TIMESTAMP_STANDARD,
 )
 from flowyarn.table.functions.type_rules import TIMESTAMPS
+
+_JAVA_ESCAPE: Final = re.compile(r"\\(?:u+([0-9a-fA-F]{4})|([0-3][0-7]{2}|[0-7]{1,2})|([^u]))")
+_CONTROL_CHARACTERS: Final = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t"}
+#: The fixed-size types of the `raw` format, with their `struct` format characters.
+_RAW_NUMBERS: Final = (
+    (Types.BOOLEAN(), "?"),
+    (Types.BYTE(), "b"),
+    (Types.SHORT(), "h"),
+    (Types.INT(), "i"),
+    (Types.LONG(), "q"),
+    (Types.FLOAT(), "f"),
+    (Types.DOUBLE(), "d"),
+)
 
 
 class TextFormat(MessageFormat):
@@ -65,12 +83,12 @@ class Json(TextFormat, FileFormat):
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> JsonRowDeserializationSchema:
-        builder = JsonRowDeserializationSchema.builder().type_info(row_type(fields))
-        if option_value(options, FAIL_ON_MISSING_FIELD):
-            builder = builder.fail_on_missing_field()
-        if option_value(options, IGNORE_PARSE_ERRORS):
-            builder = builder.ignore_parse_errors()
-        return builder.build()
+        return JsonRowDeserializationSchema(
+            row_type(fields),
+            option_value(options, FAIL_ON_MISSING_FIELD),
+            option_value(options, IGNORE_PARSE_ERRORS),
+            option_value(options, TIMESTAMP_STANDARD),
+        )
 
     def writing(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
@@ -97,7 +115,7 @@ class Csv(TextFormat, FileFormat):
         ESCAPE_CHARACTER,
         NULL_LITERAL,
         ALLOW_COMMENTS,
-        IGNORE_PARSE_ERRORS,
+        CSV_IGNORE_PARSE_ERRORS,
     )
 
     def reading(
@@ -105,7 +123,7 @@ class Csv(TextFormat, FileFormat):
     ) -> DeserializationSchema:
         lines = CsvRowDeserializationSchema.Builder(row_type(fields))
         lines.set_allow_comments(option_value(options, ALLOW_COMMENTS))
-        lines.set_ignore_parse_errors(option_value(options, IGNORE_PARSE_ERRORS))
+        lines.set_ignore_parse_errors(option_value(options, CSV_IGNORE_PARSE_ERRORS))
         _set_characters(lines, options)
         return lines.build()
 
@@ -118,10 +136,14 @@ class Csv(TextFormat, FileFormat):
         return lines.build()
 
     def reader(self, options: Mapping[str, str], fields: Sequence[RowField]) -> StreamFormat:
-        reader = CsvReaderFormat.for_schema(_csv(options, fields))
-        if option_value(options, IGNORE_PARSE_ERRORS):
-            reader = reader.with_ignore_parse_errors()
-        return reader
+        schema = _csv(options, fields)
+        if not is_arrow_delimiter(schema.column_separator):
+            raise SqlError(
+                f"cannot read files with csv.field-delimiter {schema.column_separator!r}",
+                hint="read whole lines with the raw format and split them with SPLIT_INDEX",
+            )
+        ignores_errors = option_value(options, CSV_IGNORE_PARSE_ERRORS)
+        return CsvReaderFormat(schema, nulls_invalid_fields=ignores_errors)
 
     def writers(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo
@@ -132,6 +154,22 @@ class Csv(TextFormat, FileFormat):
 def _unescaped(text: str) -> str:
     """Translate the option value `\\t` to a tab."""
     return "\t" if text == "\\t" else text
+
+
+def _field_delimiter(options: Mapping[str, str]) -> str:
+    """Return the field delimiter, which may be written as a Java escape sequence."""
+    delimiter = option_value(options, FIELD_DELIMITER)
+    if escape := _JAVA_ESCAPE.fullmatch(delimiter):
+        hexadecimal, octal, character = escape.groups()
+        if character:
+            return _CONTROL_CHARACTERS.get(character) or str(character)
+        return chr(int(hexadecimal, 16) if hexadecimal else int(octal, 8))
+    if len(delimiter) != 1:
+        raise SqlError(
+            f"csv.field-delimiter must be a single character, got {delimiter!r}",
+            hint="write a control character as an escape sequence, such as \\t or \\u0001",
+        )
+    return delimiter
 
 
 def _apply_characters(
@@ -145,9 +183,9 @@ def _apply_characters(
 
 
 def _set_characters(builder: Any, options: Mapping[str, str]) -> None:
+    builder.set_field_delimiter(_field_delimiter(options))
     _apply_characters(
         options,
-        (FIELD_DELIMITER, builder.set_field_delimiter),
         (ARRAY_DELIMITER, builder.set_array_element_delimiter),
         (QUOTE_CHARACTER, builder.set_quote_character),
         (ESCAPE_CHARACTER, builder.set_escape_character),
@@ -172,9 +210,9 @@ def _csv(
         else:
             is_time = data_type.name in TIMESTAMPS
             schema.add_column(column.name, (times if is_time else None) or data_type)
+    schema.set_column_separator(_field_delimiter(options))
     _apply_characters(
         options,
-        (FIELD_DELIMITER, schema.set_column_separator),
         (QUOTE_CHARACTER, schema.set_quote_char),
         (ESCAPE_CHARACTER, schema.set_escape_char),
         (NULL_LITERAL, schema.set_null_value),
@@ -187,17 +225,18 @@ def _csv(
 class Raw(TextFormat, FileFormat):
     """The `raw` format, whose single column holds an entire message or line."""
 
-    options = (CHARSET,)
+    options = (CHARSET, ENDIANNESS)
+    reads_tombstones = True
 
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
-        return _RawDeserializer(row_type(fields), option_value(options, CHARSET))
+        return _RawDeserializer(row_type(fields), options)
 
     def writing(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
-        return _RawSerializer(row, option_value(options, CHARSET))
+        return _RawSerializer(fields, options)
 
     def reader(self, options: Mapping[str, str], fields: Sequence[RowField]) -> StreamFormat:
         return LineRowFormat(row_type(fields), option_value(options, CHARSET))
@@ -208,23 +247,41 @@ class Raw(TextFormat, FileFormat):
         return LineRowWriters(row, option_value(options, CHARSET))
 
 
-def _only_field(row: RowTypeInfo) -> TypeInformation:
+def _struct_format(row: RowTypeInfo, options: Mapping[str, str]) -> str | None:
+    """Return the `struct` format of a raw column, or None for STRING and BYTES."""
     types = row.get_field_types()
-    if len(types) != 1 or types[0] not in (Types.STRING(), Types.PRIMITIVE_ARRAY(Types.BYTE())):
-        raise SqlError("the raw format requires exactly one column of type STRING or BYTES")
-    return types[0]
+    if types in ([Types.STRING()], [Types.PRIMITIVE_ARRAY(Types.BYTE())]):
+        return None
+    for number_type, character in _RAW_NUMBERS:
+        if types == [number_type]:
+            return (">" if option_value(options, ENDIANNESS) == "big-endian" else "<") + character
+    raise SqlError(
+        "the raw format requires exactly one column of type STRING, BYTES, BOOLEAN, TINYINT, "
+        "SMALLINT, INT, BIGINT, FLOAT or DOUBLE"
+    )
 
 
 class _RawDeserializer(DeserializationSchema):
     """A schema that deserializes an entire message into a single column."""
 
-    def __init__(self, row: RowTypeInfo, charset: str) -> None:
-        is_text = _only_field(row) == Types.STRING()
+    def __init__(self, row: RowTypeInfo, options: Mapping[str, str]) -> None:
         self._row = row
-        self._schema = SimpleStringSchema(charset) if is_text else None
+        self._struct_format = _struct_format(row, options)
+        is_text = row.get_field_types() == [Types.STRING()]
+        self._schema = SimpleStringSchema(option_value(options, CHARSET)) if is_text else None
 
-    def deserialize(self, message: bytes) -> Row:
-        value = message if self._schema is None else self._schema.deserialize(message)
+    def deserialize(self, message: bytes | None) -> Row:
+        value: Any = message
+        if message is not None and self._schema is not None:
+            value = self._schema.deserialize(message)
+        elif message is not None and self._struct_format is not None:
+            size = struct.calcsize(self._struct_format)
+            if len(message) != size:
+                raise InputError(
+                    f"raw message for column {self._row.get_field_names()[0]!r} must have a size "
+                    f"of {size}, got {len(message)} bytes"
+                )
+            (value,) = struct.unpack(self._struct_format, message)
         return row_maker(self._row.get_field_names())([(value,)])[0]
 
     def get_produced_type(self) -> TypeInformation:
@@ -232,12 +289,16 @@ class _RawDeserializer(DeserializationSchema):
 
 
 class _RawSerializer(SerializationSchema):
-    """A schema that serializes a single column as the entire message."""
+    """A schema that serializes a single column as the entire message, and NULL as None."""
 
-    def __init__(self, row: RowTypeInfo, charset: str) -> None:
-        _only_field(row)
-        self._charset = charset
+    def __init__(self, fields: Sequence[RowField], options: Mapping[str, str]) -> None:
+        self._struct_format = _struct_format(row_type(fields), options)
+        self._charset = option_value(options, CHARSET)
 
-    def serialize(self, element: Row) -> bytes:
+    def serialize(self, element: Row) -> bytes | None:  # type: ignore[override]
         value = element[0]
-        return value.encode(self._charset) if isinstance(value, str) else bytes(value or b"")
+        if value is None:
+            return None
+        if self._struct_format is not None:
+            return struct.pack(self._struct_format, value)
+        return value.encode(self._charset) if isinstance(value, str) else bytes(value)

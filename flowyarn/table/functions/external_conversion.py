@@ -37,7 +37,7 @@ def _from_instant(instant: Instant) -> datetime.datetime:
 def _format_timestamp(time: datetime.datetime, separator: str, suffix: str) -> str:
     """Format a timestamp without trailing zeros in its fractional seconds."""
     fraction = f".{time.microsecond:06d}".rstrip("0") if time.microsecond else ""
-    return f"{time:%Y-%m-%d}{separator}{time:%H:%M:%S}{fraction}{suffix}"
+    return f"{time.date()}{separator}{time:%H:%M:%S}{fraction}{suffix}"
 
 
 def _nested_converter(
@@ -128,6 +128,11 @@ _FUNCTIONS: Final[dict[str, Callable[[DataType], Convert | None]]] = {
 def changes(function: str, data_type: DataType) -> bool:
     """Return whether the named conversion function affects values of a type."""
     return _nested_converter(_FUNCTIONS[function], data_type) is not None
+
+
+def from_record_converter(data_type: DataType) -> Convert | None:
+    """Return a converter from external to internal values, or None if none is needed."""
+    return _nested_converter(_from_record, data_type)
 
 
 def _create_converter(

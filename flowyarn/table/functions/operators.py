@@ -6,7 +6,7 @@ import math
 import operator
 from collections.abc import Callable, Sequence
 from ctypes import c_float
-from decimal import Decimal, InvalidOperation
+from decimal import Decimal, InvalidOperation, Overflow
 from typing import Any, Final
 
 from flowyarn.common.types import Row
@@ -148,7 +148,10 @@ def numeric_coercion(data_type: DataType) -> Callable[[Any], Any] | None:
         unit, limit = Decimal(1).scaleb(-scale), Decimal(10) ** (precision - scale)
 
         def round_decimal(value: Any) -> Decimal | None:
-            exact = EXACT.create_decimal(value)
+            try:
+                exact = EXACT.create_decimal(value)
+            except Overflow:
+                return None
             try:
                 rounded = EXACT.quantize(exact, unit)
             except InvalidOperation:

@@ -54,6 +54,7 @@ class Catalogs:
         outside: The external catalogs, whose tables are managed by another system.
         store: The store that persists catalogs across sessions.
         zone: The session time zone.
+        deduplicates: Whether queries remove duplicate change events from changelog sources.
     """
 
     current: tuple[str, str] = (DEFAULT_CATALOG, DEFAULT_DATABASE)
@@ -65,6 +66,7 @@ class Catalogs:
     outside: dict[str, CatalogBackend] = field(default_factory=dict)
     store: CatalogStore = field(default_factory=CatalogStore)
     zone: datetime.tzinfo = datetime.UTC
+    deduplicates: bool = False
     #: Tables that queries have read. Queries of one job share the source of a table.
     _read: dict[tuple[Path, tuple[tuple[str, str], ...]], tuple[TableDescriptor, Relation]] = field(
         default_factory=dict
@@ -275,17 +277,20 @@ class Catalogs:
             entry = connectors.hinted(entry, dict(node.options))
         if key not in self._read or self._read[key][0] != entry:
             name = self.qualified_name(node.path)
-            self._read[key] = entry, table_relation(node.path[-1], entry, self, text, name)
+            relation = table_relation(node.path[-1], entry, self, text, name, self.deduplicates)
+            self._read[key] = entry, relation
         return self._read[key][1]
 
     def qualified_name(self, path: Sequence[str]) -> str:
         """Return a table's full name, without the default catalog and database."""
         return ".".join(self.path(path)).removeprefix("default_catalog.default_database.")
 
-    def apply_settings(self, zone: datetime.tzinfo, batch: bool) -> None:
+    def apply_settings(self, zone: datetime.tzinfo, batch: bool, deduplicates: bool) -> None:
         """Update the session settings that affect how queries are bound."""
         if (zone, batch) != (self.zone, self._batch):
             self.zone, self._batch, self._views = zone, batch, {}
+        if deduplicates != self.deduplicates:
+            self.deduplicates, self._read, self._views = deduplicates, {}, {}
 
     def _bind_view(self, path: Path, view: View) -> Relation:
         """Return a view's query, bound against the current tables."""

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from flowyarn.config import options
+from flowyarn.config.options import TABLE_CDC_DUPLICATES
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.transformations import is_bounded, walk
 from flowyarn.records.data_types import DataTypes
@@ -89,6 +90,12 @@ class TableSession:
 
     # ------------------------------------------------------------------------------- queries
 
+    def apply_settings(self) -> None:
+        """Pass the current settings that affect how tables and views are bound to the catalogs."""
+        settings = self.config.settings
+        deduplicates = self.config.get_configuration().get(TABLE_CDC_DUPLICATES)
+        self.catalogs.apply_settings(time_zone(settings.zone), settings.batch, deduplicates)
+
     def bound(self, query: Query, text: SqlText) -> Relation:
         """Bind a SQL query and return its relation.
 
@@ -97,7 +104,7 @@ class TableSession:
         """
         settings = self.config.settings
         zone = time_zone(settings.zone)
-        self.catalogs.apply_settings(zone, settings.batch)
+        self.apply_settings()
         try:
             return QueryBinder(text, self.catalogs, zone, batch=settings.batch).query(query)
         except RecursionError:

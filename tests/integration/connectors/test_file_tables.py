@@ -112,7 +112,8 @@ def test_csv_format_options_are_applied(tmp_path: Path) -> None:
         rows(tables, "SELECT * FROM t")
     hints = "OPTIONS('csv.ignore-parse-errors' = 'true', 'csv.allow-comments' = 'true')"
     found = rows(tables, f"SELECT * FROM t /*+ {hints} */")
-    assert found == sorted([*expected, (7, "two\nlines", [8]), (9, "c", [])], key=str)
+    expected += [(None, "y", [1]), (7, "two\nlines", [8]), (None, None, None), (9, "c", [])]
+    assert found == sorted(expected, key=str)
 
 
 @pytest.mark.parametrize("form", ["csv", "json"])
@@ -157,6 +158,20 @@ def test_nested_timestamps_round_trip_through_json(tmp_path: Path) -> None:
             ),
         )
     ]
+
+
+def test_windows_count_all_rows_of_files_that_overlap_in_time(tmp_path: Path) -> None:
+    for number in range(4):
+        seconds = range(number, 180, 4)
+        (tmp_path / f"part-{number}").write_text("".join(f"{second}\n" for second in seconds))
+    tables = environment(batch=False)
+    tables.get_config().set("parallelism.default", "1")
+    tables.execute_sql(f"""CREATE TABLE t (s INT, ts AS TO_TIMESTAMP_LTZ(s, 0),
+        WATERMARK FOR ts AS ts) WITH ('connector' = 'filesystem', 'path' = '{tmp_path}',
+        'format' = 'csv', 'scan.watermark.emit.strategy' = 'on-event')""")
+    query = """SELECT COUNT(*) FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MINUTE))
+        GROUP BY window_start, window_end"""
+    assert rows(tables, query) == [(60,)] * 3
 
 
 def test_table_with_monitor_interval_reads_newly_added_files(tmp_path: Path) -> None:

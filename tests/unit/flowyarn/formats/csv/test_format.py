@@ -348,7 +348,7 @@ def test_deserializer_rejects_corrupt_rows_unless_parse_errors_are_ignored():
         schema.deserialize(b"a;1")
     info = Types.ROW([Types.INT()])
     lenient = CsvRowDeserializationSchema.Builder(info).set_ignore_parse_errors(True).build()
-    assert lenient.deserialize(b"x") is None
+    assert list(lenient.deserialize(b"x")) == [None]
     assert lenient.deserialize(b"\xff") is None
 
 

@@ -59,6 +59,7 @@ def test_field_types_round_trip(name):
 VALUES = (
     *("1", "-0", "1.0", "1e2", "2147483648", "9223372036854775808", "0.1", "1e400", "NaN"),
     *('"1"', '"1.5"', '"true"', '"ä"', r'"\u00e4\n"', r'"\ud800"', '"a\tb"', '""', '"2020-01-01"'),
+    *("Infinity", "-Inf", "[NaN ]", r'"\udc00"'),
     *("true", "null", "[1]", '{"x": 1}', "", "01", "1}, {", '1}\n{"b": 1'),
 )
 FIELDS = {
@@ -165,15 +166,33 @@ def test_missing_fields_become_null_and_unknown_fields_are_ignored_by_default():
     assert "missing fields: a" in raised.value.detail
 
 
-@pytest.mark.parametrize(
-    "text", ["{", "[]", '{"a": "x"}', '{"a": 1.5}', '{"a": true}', '{"a": 3000000000}', '{"a": []}']
-)
+@pytest.mark.parametrize("text", ["{", "[]", "null", " ", '{"a": 1, "b": NaN}'])
 def test_corrupt_messages_raise_unless_parse_errors_are_ignored(text):
     type_info = Types.ROW_NAMED(["a"], [Types.INT()])
     with pytest.raises(InputError) as raised:
         reader(type_info).deserialize(text.encode())
     assert text in raised.value.detail
     assert reader(type_info, "ignore_parse_errors").deserialize(text.encode()) is None
+
+
+@pytest.mark.parametrize("value", ['"x"', '"1.5"', "true", "3000000000", "[]"])
+def test_invalid_field_raises_or_becomes_null_if_parse_errors_are_ignored(value):
+    type_info = Types.ROW_NAMED(["a", "b"], [Types.INT(), Types.INT()])
+    text = f'{{"a": {value}, "b": 2}}'
+    with pytest.raises(InputError) as raised:
+        reader(type_info).deserialize(text.encode())
+    assert text in raised.value.detail
+    assert "field 'a'" in raised.value.detail
+    assert reader(type_info, "ignore_parse_errors").deserialize(text.encode()) == Row(a=None, b=2)
+
+
+def test_non_finite_floats_are_written_as_strings():
+    type_info = Types.ROW_NAMED(["a"], [Types.DOUBLE()])
+    rows = [Row(float(text)) for text in ("nan", "inf", "-inf")]
+    messages = JsonRowSerializationSchema(type_info).serialize_all(rows)
+    assert messages == [b'{"a":"NaN"}', b'{"a":"Infinity"}', b'{"a":"-Infinity"}']
+    values = [str(row[0]) for row in reader(type_info).deserialize_all(messages)]
+    assert values == ["nan", "inf", "-inf"]
 
 
 def test_serialization_preserves_decimal_precision():

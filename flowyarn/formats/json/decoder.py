@@ -1,0 +1,352 @@
+"""Parsing of JSON messages, and conversion of their values to declared types by Flink's rules."""
+
+from __future__ import annotations
+
+import base64
+import calendar
+import datetime
+import json
+import math
+import re
+from collections.abc import Callable
+from ctypes import c_float
+from dataclasses import dataclass
+from decimal import Decimal
+from json.encoder import encode_basestring
+from typing import Any, Final, NoReturn
+
+from flowyarn.common.java_format import java_float
+from flowyarn.common.typeinfo import (
+    BasicType,
+    BasicTypeInfo,
+    ListTypeInfo,
+    MapTypeInfo,
+    RowTypeInfo,
+    TimeIntervalTypeInfo,
+    TypeInformation,
+    Types,
+    _ArrayTypeInfo,
+)
+from flowyarn.common.types import Row, row_maker
+from flowyarn.formats.value_parsers import parser_of
+
+Convert = Callable[[Any], Any]
+
+#: The exceptions that an invalid message or value raises.
+PARSE_ERRORS: Final = (ValueError, TypeError, ArithmeticError, AttributeError, RecursionError)
+
+
+class MissingLiteralError(Exception):
+    """A conversion needs the literal of a number, but the parser did not retain it."""
+
+
+class _Number(float):
+    """A float that retains its JSON literal."""
+
+    __slots__ = ("text",)
+
+    text: str
+
+    def __new__(cls, text: str) -> _Number:
+        number = super().__new__(cls, text)
+        number.text = text
+        return number
+
+
+def _reject_constant(name: str) -> NoReturn:
+    raise ValueError(f"{name} without quotes is not valid JSON")
+
+
+class JsonParser:
+    """A parser that, like Flink's, allows control characters in strings and trailing content."""
+
+    def __init__(self) -> None:
+        self._use(float)
+
+    def retain_literals(self) -> None:
+        """Retain the literals of floats from now on, which is slower."""
+        self._use(_Number)
+
+    def _use(self, parse_float: Callable[[str], float]) -> None:
+        self._decode = json.JSONDecoder(
+            parse_float=parse_float, parse_constant=_reject_constant, strict=False
+        ).raw_decode
+
+    def parse(self, message: bytes) -> Any:
+        """Return the first JSON value in a message."""
+        encoding = "utf-8" if message[:2] == b'{"' else json.detect_encoding(message)
+        return self._decode(message.decode(encoding, "surrogatepass").lstrip(" \t\r\n"))[0]
+
+
+def element_type(type_info: TypeInformation) -> TypeInformation | None:
+    """Return the element type of a list or an array, and `None` for other types."""
+    if isinstance(type_info, ListTypeInfo):
+        return type_info.elem_type
+    return type_info._element_type if isinstance(type_info, _ArrayTypeInfo) else None
+
+
+def is_bytes(type_info: TypeInformation) -> bool:
+    """Return whether values of a type are represented as Base64 strings."""
+    return type_info == Types.PRIMITIVE_ARRAY(Types.BYTE())
+
+
+@dataclass(frozen=True)
+class Converters:
+    """A factory for functions that convert parsed JSON values to declared types.
+
+    Attributes:
+        fail_on_missing_field: Whether a missing field is an error.
+        ignore_parse_errors: Whether an invalid field, element or map value becomes `None`.
+        timestamp_standard: `SQL` or `ISO-8601`, or `None` to accept any ISO 8601 notation.
+    """
+
+    fail_on_missing_field: bool
+    ignore_parse_errors: bool
+    timestamp_standard: str | None
+
+    def create(self, type_info: TypeInformation) -> Convert:
+        """Return a converter for values other than null."""
+        if is_bytes(type_info):
+            return lambda value: base64.b64decode(value, validate=True)
+        if isinstance(type_info, RowTypeInfo):
+            return self._row(type_info)
+        element = element_type(type_info)
+        if element is not None:
+            convert = self._nullable(self.create(element))
+            return lambda values: list(map(convert, _require(list, values)))
+        if isinstance(type_info, MapTypeInfo):
+            key_of = self.create(type_info._key_type_info)
+            value_of = self._nullable(self.create(type_info._value_type_info))
+            return lambda entries: {
+                key_of(key): value_of(value) for key, value in _require(dict, entries).items()
+            }
+        if isinstance(type_info, BasicTypeInfo) and type_info._basic_type in _BASIC:
+            return _BASIC[type_info._basic_type]
+        if isinstance(type_info, TimeIntervalTypeInfo):
+            return lambda value: type_info.from_internal_type(_BASIC[BasicType.LONG](value))
+        return _temporal(type_info, self.timestamp_standard)
+
+    def _nullable(self, convert: Convert) -> Convert:
+        if not self.ignore_parse_errors:
+            return lambda value: None if value is None else convert(value)
+
+        def convert_or_none(value: Any) -> Any:
+            try:
+                return None if value is None else convert(value)
+            except PARSE_ERRORS:
+                return None
+
+        return convert_or_none
+
+    def _row(self, type_info: RowTypeInfo) -> Convert:
+        names = type_info.get_field_names()
+        make = row_maker(names)
+        fields = list(zip(names, map(self.create, type_info.get_field_types()), strict=True))
+        nullable_fields = [(name, self._nullable(convert)) for name, convert in fields]
+        requires_all_fields = self.fail_on_missing_field
+
+        def convert_each_field(members: dict[str, Any]) -> list[Any]:
+            values = []
+            for name, convert_field in nullable_fields:
+                try:
+                    values.append(convert_field(members.get(name)))
+                except PARSE_ERRORS as error:
+                    raise ValueError(f"field {name!r}: {error}") from error
+            return values
+
+        def convert(members: Any) -> Row:
+            _require(dict, members)
+            if requires_all_fields:
+                missing = [name for name in names if name not in members]
+                if missing:
+                    raise ValueError(f"missing fields: {', '.join(missing)}")
+            try:
+                values = [
+                    None if (value := members.get(name)) is None else convert_field(value)
+                    for name, convert_field in fields
+                ]
+            except PARSE_ERRORS:  # only invalid rows pay for error handling per field
+                values = convert_each_field(members)
+            return make([values])[0]
+
+        return convert
+
+
+def _require(kind: type, value: Any) -> Any:
+    if not isinstance(value, kind):
+        raise ValueError(f"{value!r} is not a JSON {'object' if kind is dict else 'array'}")
+    return value
+
+
+# Strings, numbers and booleans
+
+#: The characters that Java's `String.trim` removes.
+_WHITESPACE: Final = "".join(map(chr, range(33)))
+_DIGITS: Final = r"[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?"
+_INTEGER: Final = re.compile(r"[+-]?\d+")
+_DECIMAL: Final = re.compile(_DIGITS)
+_DOUBLE: Final = re.compile(rf"[+-]?(?:NaN|Infinity)|{_DIGITS}[fFdD]?", re.ASCII)
+_ESCAPE: Final = re.compile(r"\\u([0-9a-f]{4})|\\.")
+
+
+def _literal(value: float) -> str:
+    if not isinstance(value, _Number):
+        raise MissingLiteralError
+    return value.text
+
+
+def _string(value: Any) -> str:
+    if type(value) is not str:
+        text = _literal(value) if isinstance(value, float) else _compact(value)
+    else:
+        text = value
+    # As in Java, a lone surrogate becomes a question mark.
+    return text if text.isascii() else text.encode(errors="replace").decode()
+
+
+def _compact(value: Any) -> str:
+    """Serialize a parsed value as Jackson does."""
+    if isinstance(value, str):
+        quoted = encode_basestring(value)
+        if "\\u" not in quoted:
+            return quoted
+        return _ESCAPE.sub(lambda match: f"\\u{match[1].upper()}" if match[1] else match[0], quoted)
+    if isinstance(value, dict):
+        members = [f"{_compact(key)}:{_compact(member)}" for key, member in value.items()]
+        return f"{{{','.join(members)}}}"
+    if isinstance(value, list):
+        return f"[{','.join(map(_compact, value))}]"
+    if isinstance(value, float):
+        return java_float(value) if math.isfinite(value) else f'"{java_float(value)}"'
+    return "null" if value is None else str(value).lower()
+
+
+def _numeral(value: Any, pattern: re.Pattern[str], expected: str) -> str:
+    """Return the trimmed text of a number that is encoded as a string."""
+    if type(value) is not str or not pattern.fullmatch(text := value.strip(_WHITESPACE)):
+        raise ValueError(f"{value!r} is not {expected}")
+    return text
+
+
+def _big_integer(value: Any) -> int:
+    return value if type(value) is int else int(_numeral(value, _INTEGER, "an integer"))
+
+
+def _integer(bits: int, truncates_floats: bool = False) -> Convert:
+    least, greatest = -(1 << (bits - 1)), (1 << (bits - 1)) - 1
+
+    def convert(value: Any) -> int:
+        if type(value) is not int and not (truncates_floats and isinstance(value, float)):
+            value = _big_integer(value)
+        if not least <= value <= greatest:
+            raise ValueError(f"{value} does not fit into {bits} bits")
+        return int(value)
+
+    return convert
+
+
+def _float(value: Any) -> float:
+    if isinstance(value, float):
+        return float(value)
+    if type(value) is int:
+        return float(str(value))  # unlike an int, a string overflows to infinity
+    return float(_numeral(value, _DOUBLE, "a number").rstrip("fFdD"))
+
+
+def _decimal(value: Any) -> Decimal:
+    if isinstance(value, float):
+        return Decimal(_literal(value))
+    return Decimal(value if type(value) is int else _numeral(value, _DECIMAL, "a number"))
+
+
+def _boolean(value: Any) -> bool:
+    if isinstance(value, bool):
+        return value
+    if isinstance(value, dict | list):
+        raise ValueError(f"{value!r} is not a boolean")
+    return isinstance(value, str) and value.strip(_WHITESPACE).lower() == "true"
+
+
+_BASIC: Final[dict[BasicType, Convert]] = {
+    BasicType.STRING: _string,
+    BasicType.CHAR: _string,
+    BasicType.BYTE: _integer(8),
+    BasicType.SHORT: _integer(16),
+    BasicType.INT: _integer(32, truncates_floats=True),
+    BasicType.LONG: _integer(64, truncates_floats=True),
+    BasicType.BIG_INT: _big_integer,
+    BasicType.FLOAT: lambda value: c_float(_float(value)).value,
+    BasicType.DOUBLE: _float,
+    BasicType.BIG_DEC: _decimal,
+    BasicType.BOOLEAN: _boolean,
+}
+
+# Dates and times
+
+_DATE: Final = r"\d{4}-\d\d-\d\d"
+_SECONDS: Final = r":\d\d(?:\.\d{1,9})?"
+_SQL_TIME: Final = rf"\d\d:\d\d{_SECONDS}"
+_ISO_TIME: Final = rf"\d\d:\d\d(?:{_SECONDS})?"
+_MIDNIGHT: Final = re.compile(r"24:00(?::00(?:\.0+)?)?Z?")
+
+
+@dataclass(frozen=True)
+class _Notation:
+    """The strings that Flink accepts for a date or time type.
+
+    Attributes:
+        adjusts: Whether Flink parses the strings with Java's `ResolverStyle.SMART`.
+    """
+
+    pattern: str
+    example: str
+    adjusts: bool = False
+
+
+def _notation(type_info: TypeInformation, standard: str) -> _Notation | None:
+    if type_info == Types.SQL_DATE():
+        return _Notation(_DATE, "2026-03-01")
+    if type_info == Types.SQL_TIME():
+        return _Notation(_SQL_TIME, "09:30:00")
+    if type_info not in (Types.SQL_TIMESTAMP(), Types.INSTANT()):
+        return None
+    zone = "Z" if type_info == Types.INSTANT() else ""
+    if standard == "SQL":
+        return _Notation(f"{_DATE} {_SQL_TIME}{zone}", f"2026-03-01 09:30:00.123{zone}", True)
+    # Tables of the legacy `Json()` descriptor have a `Z` after timestamps without a time zone.
+    pattern = f"{_DATE}T{_ISO_TIME}{zone or 'Z?'}"
+    return _Notation(pattern, f"2026-03-01T09:30:00.123{zone}", bool(zone))
+
+
+def _temporal(type_info: TypeInformation, standard: str | None) -> Convert:
+    parse = parser_of(type_info)
+    notation = None if standard is None else _notation(type_info, standard)
+    if notation is None:
+        return parse
+    matches = re.compile(notation.pattern, re.ASCII).fullmatch
+    expected = repr(notation.example)
+    if type_info not in (Types.SQL_DATE(), Types.SQL_TIME()):
+        expected += f" (timestamp-format.standard is {standard})"
+
+    def convert(value: Any) -> Any:
+        if type(value) is not str or not matches(value):
+            raise ValueError(f"{value!r} does not have the format of {expected}")
+        try:
+            return parse(value)
+        except ValueError:
+            if not notation.adjusts:
+                raise
+            return parse(_adjusted(value))
+
+    return convert
+
+
+def _adjusted(timestamp: str) -> str:
+    """Move a day such as April 31 to the end of its month, and 24:00 to the next day."""
+    year, month, day = map(int, timestamp[:10].split("-"))
+    if day <= 31:
+        day = min(day, calendar.monthrange(year, month)[1])
+    date, time = datetime.date(year, month, day), timestamp[11:]
+    if _MIDNIGHT.fullmatch(time):
+        date, time = date + datetime.timedelta(days=1), f"00{time[2:]}"
+    return f"{date} {time}"

@@ -80,22 +80,33 @@ def _to_decimal(value: Any) -> Decimal:
     return Decimal(str(value))
 
 
+def _to_date(value: Any) -> Any:
+    """Convert a string, which SQLite returns for all date and time columns, to a date."""
+    return datetime.datetime.fromisoformat(value).date() if isinstance(value, str) else value
+
+
 def _to_time(value: Any) -> Any:
-    """Convert a `timedelta`, which MySQL returns for TIME columns, to a time of day."""
+    """Convert a string or a `timedelta`, which MySQL returns for TIME columns, to a time of day."""
+    if isinstance(value, str):
+        return datetime.time.fromisoformat(value)
     if isinstance(value, datetime.timedelta):
         return (datetime.datetime.min + value).time()
     return value
 
 
 def _to_timestamp(value: Any) -> Any:
-    """Convert an aware `datetime` to a naive `datetime` in UTC."""
+    """Convert a string or an aware `datetime` to a naive `datetime` in UTC."""
+    if isinstance(value, str):
+        value = datetime.datetime.fromisoformat(value)
     if isinstance(value, datetime.datetime) and value.tzinfo is not None:
         return value.astimezone(datetime.UTC).replace(tzinfo=None)
     return value
 
 
 def _to_instant(value: Any) -> Any:
-    """Convert a `datetime` to an `Instant`. A naive value is interpreted as UTC."""
+    """Convert a string or a `datetime` to an `Instant`. A naive value is interpreted as UTC."""
+    if isinstance(value, str):
+        value = datetime.datetime.fromisoformat(value)
     if isinstance(value, datetime.datetime):
         since = (value if value.tzinfo else value.replace(tzinfo=datetime.UTC)) - _EPOCH
         return Instant(since.days * 86_400 + since.seconds, since.microseconds * 1000)
@@ -111,6 +122,7 @@ _CONVERTERS: Final[dict[str, tuple[set[type], Callable[[Any], Any]]]] = {
     str(Types.FLOAT()): ({float, _NONE}, float),
     str(Types.BIG_DEC()): ({Decimal, _NONE}, _to_decimal),
     str(Types.STRING()): ({str, _NONE}, _to_text),
+    str(Types.SQL_DATE()): ({datetime.date, _NONE}, _to_date),
     str(Types.SQL_TIME()): ({datetime.time, _NONE}, _to_time),
     # Naive and aware datetimes have the same type, so every value must be checked.
     str(Types.SQL_TIMESTAMP()): ({_NONE}, _to_timestamp),

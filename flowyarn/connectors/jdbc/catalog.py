@@ -164,6 +164,8 @@ class JdbcCatalogBackend:
             "username": self._options["username"],
             "password": self._options["password"],
         }
+        if self._kind == "postgresql":
+            options["quote-identifiers"] = "true"  # the server reports the exact names
         return TableDescriptor("jdbc", Schema(tuple(fields), None, tuple(keys)), options)
 
 

@@ -51,6 +51,12 @@ _READ_ONLY_SESSION: Final = {
 #: SQLSTATE classes that a retry cannot fix: invalid statements, data or privileges.
 _PERMANENT_SQLSTATES: Final = ("0A", "21", "22", "23", "25", "28", "42")
 
+#: The errors for a missing table, column or schema: PostgreSQL's SQLSTATEs, MySQL's error codes and
+#: parts of SQLite's messages.
+_MISSING_NAME_SQLSTATES: Final = ("42P01", "42703", "3F000")
+_MYSQL_MISSING_NAME_CODES: Final = (1049, 1054, 1109, 1146)
+_SQLITE_MISSING_NAME_MESSAGES: Final = ("no such table", "no such column", "has no column named")
+
 
 class Database:
     """The connection settings and connection factory of a database.
@@ -202,7 +208,30 @@ class Database:
         permanent_errors = (driver.DataError, driver.IntegrityError, driver.ProgrammingError)
         if not isinstance(error, driver.Error) or isinstance(error, permanent_errors):
             return False
+        if self.is_missing_name(error):
+            return False
         return (getattr(error, "sqlstate", None) or "")[:2] not in _PERMANENT_SQLSTATES
+
+    def is_missing_name(self, error: Exception) -> bool:
+        """Return whether a statement failed because a table or column does not exist."""
+        if not isinstance(error, self.driver.Error):
+            return False
+        if self.kind == "sqlite":
+            return any(part in str(error) for part in _SQLITE_MISSING_NAME_MESSAGES)
+        if self.kind in ("mysql", "mariadb"):
+            return bool(error.args) and error.args[0] in _MYSQL_MISSING_NAME_CODES
+        return getattr(error, "sqlstate", None) in _MISSING_NAME_SQLSTATES
+
+    @property
+    def missing_name_hint(self) -> str:
+        """The hint for an error about a missing table or column."""
+        hint = "create the table or column in the database, or correct its name"
+        if self.kind != "postgresql":
+            return hint
+        return (
+            f"{hint}; PostgreSQL folds unquoted names to lower case, so a SQL table with "
+            "case-sensitive names needs 'quote-identifiers' = 'true'"
+        )
 
 
 def _has_tls_options(keywords: Mapping[str, Any]) -> bool:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.common.typeinfo import RowTypeInfo, TupleTypeInfo, TypeInformation
+from flowyarn.common.typeinfo import RowTypeInfo, TupleTypeInfo, TypeInformation, Types
 from flowyarn.common.types import Row, row_maker
 from flowyarn.config.options import CHECKPOINT_INTERVAL
 from flowyarn.connectors.database_values import converter_to
@@ -30,6 +31,15 @@ logger = logging.getLogger(__name__)
 
 #: The number of retries for a query after a transient error, before the job fails.
 _RETRIES: Final = 3
+
+#: The OIDs of PostgreSQL's `json` and `jsonb` types.
+_JSON_OIDS: Final = (114, 3802)
+
+
+class MissingNameError(InputError):
+    """A query refers to a table or column that does not exist."""
+
+    suppresses_restarts = True
 
 
 @dataclass(frozen=True)
@@ -125,10 +135,8 @@ class _QuerySplitReader(SplitReader[QuerySplit]):
                 assert isinstance(error, Exception)
                 can_resume = self._query.ordered or not self._position
                 if retry == _RETRIES or not (can_resume and database.is_retryable(error)):
-                    raise InputError(
-                        f"cannot read from the {database.address}: {reason_of(error)}",
-                        detail=f"statement: {self._query.sql}\nparameters: {self._parameters}",
-                    ) from error
+                    detail = f"statement: {self._query.sql}\nparameters: {self._parameters}"
+                    raise read_error(database, error, detail) from error
                 logger.warning("Query failed; retrying reason=%s", reason_of(error))
                 self.close()
         raise AssertionError("unreachable")
@@ -139,9 +147,13 @@ class _QuerySplitReader(SplitReader[QuerySplit]):
         # `yield_per` fetches rows in batches. Without it, some drivers load the entire result
         # first.
         self._connection = engine.connect().execution_options(yield_per=fetch_size)
-        sql = with_placeholders(self._query.sql, engine.dialect.paramstyle)
-        self._result = self._connection.exec_driver_sql(sql, self._parameters)
-        self._records = record_maker(self._query, list(self._result.keys()))
+        is_typed = self._query.extractor is None and isinstance(
+            self._query.type_info, RowTypeInfo | TupleTypeInfo
+        )
+        self._result = execute_query(
+            self._connection, self._query.sql, self._parameters, json_as_text=is_typed
+        )
+        self._records = _record_maker(self._query, self._result)
         remaining = self._position
         while remaining:
             skipped = len(self._result.fetchmany(min(remaining, fetch_size)))
@@ -155,8 +167,61 @@ class _QuerySplitReader(SplitReader[QuerySplit]):
             connection.close()
 
 
-def record_maker(query: Query, names: list[str]) -> Callable[[Sequence[Any]], list[Any]]:
+def read_error(database: Database, error: Exception, detail: str) -> InputError:
+    """Build the user-facing error for a failed query."""
+    message = f"cannot read from the {database.address}: {reason_of(error)}"
+    if database.is_missing_name(error):
+        return MissingNameError(message, detail=detail, hint=database.missing_name_hint)
+    return InputError(message, detail=detail)
+
+
+def execute_query(
+    connection: Connection, sql: str, parameters: Sequence[Any], *, json_as_text: bool
+) -> CursorResult[Any]:
+    """Execute a query with `?` placeholders.
+
+    Args:
+        json_as_text: Whether to return PostgreSQL's JSON values unparsed, as `typed_rows` expects.
+    """
+    if json_as_text and connection.dialect.driver == "psycopg":
+        from psycopg.types.string import TextLoader
+
+        driver_connection: Any = connection.connection.driver_connection
+        for oid in _JSON_OIDS:
+            driver_connection.adapters.register_loader(oid, TextLoader)
+    sql = with_placeholders(sql, connection.dialect.paramstyle)
+    return connection.exec_driver_sql(sql, tuple(parameters))
+
+
+def typed_rows(
+    result: CursorResult[Any], types: Sequence[TypeInformation], names: Sequence[str]
+) -> Callable[[Sequence[Any]], Iterable[Sequence[Any]]]:
+    """Return a function that converts the rows of an unread result to the declared types."""
+    convert = converter_to(types, names)
+    if result.dialect.driver != "psycopg":
+        return convert
+    parsed_columns = {
+        index
+        for index, (column, type_info) in enumerate(
+            zip(result.cursor.description, types, strict=False)
+        )
+        if column[1] in _JSON_OIDS and type_info != Types.STRING()
+    }
+    if not parsed_columns:
+        return convert
+
+    def parse(row: Sequence[Any]) -> list[Any]:
+        return [
+            json.loads(value) if index in parsed_columns and value is not None else value
+            for index, value in enumerate(row)
+        ]
+
+    return lambda rows: convert(list(map(parse, rows)))
+
+
+def _record_maker(query: Query, result: CursorResult[Any]) -> Callable[[Sequence[Any]], list[Any]]:
     """Return a function that converts the driver's rows to records."""
+    names = list(result.keys())
     extractor, type_info = query.extractor, query.type_info
     if extractor is not None:
         make = row_maker(names)
@@ -172,5 +237,5 @@ def record_maker(query: Query, names: list[str]) -> Callable[[Sequence[Any]], li
         )
     make = row_maker(type_info.get_field_names())
     as_records = make if isinstance(type_info, RowTypeInfo) else list
-    convert = converter_to(types, names)
+    convert = typed_rows(result, types, names)
     return lambda rows: as_records(convert(rows))

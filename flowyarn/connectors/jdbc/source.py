@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any, Final
 
 from flowyarn.common.typeinfo import TypeInformation
@@ -107,6 +108,10 @@ class JdbcSource(Source):
             context: The context of the reader.
         """
         return JdbcReader(context, self._query)
+
+    def _unordered(self) -> JdbcSource:
+        """Return a copy that does not rely on the row order, even if the query has ORDER BY."""
+        return JdbcSource(replace(self._query, ordered=False), self._parameters)
 
     def get_produced_type(self) -> TypeInformation | None:
         return self._query.type_info

@@ -14,7 +14,7 @@ from flowyarn.common.typeinfo import RowTypeInfo, TupleTypeInfo, TypeInformation
 from flowyarn.common.types import Row
 from flowyarn.connectors.jdbc.database import Database, reason_of
 from flowyarn.connectors.jdbc.placeholders import with_placeholders
-from flowyarn.errors import FlowyarnError, OutputError
+from flowyarn.errors import FlowyarnError, OutputError, OutputTargetError
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.conversion import all_are, converter
 from flowyarn.system.text import short, shortened
@@ -106,12 +106,12 @@ class Statement:
             "a record" if is_record_error or not isinstance(error, driver.Error) else "a statement"
         )
         detail = f"statement: {shortened(self._original_sql, 1000)}"
+        message = f"the {self.database.address} rejected {subject}: {reason_of(error)}"
+        if self.database.is_missing_name(error):
+            return OutputTargetError(message, detail=detail, hint=self.database.missing_name_hint)
         if record is not None:
             detail += f"\nrecord: {short(tuple(record))}"
-        return OutputError(
-            f"the {self.database.address} rejected {subject}: {reason_of(error)}",
-            detail=detail,
-        )
+        return OutputError(message, detail=detail)
 
     def find_failing_record(
         self, connection: Any, batch: Sequence[Values]

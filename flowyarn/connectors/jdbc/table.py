@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any
 
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation
 from flowyarn.common.types import RowKind
 from flowyarn.common.watermark_strategy import WatermarkStrategy
-from flowyarn.connectors.jdbc.database import Database, reason_of
+from flowyarn.connectors.jdbc.database import Database
+from flowyarn.connectors.jdbc.identifiers import Identifiers
+from flowyarn.connectors.jdbc.lookup import JdbcLookup
 from flowyarn.connectors.jdbc.options import JdbcConnectionOptions, JdbcExecutionOptions
 from flowyarn.connectors.jdbc.parameters import JdbcNumericBetweenParametersProvider
 from flowyarn.connectors.jdbc.placeholders import with_placeholders
-from flowyarn.connectors.jdbc.query import Query, record_maker
 from flowyarn.connectors.jdbc.sink import JdbcSink
 from flowyarn.connectors.jdbc.source import JdbcSource
 from flowyarn.connectors.jdbc.statement import Statement, Values
@@ -37,6 +38,7 @@ from flowyarn.connectors.jdbc.table_options import (
     PARTITION_COUNT,
     PARTITION_OPTIONS,
     PASSWORD,
+    QUOTE_IDENTIFIERS,
     RETRY_TIMEOUT,
     SINK_RETRIES,
     TABLE_NAME,
@@ -48,12 +50,8 @@ from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvir
 from flowyarn.errors import InputError, SqlError
 from flowyarn.records.batch import RecordBatch
 from flowyarn.table.connectors.base import Connector, SinkChangelogMode
-from flowyarn.table.runtime.evaluation.types import record_type
 from flowyarn.table.runtime.operators.lookup import LookupCache, TableLookup
 from flowyarn.table.table_descriptor import TableDescriptor
-
-#: The maximum number of keys per lookup query.
-_KEYS_MAX: Final = 200
 
 
 class JdbcTable(Connector):
@@ -126,9 +124,9 @@ class JdbcTable(Connector):
         name: str,
         watermarks: WatermarkStrategy | None,
     ) -> DataStream:
-        quote = _quoting(table)
+        quote = _identifiers(table).column
         columns = ", ".join([quote(field.name) for field in table.schema.physical_fields])
-        sql = f"SELECT {columns} FROM {_quoted_table_name(table)}"
+        sql = f"SELECT {columns} FROM {_table_sql(table)}"
         builder = (
             JdbcSource.builder()
             .set_db_url(table.option(URL))
@@ -147,13 +145,20 @@ class JdbcTable(Connector):
             )
             provider = JdbcNumericBetweenParametersProvider(lower, upper).of_batch_num(count)
             builder.set_jdbc_parameter_values_provider(provider)
-        source = builder.set_sql(sql).build()
+        # An ORDER BY clause in a subquery does not define the order of the scan.
+        source = builder.set_sql(sql).build()._unordered()
         return env.from_source(source, watermarks, name)
 
     def lookup(self, table: TableDescriptor, keys: Sequence[str]) -> TableLookup:
-        database = Database(self._connection(table), InputError)
-        retries = table.option(LOOKUP_RETRIES)
-        return _Lookup(table, database, keys, self._cache(table), retries)
+        return JdbcLookup(
+            Database(self._connection(table), InputError),
+            _identifiers(table),
+            table.option(TABLE_NAME),
+            table.schema.read_fields,
+            keys,
+            self._cache(table),
+            table.option(LOOKUP_RETRIES),
+        )
 
     # --------------------------------------------------------------------------------- writing
 
@@ -171,74 +176,12 @@ class JdbcTable(Connector):
         arguments = _statement(table, type_info), type_info, self._connection(table), execution
         if not table.schema.primary_key:
             return rows.sink_to(JdbcSink.sink(*arguments))
-        quote, names = _quoting(table), type_info.get_field_names()
+        quote, names = _identifiers(table).column, type_info.get_field_names()
         keys = [quote(key_name) for key_name in table.schema.primary_key]
         condition = " AND ".join([f"{key} = ?" for key in keys])
-        delete = f"DELETE FROM {_quoted_table_name(table)} WHERE {condition}"
+        delete = f"DELETE FROM {_table_sql(table)} WHERE {condition}"
         positions = [names.index(key_name) for key_name in table.schema.primary_key]
         return rows.sink_to(_ChangesSink(delete, positions, *arguments))
-
-
-class _Lookup:
-    """A lookup source that queries rows by their key columns."""
-
-    def __init__(
-        self,
-        table: TableDescriptor,
-        database: Database,
-        keys: Sequence[str],
-        cache: LookupCache,
-        retries: int,
-    ) -> None:
-        self.cache = cache
-        self._retries = retries
-        quote, fields = _quoting(table), table.schema.read_fields
-        columns = ", ".join([quote(field.name) for field in fields])
-        self._sql = f"SELECT {columns} FROM {_quoted_table_name(table)} WHERE "
-        self._key_condition = f"({' AND '.join([f'{quote(key)} = ?' for key in keys])})"
-        self._key_positions = [[field.name for field in fields].index(key) for key in keys]
-        self._database = database
-        self._type = record_type([field.data_type for field in fields])
-
-    def rows(self, keys: Sequence[tuple[Any, ...]]) -> dict[tuple[Any, ...], list[tuple[Any, ...]]]:
-        """Return the matching rows for each key.
-
-        Raises:
-            InputError: If the query fails with a permanent error or the retries are exhausted.
-        """
-        from sqlalchemy.exc import DBAPIError
-
-        for retry in range(self._retries + 1):
-            try:
-                return self._query_rows(keys)
-            except DBAPIError as wrapped:
-                error = wrapped.orig
-                assert isinstance(error, Exception)
-                if retry == self._retries or not self._database.is_retryable(error):
-                    raise InputError(
-                        f"cannot read from the {self._database.address}: {reason_of(error)}",
-                        detail=f"statement: {self._sql}{self._key_condition}",
-                    ) from error
-        raise AssertionError("unreachable")
-
-    def _query_rows(
-        self, keys: Sequence[tuple[Any, ...]]
-    ) -> dict[tuple[Any, ...], list[tuple[Any, ...]]]:
-        rows_by_key: dict[tuple[Any, ...], list[tuple[Any, ...]]] = {}
-        engine = self._database.engine
-        with engine.connect() as connection:
-            for start in range(0, len(keys), _KEYS_MAX):
-                key_chunk = keys[start : start + _KEYS_MAX]
-                sql = self._sql + " OR ".join([self._key_condition] * len(key_chunk))
-                parameters = tuple([value for key in key_chunk for value in key])
-                result = connection.exec_driver_sql(
-                    with_placeholders(sql, engine.dialect.paramstyle), parameters
-                )
-                query = Query(self._database, sql, self._type, None, 0, False)
-                for row in record_maker(query, list(result.keys()))(result.fetchall()):
-                    key = tuple([row[position] for position in self._key_positions])
-                    rows_by_key.setdefault(key, []).append(row)
-        return rows_by_key
 
 
 class _ChangesSink(JdbcSink):
@@ -304,25 +247,21 @@ def _dialect(table: TableDescriptor) -> str:
     return url.partition(":")[0].partition("+")[0]
 
 
-def _quoting(table: TableDescriptor) -> Callable[[str], str]:
-    """Return a function that quotes identifiers in the database's dialect."""
-    quote_char = "`" if _dialect(table) in ("mysql", "mariadb") else '"'
-    return lambda name: f"{quote_char}{name.replace(quote_char, quote_char * 2)}{quote_char}"
+def _identifiers(table: TableDescriptor) -> Identifiers:
+    return Identifiers(_dialect(table), table.option(QUOTE_IDENTIFIERS))
 
 
-def _quoted_table_name(table: TableDescriptor) -> str:
-    """Return the quoted table name, which may be schema-qualified."""
-    quote = _quoting(table)
-    return ".".join([quote(part) for part in table.option(TABLE_NAME).split(".")])
+def _table_sql(table: TableDescriptor) -> str:
+    return _identifiers(table).table(table.option(TABLE_NAME))
 
 
 def _statement(table: TableDescriptor, kind: RowTypeInfo) -> str:
     """Build the INSERT statement, as an upsert if the table has a primary key."""
-    quote = _quoting(table)
+    quote = _identifiers(table).column
     names, keys = kind.get_field_names(), table.schema.primary_key
     columns = ", ".join(map(quote, names))
     placeholders = ", ".join("?" * len(names))
-    sql = f"INSERT INTO {_quoted_table_name(table)} ({columns}) VALUES ({placeholders})"
+    sql = f"INSERT INTO {_table_sql(table)} ({columns}) VALUES ({placeholders})"
     if not keys:
         return sql
     changed = [quote(name) for name in names if name not in keys]

@@ -15,7 +15,16 @@ URL: ConfigOption[str] = ConfigOption(
 )
 TABLE_NAME: ConfigOption[str] = ConfigOption(
     "table-name",
-    description="Name of the database table, optionally qualified as `schema.table`.",
+    description="Name of the database table, optionally qualified as `schema.table`. For reading, "
+    "the value can also be a subquery in parentheses with an alias.",
+)
+QUOTE_IDENTIFIERS: ConfigOption[bool] = ConfigOption(
+    "quote-identifiers",
+    OptionType.BOOLEAN,
+    default=False,
+    description="Whether to quote the table and column names, which makes them case-sensitive in "
+    "PostgreSQL. Names are always quoted for MySQL, MariaDB and SQLite. Flink does not have this "
+    "option.",
 )
 USERNAME: ConfigOption[str | None] = ConfigOption(
     "username",
@@ -165,6 +174,7 @@ CACHE_OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (
 OPTIONS: Final[tuple[ConfigOption[Any], ...]] = (
     URL,
     TABLE_NAME,
+    QUOTE_IDENTIFIERS,
     USERNAME,
     PASSWORD,
     DRIVER,

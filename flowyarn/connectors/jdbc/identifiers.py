@@ -9,6 +9,8 @@ from typing import Final
 
 _PLAIN_NAME: Final = re.compile(r"[^\W\d][\w$]*")
 _QUOTED_NAME: Final = re.compile(r'"(?:[^"]|"")+"')
+#: Characters that make a table name a fragment of SQL, such as a subquery or a quoted name.
+_SQL_SYNTAX: Final = re.compile(r'[\s("\[]')
 _ASCII_LOWER_CASE: Final = str.maketrans(string.ascii_uppercase, string.ascii_lowercase)
 
 #: The kinds of databases for which Flink does not quote names.
@@ -44,9 +46,9 @@ class Identifiers:
         parts = name.split(".")
         if self._is_quoted and not name.lstrip().startswith("("):
             return ".".join(map(self._quote, parts))
-        if all(map(_PLAIN_NAME.fullmatch, parts)):
-            return ".".join(map(self._unquoted, parts))
-        return name
+        if _SQL_SYNTAX.search(name):
+            return name
+        return ".".join(map(self.column, parts))
 
     @property
     def _is_quoted(self) -> bool:

@@ -498,10 +498,15 @@ class _RecordDeserializer(KafkaRecordDeserializationSchema):
         if self._key_schema is not None and record.key is not None:
             key_row = self._key_schema.deserialize(record.key)
             field_values.update(zip(self._keys, key_row or (), strict=False))
+        # An upsert whose value omits the primary key must not be stored under a NULL key.
+        primary_key = {name: field_values.get(name) for name in self._keys if self._latest}
         rows = []
         for value_row in value_rows:
             # As in Flink, the value takes precedence for a column that is also in the key.
             field_values.update(zip(self._values, value_row, strict=False))
+            for name, key_value in primary_key.items():
+                if field_values.get(name) is None:
+                    field_values[name] = key_value
             (row,) = self._make([[field_values.get(name) for name in self._names]])
             if self._latest and record.value is not None:
                 row.set_row_kind(RowKind.UPDATE_AFTER)

@@ -181,7 +181,7 @@ def test_table_with_monitor_interval_reads_newly_added_files(tmp_path: Path) -> 
         'path' = '{tmp_path}', 'format' = 'json', 'source.monitor-interval' = '100 ms',
         'json.ignore-parse-errors' = 'true')""")
     with tables.execute_sql("SELECT id FROM t").collect() as found:
-        assert next(found)[0] == 1
+        assert [next(found)[0], next(found)[0]] == [1, None]
         (tmp_path / ".2").write_text('{"id": 2}\n')
         (tmp_path / ".2").rename(tmp_path / "2.json")
         assert next(found)[0] == 2

@@ -31,6 +31,7 @@ def test_column_name_follows_the_dialect(
         ("postgresql", False, "Sales.Order", '"sales"."order"'),
         ("postgresql", False, 'sales."Order"', 'sales."Order"'),
         ("postgresql", False, "(SELECT t.a FROM t) s", "(SELECT t.a FROM t) s"),
+        ("postgresql", False, "app-db.2024_orders", '"app-db"."2024_orders"'),
         ("postgresql", True, "Sales.Order", '"Sales"."Order"'),
         ("mysql", False, "shop.Order", "`shop`.`Order`"),
         ("mysql", False, "(SELECT t.a FROM t) s", "(SELECT t.a FROM t) s"),

@@ -12,7 +12,7 @@ import pytest
 from flowyarn.common.time import Instant
 from flowyarn.common.types import Row, RowKind
 from flowyarn.connectors.kafka.records import Decoder
-from flowyarn.connectors.kafka.table import KafkaTable
+from flowyarn.connectors.kafka.table import KafkaTable, UpsertKafkaTable
 from flowyarn.errors import SqlError
 from flowyarn.table import EnvironmentSettings, TableDescriptor, TableEnvironment
 from flowyarn.table.formats.base import row_type
@@ -45,7 +45,8 @@ def decode(table: TableDescriptor, *values: Any, key: bytes | None = None) -> li
         message.offset.return_value = offset
         message.timestamp.return_value = (1, 0)
         messages.append(message)
-    schema = pickle.loads(pickle.dumps(KafkaTable()._deserializer(table)))
+    connector = UpsertKafkaTable() if table.connector == "upsert-kafka" else KafkaTable()
+    schema = pickle.loads(pickle.dumps(connector._deserializer(table)))
     batch, _ = Decoder(schema).batch(messages)
     assert batch is not None
     return [(row.get_row_kind().short_string, *row) for row in batch.rows()]
@@ -64,6 +65,16 @@ def test_value_takes_precedence_over_key() -> None:
     table = descriptor("id TINYINT", "debezium-json", KEYED)
     message = {"op": "u", "before": {"id": 1}, "after": {"id": 2}}
     assert decode(table, message, key=b"\2") == [("-U", 1), ("+U", 2)]
+
+
+def test_upsert_takes_its_primary_key_from_the_message_key_if_the_value_omits_it() -> None:
+    tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
+    tables.execute_sql("""
+        CREATE TABLE t (id INT PRIMARY KEY NOT ENFORCED, n INT) WITH ('connector' = 'upsert-kafka',
+            'topic' = 't', 'properties.bootstrap.servers' = '127.0.0.1:1', 'key.format' = 'json',
+            'value.format' = 'json')""")
+    (table,) = tables._catalogs.entries.values()
+    assert decode(table, {"n": 2}, key=b'{"id": 1}') == [("+U", 1, 2)]
 
 
 def test_changelog_skips_empty_messages_and_raw_reads_tombstone_as_null() -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -92,6 +93,7 @@ class Fetcher(threading.Thread):
 
         super().__init__(name="kafka-fetcher", daemon=True)
         self._wake = wake
+        self._commit_interval_ms = settings.commit_interval_ms
         self._count = settings.fetched_messages
         self._properties = settings.properties
         self._connection = Connection(settings.properties)
@@ -138,6 +140,7 @@ class Fetcher(threading.Thread):
 
     def _wait(self) -> None:
         """Wait for one message, running queued commands in the meantime."""
+        woken_s = time.monotonic()
         while not self._stopped:
             message = self._consumer.poll(FETCH_TIMEOUT_S)
             self._run_commands()
@@ -146,6 +149,11 @@ class Fetcher(threading.Thread):
                 self._waits = False
                 self._wake()
                 return
+            # Periodic commits happen when the task polls, which an idle task would never do.
+            interval_ms = self._commit_interval_ms
+            if interval_ms is not None and time.monotonic() - woken_s >= interval_ms / 1000:
+                woken_s = time.monotonic()
+                self._wake()
 
     def poll(self, max_messages: int) -> list[Message] | None:
         """Return up to `max_messages` messages from any partitions, or `None` if none are

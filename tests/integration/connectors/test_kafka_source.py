@@ -177,8 +177,12 @@ def test_legacy_consumer_commits_and_resumes_from_group_offsets(kafka: KafkaServ
     }
     consumer = FlinkKafkaConsumer(topic, SimpleStringSchema(), properties)
     consumer.set_start_from_earliest()
-    assert records_of(consumer, take=2) == ["a", "b"]
-    assert kafka.committed(f"group-{topic}", topic) == [2]
+    env = StreamExecutionEnvironment.get_execution_environment()
+    env.set_parallelism(1)
+    with env.add_source(consumer).execute_and_collect() as results:
+        assert [next(results), next(results)] == ["a", "b"]
+        # The commit at shutdown has a time limit, so wait for the periodic commit.
+        await_condition(lambda: kafka.committed(f"group-{topic}", topic) == [2])
     kafka.write(topic, ["c"])
     assert records_of(FlinkKafkaConsumer(topic, SimpleStringSchema(), properties), take=1) == ["c"]
 

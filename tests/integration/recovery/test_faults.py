@@ -38,10 +38,13 @@ env = StreamExecutionEnvironment.get_execution_environment()
 #: is closed explicitly because Python discards a KeyboardInterrupt that arrives while it finalizes
 #: an unclosed file.
 RUNS = "with open(os.environ['FLOWYARN_TEST_FILE'], 'a') as file: file.write('x')"
+#: Sleeps in slices, because Python does not handle a signal that arrives just before a sleep begins
+#: until that sleep has ended.
 SLEEPS = f"""
 def work(value):
     {RUNS}
-    time.sleep(3600)
+    for _ in range(3600):
+        time.sleep(1)
 env.from_collection([1, 2, 3, 4]).rebalance().map(work).write_as_text("out")
 env.execute("sleeper")
 """

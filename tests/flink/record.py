@@ -75,10 +75,10 @@ def ask_flink(release: str, cases: Sequence[Case]) -> Iterator[dict[str, Any]]:
     yield from map(json.loads, process.stdout.splitlines())
 
 
-def record(area: str, again: bool) -> None:
-    """Update the answers of an area. Unless `again` is set, only new cases are sent to Flink."""
+def record(area: str, all_cases: bool) -> None:
+    """Update the answers of an area. Without `all_cases`, only new cases are sent to Flink."""
     cases = {case.key: case for case in read_cases(area)}
-    answers = {} if again else read_answers(area)
+    answers = {} if all_cases else read_answers(area)
     missing = [case for key, case in cases.items() if key not in answers]
     for version in sorted({case.flink for case in missing}):
         batch = [case for case in missing if case.flink == version]

@@ -157,10 +157,10 @@ class Upgrade:
         self._changes = [change for change in _CHANGES if chance.random() < 0.5]
         self._answers: dict[int, Answer] = {}
         self._statements: list[_Statement] = []
-        expected, known = Expected(self._tables, {}), {t.name: t.rows for t in self._tables}
+        expected, table_rows = Expected(self._tables, {}), {t.name: t.rows for t in self._tables}
         kinds = [kind for kind in KINDS if kind not in _OTHER_KINDS]
         while len(self._statements) < queries:
-            generator = Queries(chance, known, streaming=True)
+            generator = Queries(chance, table_rows, streaming=True)
             kind = chance.choice(kinds)
             rows = generator.of_kind(kind, chance.choice([1, 1, 2]))
             if rows is not None and "latest_" not in rows.sql.sql():

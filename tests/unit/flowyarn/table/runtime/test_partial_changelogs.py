@@ -59,9 +59,9 @@ def test_merge_applies_retractions_of_a_later_slice(
     aggregate = kernel(name, DataTypes.INT(), True)
     aggregate = Distinct(aggregate) if distinct else aggregate
     earlier = aggregate.add(aggregate.add(aggregate.start, 1), 2)
-    later = aggregate.retract(aggregate.retract(aggregate.start, 2), 3)
+    retracted = aggregate.retract(aggregate.retract(aggregate.start, 2), 3)
     before = aggregate.result(earlier)
-    assert aggregate.result(aggregate.merge(earlier, later)) == expected
+    assert aggregate.result(aggregate.merge(earlier, retracted)) == expected
     assert aggregate.result(earlier) == before
 
 

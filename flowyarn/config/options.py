@@ -631,9 +631,20 @@ TABLE_BROADCAST_BYTES: ConfigOption[int] = _option(
 )
 MINI_BATCH: ConfigOption[bool] = _option(
     "table.exec.mini-batch.enabled", _BOOLEAN, True,
-    description="Whether GROUP BY may aggregate a batch of input rows at once and emit one update "
-    "per changed group, instead of one update per input row. This is faster and produces fewer "
-    "updates.",
+    description="Whether GROUP BY, Top-N and deduplication may emit only the net changes of a "
+    "mini-batch, instead of the changes of each input row. This is faster and produces fewer "
+    "updates. Flink's default is false.",
+)
+MINI_BATCH_LATENCY: ConfigOption[Duration] = _option(
+    "table.exec.mini-batch.allow-latency", _DURATION, _ms(20),
+    description="Maximum time for which each stateful SQL operator buffers rows to process them "
+    "together. An operator that has been idle for this time processes rows at once. 0 disables "
+    "buffering.",
+)
+MINI_BATCH_SIZE: ConfigOption[int] = _option(
+    "table.exec.mini-batch.size", _INTEGER, 32_768,
+    description="Maximum number of rows that a stateful SQL operator processes together. Flink's "
+    "default, -1, is accepted and means the default.",
 )
 
 # ------------------------------------------------------------------------------------ Catalog store
@@ -1585,17 +1596,6 @@ CANCELLATION_TIMEOUT: ConfigOption[Duration] = _option(
     "task.cancellation.timeout", _DURATION, _min(3),
     no_effect="flowyarn kills a canceled task after `task.cancellation.grace`",
     description="Time after which a task that cannot be canceled causes a fatal error.",
-)
-_BATCHES = "flowyarn aggregates the batches that it receives and does not wait for more rows"
-MINI_BATCH_LATENCY: ConfigOption[Duration] = _option(
-    "table.exec.mini-batch.allow-latency", _DURATION, _ms(0),
-    description="In Flink, the maximum time for which rows are buffered for a mini-batch.",
-    no_effect=_BATCHES,
-)
-MINI_BATCH_SIZE: ConfigOption[int] = _option(
-    "table.exec.mini-batch.size", _INTEGER, -1,
-    description="In Flink, the maximum number of rows in a mini-batch.",
-    no_effect=_BATCHES,
 )
 # fmt: on
 

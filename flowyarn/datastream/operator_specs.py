@@ -106,24 +106,18 @@ class CalcSpec(OperatorSpec, frozen=True, kw_only=True):
     time_field: int | None = None
 
 
-class CombineSpec(OperatorSpec, frozen=True, kw_only=True):
-    """Pre-aggregates records with the same key before the shuffle (columnar batches only).
+class BatchFunctionSpec(OperatorSpec, frozen=True, kw_only=True):
+    """A vectorized, stateful function of a query, on one or two keyed inputs.
 
     Attributes:
-        combination: A `flowyarn.table.runtime.vectorized.local_aggregate.LocalAggregate`.
-    """
-
-    combination: Any
-
-
-class WindowTablesSpec(OperatorSpec, frozen=True, kw_only=True):
-    """Stores a query's window state per key and emits the results of all keys together.
-
-    Attributes:
-        function: A `flowyarn.table.runtime.operators.windows.WindowQueryFunction`.
+        function: A `flowyarn.table.runtime.stateful.function.BatchFunction`.
+        latency_ms: The maximum time for which records are buffered.
+        size: The maximum number of records that are processed together.
     """
 
     function: Any
+    latency_ms: int
+    size: int
 
 
 class SplitSpec(OperatorSpec, frozen=True, kw_only=True):
@@ -202,17 +196,9 @@ class ProcessSpec(OperatorSpec, frozen=True, kw_only=True):
 
 
 class KeyedProcessSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A `KeyedProcessFunction`, or a `ProcessFunction` on a keyed stream.
-
-    Attributes:
-        function: The process function.
-        by_batch: Whether the function is a query's
-            `flowyarn.table.runtime.operators.aggregation.GroupAggregation` and may emit the changes
-            of a whole batch together.
-    """
+    """A `KeyedProcessFunction`, or a `ProcessFunction` on a keyed stream."""
 
     function: Any
-    by_batch: bool = False
 
 
 class CoMapSpec(OperatorSpec, frozen=True, kw_only=True):

@@ -186,6 +186,12 @@ class TableConfig:
     @property
     def settings(self) -> Settings:
         """The settings that are needed to translate queries."""
+        size = self._configuration.get(options.MINI_BATCH_SIZE)
+        if size < 1 and size != -1:
+            raise ConfigurationError(
+                f"{options.MINI_BATCH_SIZE.key} must be positive, got {size}",
+                hint="set it to the maximum number of rows that are processed together",
+            )
         return Settings(
             zone=self.get_local_timezone(),
             batch=self._configuration.get(options.RUNTIME_MODE) == "BATCH",
@@ -194,7 +200,9 @@ class TableConfig:
             reorders_joins=self._configuration.get(options.TABLE_JOIN_REORDER),
             disabled_rules=frozenset(self._configuration.get(options.TABLE_DISABLED_RULES) or ()),
             broadcast_bytes=self._configuration.get(options.TABLE_BROADCAST_BYTES),
-            combines=self._configuration.get(options.MINI_BATCH),
+            merges_changes=self._configuration.get(options.MINI_BATCH),
+            mini_batch_ms=self._configuration.get(options.MINI_BATCH_LATENCY).to_millis(),
+            mini_batch_rows=options.MINI_BATCH_SIZE.default if size == -1 else size,
             idle_timeout_ms=self._configuration.get(options.TABLE_IDLE_TIMEOUT).to_millis(),
         )
 

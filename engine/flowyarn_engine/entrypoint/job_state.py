@@ -249,9 +249,9 @@ def open_windows(path: str) -> Iterator[str]:
 
 
 def _open_windows(operator: OperatorMetadata) -> str:
-    # Timer-based SQL windows are implemented as process functions, so `kind` does not identify
-    # them. Recognize them by the operator name.
-    if "Window" not in operator.kind and not operator.name.startswith("WindowAggregate"):
+    # All vectorized SQL operators have the same kind, so their windows are recognized by name.
+    is_sql_window = operator.kind == "BatchFunctionSpec" and "Window" in operator.name
+    if "Window" not in operator.kind and not is_sql_window:
         return ""
     sections = [
         section
@@ -268,7 +268,7 @@ def _open_windows(operator: OperatorMetadata) -> str:
         if len(times) > len(formatted_times)
         else ""
     )
-    edge = "end" if operator.kind == "WindowTablesSpec" else "begin"
+    edge = "end" if operator.kind == "BatchFunctionSpec" else "begin"
     return f"windows that {edge} at {', '.join(formatted_times)}{suffix}"
 
 

@@ -94,7 +94,7 @@ def only_reads(function: Any) -> bool:
     """
     if type(function) is FunctionType:
         return _reads(function, {})
-    if type(function).__module__.startswith("flowyarn.table.runtime.operators."):
+    if type(function).__module__.startswith("flowyarn.table.runtime."):
         return bool(function.only_reads)  # Table API operator functions declare this themselves
     if type(function) in _GETTERS or any(function is builtin for builtin in _READING_FUNCTIONS):
         return True

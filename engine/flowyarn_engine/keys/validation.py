@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from decimal import Decimal
 from typing import Any, Final
 
@@ -12,8 +13,9 @@ from flowyarn.system.text import short
 #: themselves.
 PLAIN_KEYS: Final = frozenset((str, int, bool, bytes, type(None)))
 
-#: The canonical NaN. No two NaNs are equal, so every NaN key is replaced with this object.
-NAN_KEY: Final = float("nan")
+#: The canonical NaN. No two NaNs are equal, so every NaN key is replaced with this object. Query
+#: functions use the same object.
+NAN_KEY: Final = math.nan
 
 
 def normalize_key(key: Any) -> Any:

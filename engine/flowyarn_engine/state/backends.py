@@ -188,6 +188,10 @@ class KeyedStateBackend(ABC):
             change_layout(table, with_ttl, self._clock.now_ms())
         return table
 
+    def tables(self) -> Mapping[str | Namespace, StateTable]:
+        """Return the state tables by name, or by name and namespace."""
+        return self._tables
+
     @abstractmethod
     def new_table(
         self, name: str, kind: str, by_namespace: bool = False, with_ttl: bool = False

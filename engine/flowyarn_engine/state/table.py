@@ -12,7 +12,7 @@ mutate it, the table serializes that entry for the snapshot in progress.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final
 
@@ -97,6 +97,20 @@ class StateTable(ABC):
             key: None if value is DELETED else value
             for key, value in zip(keys, values, strict=True)
         }
+
+    def read_maps(self, keys: Sequence[Any]) -> list[dict[Any, Any]]:
+        """Return the map of each key in map state. The caller must not modify the maps."""
+        raise NotImplementedError
+
+    def read_map_values(self, keys: Sequence[Any], map_keys: Sequence[Any]) -> list[Any]:
+        """Return the immutable value, or None, of each pair of a key and a map key."""
+        raise NotImplementedError
+
+    def write_map_values(
+        self, keys: Sequence[Any], map_keys: Sequence[Any], values: Sequence[Any]
+    ) -> None:
+        """Set the value of each pair of a key and a map key. A false value deletes the entry."""
+        raise NotImplementedError
 
     @abstractmethod
     def put_all(self, entries: Mapping[Any, Any]) -> None:
@@ -196,6 +210,28 @@ class MemoryTable(StateTable):
         if self.cutting is not None:
             self.cutting.write_first(keys)
         return self.entries
+
+    def read_maps(self, keys: Sequence[Any]) -> list[dict[Any, Any]]:
+        return list(map(self.entries.get, keys, repeat({})))
+
+    def read_map_values(self, keys: Sequence[Any], map_keys: Sequence[Any]) -> list[Any]:
+        return list(map(dict.get, self.read_maps(keys), map_keys))
+
+    def write_map_values(
+        self, keys: Sequence[Any], map_keys: Sequence[Any], values: Sequence[Any]
+    ) -> None:
+        maps = self.writable(keys)
+        for key, map_key, value in zip(keys, map_keys, values, strict=True):
+            entries = maps.get(key)
+            if entries is None:
+                if value:
+                    maps[key] = {map_key: value}
+            elif value:
+                entries[map_key] = value
+            else:
+                entries.pop(map_key, None)
+                if not entries:
+                    del maps[key]
 
     def whole(self) -> dict[Any, Any] | None:
         """Return all entries, or None while a snapshot is being written."""

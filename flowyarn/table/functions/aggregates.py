@@ -79,10 +79,6 @@ class Kernel(ABC):
         """Return the aggregate result for a state."""
         return state
 
-    def merge_each(self, states: Sequence[Any], others: Sequence[Any]) -> list[Any]:
-        """Merge each state in `states` with the state at the same index in `others`."""
-        return list(map(self.merge, states, others))
-
     def results(self, states: Sequence[Any]) -> list[Any]:
         """Return the aggregate result for each state."""
         return list(map(self.result, states))
@@ -101,9 +97,6 @@ class Count(Kernel):
 
     def merge(self, state: int, other: int) -> int:
         return state + other
-
-    def merge_each(self, states: Sequence[int], others: Sequence[int]) -> list[int]:
-        return list(map(operator.add, states, others))
 
     def results(self, states: Sequence[int]) -> list[int]:
         return list(states)
@@ -138,14 +131,6 @@ class Sum(Kernel):
         if not state[1]:
             return None
         return state[0] if self._fit is None else self._fit(state[0])
-
-    def merge_each(self, states: Sequence[Any], others: Sequence[Any]) -> list[Any]:
-        if self._is_decimal:
-            return super().merge_each(states, others)
-        return [
-            (total + other_total, count + other_count)
-            for (total, count), (other_total, other_count) in zip(states, others, strict=True)
-        ]
 
     def results(self, states: Sequence[Any]) -> list[Any]:
         fits = self._fit is None
@@ -197,13 +182,6 @@ class Extreme(Kernel):
 
     def merge(self, state: Any, other: Any) -> Any:
         return state if other is None else self.add(state, other)
-
-    def merge_each(self, states: Sequence[Any], others: Sequence[Any]) -> list[Any]:
-        choose = self._choose
-        return [
-            state if other is None else other if state is None else choose(state, other)
-            for state, other in zip(states, others, strict=True)
-        ]
 
 
 def _change_count(counts: dict[Any, int], form: Any, change: int) -> int:

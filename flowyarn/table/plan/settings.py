@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from flowyarn.config import options
+
 
 @dataclass(frozen=True)
 class Settings:
@@ -13,7 +15,9 @@ class Settings:
         zone: The name of the session time zone.
         batch: Whether the job runs in batch mode and emits only final results.
         ttl_ms: How long idle state is retained. 0 retains it indefinitely.
-        combines: Whether GROUP BY may merge the changes that one record batch causes.
+        merges_changes: Whether operators may emit only the net changes of a mini-batch.
+        mini_batch_ms: The maximum time for which a stateful operator buffers rows.
+        mini_batch_rows: The maximum number of rows in a mini-batch.
         drops_nulls: Whether rows with NULL in a NOT NULL sink column are dropped instead of failing
             the job.
         idle_timeout_ms: The time without records after which a source is marked idle. 0 disables
@@ -27,7 +31,9 @@ class Settings:
     batch: bool = False
     ttl_ms: int = 0
     idle_timeout_ms: int = 0
-    combines: bool = False
+    merges_changes: bool = False
+    mini_batch_ms: int = options.MINI_BATCH_LATENCY.default.to_millis()
+    mini_batch_rows: int = options.MINI_BATCH_SIZE.default
     drops_nulls: bool = False
     reorders_joins: bool = True
     disabled_rules: frozenset[str] = frozenset()

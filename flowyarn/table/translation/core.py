@@ -51,7 +51,6 @@ from flowyarn.table.runtime.operators.non_deterministic import (
     NonDeterministicMaterializer,
     RowExpander,
 )
-from flowyarn.table.runtime.operators.windows import WindowQueryFunction
 from flowyarn.table.translation.batch.planner import BatchPlanner
 from flowyarn.table.translation.calc import computed
 from flowyarn.table.translation.meanings import Meanings
@@ -214,23 +213,11 @@ class Translation:
         return self.in_place(stream, lambda branch: branch._operator("Calc", spec, output))
 
     def keyed(
-        self,
-        relation: Relation,
-        stream: DataStream,
-        keys: Sequence[int],
-        function: Any,
-        by_batch: bool = False,
+        self, relation: Relation, stream: DataStream, keys: Sequence[int], function: Any
     ) -> DataStream:
-        """Apply a keyed function. Without `keys`, a single subtask processes all records.
-
-        Args:
-            by_batch: See `KeyedProcessSpec`.
-        """
+        """Apply a keyed process function. Without `keys`, one subtask processes all records."""
         keyed = key_by(stream, keys, relation.inputs[0].types)
-        spec: specs.OperatorSpec = specs.KeyedProcessSpec(function=function, by_batch=by_batch)
-        if isinstance(function, WindowQueryFunction):
-            spec = specs.WindowTablesSpec(function=function)
-        output = keyed._operator(type(relation).__name__, spec)
+        output = keyed._operator(type(relation).__name__, specs.KeyedProcessSpec(function=function))
         return self.with_state(output, relation, keys, in_one_place=not keys)
 
     def with_state(

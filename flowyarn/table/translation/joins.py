@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 from flowyarn.common.time import Time
 from flowyarn.datastream import DataStream, KeyedStream
@@ -21,13 +20,9 @@ from flowyarn.table.runtime.operators.interval_join import (
     ProcTimeIntervalJoin,
 )
 from flowyarn.table.runtime.operators.join import (
-    BoundedJoiner,
     JoinCondition,
-    RegularJoin,
     TemporalRowTimeJoin,
-    WindowJoin,
 )
-from flowyarn.table.runtime.operators.windows import WindowQueryFunction
 from flowyarn.table.translation.core import Translation, key_by, translate
 
 
@@ -53,13 +48,9 @@ def _(relation: Join, translation: Translation, needs: RequiredTraits) -> DataSt
     if interval is not None:
         joined = _interval_join(relation, interval, matching, keyed)
     else:
-        function = _join_function(relation, translation, matching)
-        spec: specs.OperatorSpec = specs.CoProcessSpec(function=function, keyed=True)
-        if isinstance(function, WindowQueryFunction):
-            spec = specs.WindowTablesSpec(function=function)
-        joined = keyed[0]._two_input_operator(
-            keyed[1], relation.summary.partition("(")[0], spec, UNKNOWN
-        )
+        from flowyarn.table.translation import stateful
+
+        joined = stateful.join(relation, translation, equal, keyed)
     joined = translation.with_state(joined, relation, in_one_place=not equal)
     if interval is None or not interval.in_event_time:
         return joined
@@ -122,19 +113,6 @@ def _join_keys(relation: Join) -> tuple[tuple[Expression, Expression], ...]:
         (relation.left.reference(left.end), relation.right.reference(right.end)),
     ]
     return tuple([pair for pair in relation.keys if pair not in window_keys]) or relation.keys
-
-
-def _join_function(relation: Join, translation: Translation, matching: JoinCondition) -> Any:
-    if relation.windowed:
-        left, right = relation.left.window, relation.right.window
-        assert left is not None and right is not None, (
-            "both inputs of a window join must have a window"
-        )
-        joiner = BoundedJoiner(relation.kind, matching)
-        return WindowJoin(joiner, (left.end, right.end), translation.window_zone(left))
-    kinds = translation.updates(relation.left), translation.updates(relation.right)
-    ttls_ms = translation.ttl_ms(relation.left), translation.ttl_ms(relation.right)
-    return RegularJoin(relation.kind, matching, kinds, translation.changes(relation), ttls_ms)
 
 
 def _key_input(

@@ -7,12 +7,10 @@ from __future__ import annotations
 
 import datetime
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from flowyarn.cep import CEP
-from flowyarn.common.typeinfo import Types
 from flowyarn.datastream import DataStream
-from flowyarn.datastream import operator_specs as specs
 from flowyarn.datastream.transformations import is_bounded
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataTypes
@@ -30,21 +28,13 @@ from flowyarn.table.plan.ordering import (
 from flowyarn.table.plan.relations import PROCTIME, ROWTIME
 from flowyarn.table.plan.row_windows import RowWindowAggregate
 from flowyarn.table.plan.traits import RequiredTraits
-from flowyarn.table.plan.windows import Windows
-from flowyarn.table.runtime.evaluation.types import record_type
-from flowyarn.table.runtime.operators.aggregation import GroupAggregation
 from flowyarn.table.runtime.operators.match_recognize import Matches, RowComparator, pattern_of
 from flowyarn.table.runtime.operators.over import OverAggregation, OverFrames
 from flowyarn.table.runtime.operators.rank import (
     BatchSort,
-    ChangelogNormalizeFunction,
     TimeSort,
-    TopNFunction,
 )
 from flowyarn.table.runtime.operators.row_windows import RowWindowAggregation
-from flowyarn.table.runtime.operators.upserts import SinkUpsertMaterializer
-from flowyarn.table.runtime.operators.windows import TumblingAggregation, aggregation
-from flowyarn.table.runtime.vectorized.local_aggregate import LocalAggregate, may_combine
 from flowyarn.table.translation.core import Translation, key_by, translate
 
 _ROW_NUMBER: Final = Aggregate("COUNT", (), DataTypes.BIGINT(False))
@@ -55,18 +45,9 @@ _ROW_NUMBER: Final = Aggregate("COUNT", (), DataTypes.BIGINT(False))
 
 @translate.register
 def _(relation: WindowAggregate, translation: Translation, needs: RequiredTraits) -> DataStream:
-    windows, changes = relation.windows, translation.changes(relation)
-    zone = translation.window_zone(relation.window)
-    stream = translation.stream(relation.input)
-    if relation.in_event_time and windows is not None and zone in (None, "UTC"):
-        stream = _with_local_aggregate(relation, translation, stream, windows, relation.time)
-    arguments = relation.keys, relation.aggregates, relation.time, zone, changes
-    function: Any
-    if relation.in_event_time and windows and windows.kind == "TUMBLE" and not changes.at_end:
-        function = TumblingAggregation(windows, *arguments)
-    else:
-        function = aggregation(windows, relation.in_event_time, *arguments)
-    return translation.keyed(relation, stream, relation.keys, function)
+    from flowyarn.table.translation import stateful
+
+    return stateful.window_aggregate(relation, translation)
 
 
 @translate.register
@@ -92,43 +73,9 @@ def _(relation: RowWindowAggregate, translation: Translation, needs: RequiredTra
 
 @translate.register
 def _(relation: GroupAggregate, translation: Translation, needs: RequiredTraits) -> DataStream:
-    changes = translation.changes(relation, needs, range(len(relation.keys)))
-    settings = translation.settings
-    if not settings.batch:
-        changes = replace(changes, ttl_ms=translation.ttl_ms(relation.input))
-    function = GroupAggregation(relation.keys, relation.aggregates, changes)
-    stream = translation.stream(relation.input)
-    if settings.combines and not settings.batch:
-        stream = _with_local_aggregate(relation, translation, stream)
-    if settings.batch and not relation.keys:
-        # An aggregate without GROUP BY has a result even if there are no rows, so one empty record
-        # is added.
-        nothing = translation.env.from_collection([None], Types.PICKLED_BYTE_ARRAY())
-        stream = stream.union(nothing)
-    # User-defined aggregate functions may mutate their arguments, so they receive records one at a
-    # time.
-    by_batch = settings.combines and not settings.batch and function.only_reads
-    return translation.keyed(relation, stream, relation.keys, function, by_batch)
+    from flowyarn.table.translation import stateful
 
-
-def _with_local_aggregate(
-    relation: GroupAggregate | WindowAggregate,
-    translation: Translation,
-    stream: DataStream,
-    windows: Windows | None = None,
-    time: int | None = None,
-) -> DataStream:
-    """Add a local aggregation that pre-aggregates columnar batches by key, if possible."""
-    types = relation.input.types
-    if translation.updates(relation.input) or not may_combine(
-        types, relation.keys, relation.aggregates, windows
-    ):
-        return stream
-    combination = LocalAggregate(
-        record_type(types), len(relation.keys), relation.aggregates, windows, time
-    )
-    spec = specs.CombineSpec(combination=combination)
-    return translation.in_place(stream, lambda way: way._operator("LocalAggregate", spec))
+    return stateful.group_aggregate(relation, translation, needs)
 
 
 # --------------------------------------------------------------------------------------- order
@@ -136,48 +83,31 @@ def _with_local_aggregate(
 
 @translate.register
 def _(relation: Rank, translation: Translation, needs: RequiredTraits) -> DataStream:
-    batch, place = translation.settings.batch, len(relation.input.fields)
-    if relation.by_time and not batch:
-        return _ranked_by_time(relation, translation)
-    changes = translation.changes(
-        relation, needs, (*relation.keys, place), expires=not relation.windowed
-    )
-    stream = translation.stream(relation.input)
-    if batch:  # DuckDB cannot sort by one of the columns
-        everything = BatchSort(
+    if translation.settings.batch:  # DuckDB cannot sort by one of the columns
+        function = BatchSort(
             relation.order,
-            changes,
+            translation.changes(relation),
             relation.first,
             relation.last,
             relation.numbered,
             relation.latest_first,
         )
-        return translation.keyed(relation, stream, relation.keys, everything)
-    window_end = zone = None
-    if relation.windowed:
-        window = relation.input.window
-        assert window is not None, "the input of a window Top-N must have a window"
-        window_end, zone = window.end, translation.window_zone(window)
-    function = TopNFunction(
-        relation.order,
-        relation.first,
-        relation.last,
-        relation.numbered,
-        relation.latest_first,
-        window_end,
-        changes,
-        zone,
-    )
-    return translation.keyed(relation, stream, relation.keys, function)
+        stream = translation.stream(relation.input)
+        return translation.keyed(relation, stream, relation.keys, function)
+    if relation.by_time and relation.input.times[relation.order[0].column] == ROWTIME:
+        return _ranked_by_time(relation, translation)
+    from flowyarn.table.translation import stateful
+
+    return stateful.rank(relation, translation, needs)
 
 
 def _ranked_by_time(relation: Rank, translation: Translation) -> DataStream:
-    """Number the rows in time order, and emit the rows within the rank range."""
+    """Number the rows in event time order, and emit the rows within the rank range."""
     input_relation, time = relation.input, relation.order[0].column
     function = OverAggregation(
         (_ROW_NUMBER,),
         time,
-        input_relation.times[time] == ROWTIME,
+        True,
         "ROWS",
         None,
         translation.changes(relation, expires=True),
@@ -219,26 +149,24 @@ def _(relation: Sort, translation: Translation, needs: RequiredTraits) -> DataSt
             hint="add LIMIT to get the top N rows",
         )
     if changes.input_has_row_kind:
-        changes = replace(changes, at_end=True, output_has_row_kind=False)
-        ranking = TopNFunction(relation.order, 1, None, False, False, None, changes)
-        return translation.keyed(relation, stream, (), ranking)
+        from flowyarn.table.translation import stateful
+
+        return stateful.sorted_changelog(relation, translation)
     return translation.keyed(relation, stream, (), BatchSort(relation.order, changes))
 
 
 @translate.register
 def _(relation: ChangelogNormalize, translation: Translation, needs: RequiredTraits) -> DataStream:
-    function = ChangelogNormalizeFunction(translation.changes(relation, expires=True))
-    stream = translation.stream(relation.input)
-    return translation.keyed(relation, stream, relation.keys, function)
+    from flowyarn.table.translation import stateful
+
+    return stateful.normalize(relation, translation)
 
 
 @translate.register
 def _(relation: Upserts, translation: Translation, needs: RequiredTraits) -> DataStream:
-    function = SinkUpsertMaterializer(
-        translation.changes(relation, needs, relation.keys, expires=True)
-    )
-    stream = translation.stream(relation.input)
-    return translation.keyed(relation, stream, relation.keys, function)
+    from flowyarn.table.translation import stateful
+
+    return stateful.upserts(relation, translation, needs)
 
 
 @translate.register

@@ -28,7 +28,7 @@ from flowyarn.table.runtime.operators.changelog import INSERT
 from flowyarn.table.runtime.operators.correlate import Correlation
 from flowyarn.table.runtime.operators.join import JoinCondition
 from flowyarn.table.runtime.operators.lookup import BundledRows, LookupFunction
-from flowyarn.table.runtime.operators.windows import SessionRows, WindowAssignment
+from flowyarn.table.runtime.operators.windows import WindowAssignment
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn.table.translation.calc import computed
 from flowyarn.table.translation.core import KIND, Translation, described, translate
@@ -110,18 +110,9 @@ def _with_sessions(relation: AssignWindows, translation: Translation) -> DataStr
             "session windows on an updating table only support aggregating each whole session",
             hint="GROUP BY the columns of PARTITION BY, window_start and window_end",
         )
-    window = relation.window
-    function = SessionRows(
-        relation.windows.size_ms,
-        window.in_event_time,
-        relation.keys,
-        (),
-        relation.time,
-        translation.window_zone(window),
-        translation.changes(relation),
-    )
-    stream = translation.stream(relation.input)
-    return translation.keyed(relation, stream, relation.keys, function)
+    from flowyarn.table.translation import stateful
+
+    return stateful.session_rows(relation, translation)
 
 
 @translate.register

@@ -1,4 +1,4 @@
-"""Query operators that filter, project and pre-aggregate whole batches by key."""
+"""The query operator that filters and projects whole batches."""
 
 from __future__ import annotations
 
@@ -8,12 +8,11 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.typeinfo import RowTypeInfo, Types
-from flowyarn.datastream.operator_specs import CalcSpec, CombineSpec
+from flowyarn.datastream.operator_specs import CalcSpec
 from flowyarn.errors import ProgramError
 from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.operators.functions.called_functions import CalledFunctions
 from flowyarn_engine.operators.operator import (
-    CheckpointRequest,
     Operator,
     OperatorContext,
     Output,
@@ -28,11 +27,6 @@ _MILLISECOND: Final = timedelta(milliseconds=1)
 
 #: Smaller batches are processed row by row, which is just as fast for them.
 _COLUMN_ROWS_MIN: Final = 128
-
-#: Limits for the buffer of `CombineOperator`. The buffered rows are pre-aggregated and emitted when
-#: there are `_GATHERED_ROWS_MAX` of them, or after `_GATHER_MS` milliseconds.
-_GATHERED_ROWS_MAX: Final = 16_384
-_GATHER_MS: Final = 20
 
 
 @implements(CalcSpec)
@@ -101,67 +95,6 @@ class CalcOperator(Operator[CalcSpec]):
         if rows is not None:
             return RecordBatch.from_rows(rows, _times_of_rows(rows, time_field), type_info=kind)
         return RecordBatch.from_columns(output, kind, _times_of_column(output.column(time_field)))
-
-
-@implements(CombineSpec)
-class CombineOperator(Operator[CombineSpec]):
-    """Briefly buffers columnar batches and pre-aggregates them by key.
-
-    Row batches and small batches are forwarded unchanged.
-    """
-
-    takes_columns = True
-    only_reads = True
-
-    def __init__(self, spec: CombineSpec) -> None:
-        super().__init__(spec)
-        self._buffer: list[pa.RecordBatch] = []
-        self._rows = 0
-
-    def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Buffer a large columnar batch. Forward any other batch after flushing the buffer."""
-        if not batch.has_columns or batch.has_rows or len(batch) < _COLUMN_ROWS_MIN:
-            self._send()
-            self.output.emit(batch)
-            return
-        if not self._buffer:
-            self.context.register_timer(self.context.clock.now_ms() + _GATHER_MS)
-        self._buffer.append(batch.columns())
-        self._rows += len(batch)
-        if self._rows >= _GATHERED_ROWS_MAX:
-            self._send()
-
-    def _send(self) -> None:
-        """Combine and emit the buffered batches."""
-        if not self._buffer:
-            return
-        buffered, self._buffer, self._rows = self._buffer, [], 0
-        combined = self.spec.combination.of_columns(buffered)
-        if combined is not None:
-            self.output.emit(RecordBatch(combined, None, private=True))
-            return
-        for columns in buffered:
-            self.output.emit(RecordBatch.from_columns(columns, self.spec.combination.type_info))
-
-    def process_watermark(self, timestamp_ms: int) -> None:
-        """Flush the buffer, then forward the watermark."""
-        self._send()
-        self.output.emit_watermark(timestamp_ms)
-
-    def process_status(self, idle: bool) -> None:
-        """Flush the buffer, then forward the idle or active status."""
-        self._send()
-        self.output.emit_status(idle)
-
-    def advance_processing_time(self, now_ms: int) -> None:
-        self._send()
-
-    def prepare_barrier(self, checkpoint: CheckpointRequest) -> None:
-        """Flush the buffer before the barrier, because the operator has no state."""
-        self._send()
-
-    def finish(self) -> None:
-        self._send()
 
 
 def _as_tuples(batch: RecordBatch) -> RecordBatch:

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import io
 import struct
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from operator import itemgetter
 from typing import Any, Final
@@ -171,6 +171,36 @@ class RocksCollections(RocksRows):
         if not all_immutable(alive.values()):
             collection.changed.update(dict.fromkeys(alive))
         return [(part, alive[part]) for part in sorted(alive, key=encode_part)]
+
+    def read_maps(self, keys: Sequence[Any]) -> list[dict[Any, Any]]:
+        maps = []
+        for key in keys:
+            collection = self.cached(key)
+            self.complete(key, collection)
+            maps.append(collection.alive())
+        return maps
+
+    def read_map_values(self, keys: Sequence[Any], map_keys: Sequence[Any]) -> list[Any]:
+        """Read the values that are not cached with one request to RocksDB."""
+        collections = {key: self.entries.get(key) or self._clean.get(key) for key in keys}
+        prefixes = {key: self._row_key(key) for key in collections}
+        values, missing, rows = [], [], []
+        for key, part in zip(keys, map_keys, strict=True):
+            collection = collections[key]
+            value = _MISSING if collection is None else collection.parts.get(part, _MISSING)
+            if value is _MISSING and not (collection and collection.complete):
+                missing.append(len(values))
+                rows.append(prefixes[key] + encode_part(part))
+            values.append(None if value is _MISSING or value is DELETED else value)
+        for index, data in zip(missing, self._store.get(rows) if rows else (), strict=True):
+            values[index] = data and pickling.loads(data)
+        return values
+
+    def write_map_values(
+        self, keys: Sequence[Any], map_keys: Sequence[Any], values: Sequence[Any]
+    ) -> None:
+        for key, part, value in zip(keys, map_keys, values, strict=True):
+            self.set(key, part, value or DELETED)
 
     def parts(self, key: Any) -> Iterator[tuple[Any, Any]]:
         """Yield the RocksDB rows of a key's list or map in order, ignoring the cache.

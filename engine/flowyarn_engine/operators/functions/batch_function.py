@@ -1,0 +1,209 @@
+"""The operator that runs the vectorized, stateful functions of queries on mini-batches.
+
+A call of such a function has a fixed cost of about half a millisecond. Records are therefore
+processed at once only if the operator has rested for the allowed latency. Otherwise they are
+buffered until that time has passed, the buffer is full, or a barrier arrives. Watermarks wait
+behind buffered records. The function learns the watermark that preceded each record, so buffering
+does not change which records are late.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import groupby
+from typing import TYPE_CHECKING, Any, Final
+
+from flowyarn.common.time import NO_TIMESTAMP
+from flowyarn.datastream.operator_specs import BatchFunctionSpec
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch, join
+from flowyarn.table.runtime.stateful.layout import VERSION
+from flowyarn_engine.network.batch_buffer import approximate_bytes
+from flowyarn_engine.operators.functions.called_functions import CalledFunctions
+from flowyarn_engine.operators.functions.function_operator import FunctionOperator
+from flowyarn_engine.operators.functions.runtime_context import StreamingRuntimeContext
+from flowyarn_engine.operators.operator import CheckpointRequest, OperatorContext, Output
+from flowyarn_engine.operators.registry import implements
+from flowyarn_engine.state.batch_state import BatchState
+
+if TYPE_CHECKING:
+    from flowyarn.table.runtime.stateful.function import BatchFunction
+
+#: The approximate size limit of the buffered records.
+_BUFFER_BYTES_MAX: Final = 16 * 2**20
+#: User functions may be slow, and a barrier waits for the buffered records.
+_USER_FUNCTION_ROWS_MAX: Final = 64
+
+#: Records, and the time that had been reached when they arrived.
+Arrival = tuple[RecordBatch, int]
+
+
+@implements(BatchFunctionSpec)
+class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
+    """Buffers the records of one or two keyed inputs and passes them to a `BatchFunction`."""
+
+    handles_watermarks = True
+
+    def __init__(self, spec: BatchFunctionSpec) -> None:
+        super().__init__(spec)
+        self._function: BatchFunction = spec.function
+        self._called = CalledFunctions()
+        self._buffers: dict[int, list[Arrival]] = {}
+        self._rows = self._bytes = 0
+        self._watermark = self._advanced_ms = NO_TIMESTAMP
+        self._rested_at_ms = 0
+        self._timer_ms: int | None = None
+        self._last_key: list[Any] = []
+
+    def setup(self, context: OperatorContext, output: Output) -> None:
+        super().setup(context, output)
+        self.only_reads = True  # functions receive values that are created from columns
+        self.calls_functions = bool(self._function.functions)
+        self.takes_columns = not self.calls_functions and self.sorted_input is None
+
+    def sees_order(self) -> bool:
+        """Return True, so that batch mode needs the state of only a few keys at a time."""
+        return True
+
+    def open(self) -> None:
+        """Open the user functions, check the restored state and start the function."""
+        context = self.context
+        self._called.open(self._function.functions, context)
+        state = BatchState(self.keyed_backend(), context.clock, VERSION)
+        self._function.start(state, StreamingRuntimeContext(context, None))
+        if context.task.restored_watermark is not None:
+            self._watermark = context.task.restored_watermark
+        self._schedule()
+
+    def close(self) -> None:
+        """Close the user functions and the state backend."""
+        try:
+            self._called.close(self.context)
+        finally:
+            super().close()
+
+    # ------------------------------------------------------------------------------------- input
+
+    def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
+        now_ms, buffer = self.context.clock.now_ms(), self._buffers.setdefault(input_index, [])
+        for part in batch.split_at_watermarks():
+            if isinstance(part, int):
+                self._watermark = max(self._watermark, part)
+            else:
+                buffer.append((part, self._reached_ms(now_ms)))
+        self._rows += len(batch)
+        self._bytes += approximate_bytes(batch) if len(batch) else 0
+        is_full = self._rows >= self.spec.size or self._bytes >= _BUFFER_BYTES_MAX
+        if self.calls_functions and self._rows >= _USER_FUNCTION_ROWS_MAX:
+            is_full = True
+        if is_full or self._has_rested(now_ms):
+            self._flush()
+        else:
+            self._schedule()
+
+    def process_sorted(self, batch: RecordBatch, input_index: int) -> None:
+        """Process records in key order, and emit the results of the keys that are complete."""
+        keys = batch.keys
+        assert keys is not None, "a sorted batch must have keys"
+        start = keys.index(keys[-1])
+        is_new_key, self._last_key = self._last_key != keys[-1:], keys[-1:]
+
+        def results() -> Iterator[RecordBatch]:
+            if start:
+                yield from self._processed(input_index, [(batch.slice(0, start), NO_TIMESTAMP)])
+            if is_new_key and self._function.signature.inputs[0].keys:
+                yield from self._function.advance(MAX_WATERMARK)
+            rest = batch.slice(start, len(batch) - start)
+            yield from self._processed(input_index, [(rest, NO_TIMESTAMP)])
+
+        self.run_chunks(results())
+
+    def process_watermark(self, timestamp_ms: int) -> None:
+        """Emit the results that the watermark completes, unless it must wait behind records."""
+        self._watermark = max(self._watermark, timestamp_ms)
+        if not self._buffers or timestamp_ms == MAX_WATERMARK:
+            self._flush()
+
+    def process_status(self, idle: bool) -> None:
+        """Process the buffered records, then forward the idle or active status."""
+        self._flush(lambda: self.output.emit_status(idle))
+
+    def advance_processing_time(self, now_ms: int) -> None:
+        if self._timer_ms is not None and self._timer_ms <= now_ms:
+            self._timer_ms = None
+        self._flush()
+
+    def prepare_barrier(self, checkpoint: CheckpointRequest) -> None:
+        """Process the buffered records, which a snapshot does not contain."""
+        if self._buffers:
+            self._flush()
+
+    def finish(self) -> None:
+        if self.context.batch:
+            self._watermark = MAX_WATERMARK
+        self._flush()
+
+    def awaits_event_time(self) -> bool:
+        return self._function.in_event_time and self._function.next_due_ms() is not None
+
+    # -------------------------------------------------------------------------------- processing
+
+    def _reached_ms(self, now_ms: int) -> int:
+        """Return the time up to which no more records are expected."""
+        return self._watermark if self._function.in_event_time else now_ms - 1
+
+    def _has_rested(self, now_ms: int) -> bool:
+        # The second case is a clock that was set back.
+        return not 0 < self._rested_at_ms - now_ms <= self.spec.latency_ms
+
+    def _flush(self, then: Callable[[], None] | None = None) -> None:
+        """Process the buffered records, advance time and forward the watermark."""
+        buffers, self._buffers, self._rows, self._bytes = self._buffers, {}, 0, 0
+        now_ms = self.context.clock.now_ms()
+        watermark, reached_ms = self._watermark, self._reached_ms(now_ms)
+
+        def results() -> Iterator[RecordBatch]:
+            for side, arrivals in buffers.items():
+                yield from self._processed(side, arrivals)
+            if reached_ms > self._advanced_ms or (buffers and reached_ms != MAX_WATERMARK):
+                self._advanced_ms = reached_ms
+                yield from self._function.advance(reached_ms)
+
+        def done() -> None:
+            if buffers:
+                self._rested_at_ms = self.context.clock.now_ms() + self.spec.latency_ms
+            self.output.emit_watermark(watermark)
+            self._schedule()
+            if then is not None:
+                then()
+
+        self.run_chunks(results(), done)
+
+    def _processed(self, side: int, arrivals: list[Arrival]) -> Iterator[RecordBatch]:
+        """Pass records to the function in batches of at most `spec.size`."""
+        for _, run in groupby(arrivals, lambda arrival: _representation(arrival[0])):
+            # The times travel as watermarks, which stay aligned when a batch is sliced.
+            parts = [
+                batch.with_keys(None).with_timestamps(None, ((0, reached_ms),))
+                for batch, reached_ms in run
+            ]
+            joined, last_ms = join(parts), NO_TIMESTAMP
+            for start in range(0, len(joined), self.spec.size):
+                batch = joined.slice(start, self.spec.size)
+                times_ms = ((0, last_ms), *batch.watermarks)
+                last_ms = times_ms[-1][1]
+                yield from self._function.process_batch(side, batch, times_ms)
+
+    def _schedule(self) -> None:
+        """Register a timer for the buffered records and for the next processing-time window."""
+        times_ms = [self._rested_at_ms] if self._buffers else []
+        if not self._function.in_event_time:
+            due_ms = self._function.next_due_ms()
+            times_ms += [] if due_ms is None else [due_ms + 1]
+        if times_ms and (self._timer_ms is None or min(times_ms) < self._timer_ms):
+            self._timer_ms = min(times_ms)
+            self.context.register_timer(self._timer_ms)
+
+
+def _representation(batch: RecordBatch) -> object:
+    """Return a value that is equal for batches that can be concatenated."""
+    return None if batch.has_rows else batch.columns().schema

@@ -1,0 +1,166 @@
+"""Keyed state that is read and written for many keys at once, for vectorized query functions.
+
+The classes implement the protocols in `flowyarn.table.runtime.stateful.function`. They use the
+backend's ordinary state tables, so snapshots, rescaling and TTL cleanup need no special handling.
+"""
+
+from __future__ import annotations
+
+import heapq
+import json
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, groupby, repeat
+from operator import itemgetter
+from typing import Any, Final
+
+from flowyarn.common.time import Time
+from flowyarn.datastream.state_ttl import StateTtlConfig
+from flowyarn.errors import StateError
+from flowyarn.system.clock import Clock
+from flowyarn_engine.keys.groups import encode_key
+from flowyarn_engine.state.backends import KeyedStateBackend, Namespace
+from flowyarn_engine.state.table import StateTable
+from flowyarn_engine.state.timers import EVENT_TIMERS, TimerQueue
+from flowyarn_engine.state.ttl import TimeToLive
+
+_FIRST: Final = itemgetter(0)
+
+
+class Values:
+    """Value state. None stands for a missing or expired value."""
+
+    def __init__(self, table: StateTable) -> None:
+        self._table = table
+
+    def get(self, keys: Sequence[Any]) -> list[Any]:
+        """Return the values of distinct keys."""
+        values, ttl = self._table.get_all(keys), self._table.ttl
+        return list((values if ttl is None else ttl.alive(values)).values())
+
+    def put(self, keys: Sequence[Any], values: Sequence[Any]) -> None:
+        """Store or delete the values of distinct keys."""
+        table, entries = self._table, dict(zip(keys, values, strict=True))
+        for key in [key for key, value in entries.items() if value is None]:
+            table.delete(key)
+            del entries[key]
+        table.put_all(entries if table.ttl is None else table.ttl.stamped(entries))
+
+    def items(self) -> Iterator[tuple[Any, Any]]:
+        """Iterate over all keys and values."""
+        return self._table.items()
+
+
+class Maps:
+    """Map state with integer values. 0 stands for a missing or expired entry."""
+
+    def __init__(self, table: StateTable) -> None:
+        self._table = table
+
+    def entries(self, keys: Sequence[Any]) -> tuple[list[Any], list[int], list[int]]:
+        """Return the map keys and the values of the keys' maps, and the size of each map."""
+        maps, ttl = self._table.read_maps(keys), self._table.ttl
+        if ttl is not None:
+            oldest_ms = ttl.now_ms() - ttl.ttl_ms
+            maps = [
+                {row: value for row, (value, time_ms) in entries.items() if time_ms > oldest_ms}
+                for entries in maps
+            ]
+        filled = list(filter(None, maps))
+        values = chain.from_iterable(map(dict.values, filled))
+        return list(chain.from_iterable(filled)), list(values), list(map(len, maps))
+
+    def get(self, keys: Sequence[Any], rows: Sequence[Any]) -> list[int]:
+        """Return the value of each map key in the map of the key at the same index."""
+        values, ttl = self._table.read_map_values(keys, rows), self._table.ttl
+        if ttl is None:
+            return [value or 0 for value in values]
+        oldest_ms = ttl.now_ms() - ttl.ttl_ms
+        return [entry[0] if entry and entry[1] > oldest_ms else 0 for entry in values]
+
+    def put(self, keys: Sequence[Any], rows: Sequence[Any], values: Sequence[Any]) -> None:
+        """Store or delete the value of each map key in the map of the key at the same index."""
+        ttl = self._table.ttl
+        if ttl is None:
+            self._table.write_map_values(keys, rows, values)
+            return
+        now_ms = ttl.now_ms()
+        self._table.write_map_values(keys, rows, [value and (value, now_ms) for value in values])
+        for key in keys:
+            ttl.wrote(key, now_ms)
+
+
+class BatchState:
+    """The keyed state of an operator whose values are in a versioned format.
+
+    Raises:
+        StateError: If the backend has restored state in another format.
+    """
+
+    def __init__(self, backend: KeyedStateBackend, clock: Clock, version: int) -> None:
+        self._backend = backend
+        self._clock = clock
+        self._type = json.dumps(f"packed rows, version {version}")
+        for table in backend.tables().values():
+            if table.type != self._type:
+                raise StateError(
+                    f"state {table.name!r} was saved in a format that this version cannot read",
+                    detail=f"saved: {table.type or 'unknown'}\nsupported: {self._type}",
+                    hint="restore the job with the version of flowyarn that saved the state, or "
+                    "start it without state",
+                )
+
+    def _table(self, name: str, kind: str, ttl_ms: int) -> StateTable:
+        table = self._backend.table(name, kind, False, ttl_ms > 0)
+        table.type = self._type
+        if ttl_ms:
+            config = StateTtlConfig.new_builder(Time.milliseconds(ttl_ms)).build()
+            table.expire(TimeToLive(config, self._clock))
+        return table
+
+    def values(self, name: str, ttl_ms: int = 0) -> Values:
+        """Return the value state called `name`."""
+        return Values(self._table(name, "value", ttl_ms))
+
+    def maps(self, name: str, ttl_ms: int = 0) -> Maps:
+        """Return the map state called `name`."""
+        return Maps(self._table(name, "map", ttl_ms))
+
+    def timers(self) -> TimerQueue:
+        """Return the operator's timers."""
+        return self._backend.timer_queue(EVENT_TIMERS)
+
+    def window_tables(self) -> list[Namespace]:
+        """Return the name and the window end of each window table."""
+        return [name for name in self._backend.tables() if isinstance(name, tuple)]
+
+    def window(self, table: Namespace) -> Values:
+        """Return a window table, creating it if necessary."""
+        state_table = self._backend.namespace(*table)
+        state_table.type = self._type
+        return Values(state_table)
+
+    def rename_window(self, table: Namespace, name: str) -> None:
+        """Change the name of a window table."""
+        self._backend.rename_namespace(*table, name)
+
+    def drop_window(self, table: Namespace) -> None:
+        """Delete a window table with all its values."""
+        self._backend.drop_namespace(*table)
+
+    def values_by_key(self, tables: Sequence[Namespace]) -> Iterable[Sequence[Any]]:
+        """Iterate over the values that each key has in the tables, in the order of `tables`."""
+        items = [self._backend.namespace(*table).items() for table in tables]
+        if len(items) == 1:
+            return ((value,) for _, value in items[0])
+        if self._backend.in_memory:
+            values: dict[Any, list[Any]] = {}
+            for key, value in chain.from_iterable(items):
+                values.setdefault(key, []).append(value)
+            return values.values()
+        merged = heapq.merge(*map(map, repeat(self._with_disk_order), items), key=_FIRST)
+        return ([value for _, value in group] for _, group in groupby(merged, _FIRST))
+
+    def _with_disk_order(self, item: tuple[Any, Any]) -> tuple[tuple[int, int, bytes], Any]:
+        """Replace the key with the values by which RocksDB orders the keys of a table."""
+        encoded = encode_key(item[0])
+        return (self._backend.key_group(item[0]), len(encoded), encoded), item[1]

@@ -1,0 +1,241 @@
+"""The interface between vectorized query functions and the engine operator that runs them."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+import numpy as np
+
+from flowyarn.records.arrow import milliseconds_of
+from flowyarn.records.batch import RecordBatch
+from flowyarn.records.data_types import DataType
+from flowyarn.table.runtime.operators.changelog import (
+    DELETE,
+    INSERT,
+    UPDATE_AFTER,
+    UPDATE_BEFORE,
+    ChangelogSpec,
+)
+from flowyarn.table.runtime.stateful.arrays import Ints, column_of, slices
+from flowyarn.table.runtime.stateful.layout import Changelog, Layout
+
+if TYPE_CHECKING:
+    from flowyarn.datastream.runtime_context import RuntimeContext
+
+#: The approximate size limit of an output batch.
+OUTPUT_BYTES_MAX: Final = 8 * 2**20
+#: A smaller batch emits the changes of each row, even if net changes are allowed.
+NET_CHANGES_ROWS_MIN: Final = 128
+
+#: The name and the window end of a table of window contents.
+WindowTable = tuple[str, int]
+
+
+class Values(Protocol):
+    """State with one value per key. None stands for a missing or expired value."""
+
+    def get(self, keys: Sequence[Any]) -> list[Any]:
+        """Return the values of distinct keys. The caller may mutate them before `put`."""
+
+    def put(self, keys: Sequence[Any], values: Sequence[Any]) -> None:
+        """Store or delete the values of distinct keys."""
+
+    def items(self) -> Iterator[tuple[Any, Any]]:
+        """Iterate over all keys and values. The state must not have a TTL."""
+
+
+class Maps(Protocol):
+    """State with one map from packed rows to integers per key. 0 stands for a missing entry."""
+
+    def entries(self, keys: Sequence[Any]) -> tuple[list[bytes], list[int], list[int]]:
+        """Return the rows and the values of the keys' maps, and the size of each map."""
+
+    def get(self, keys: Sequence[Any], rows: Sequence[bytes]) -> list[int]:
+        """Return the value of each row in the map of the key at the same index."""
+
+    def put(self, keys: Sequence[Any], rows: Sequence[bytes], values: Sequence[int]) -> None:
+        """Store or delete the value of each row in the map of the key at the same index."""
+
+
+class Timers(Protocol):
+    """A checkpointed queue of (time, key) pairs."""
+
+    def add(self, timestamp_ms: int, key: Any) -> None:
+        """Register a timer, unless it is registered already."""
+
+    def due(self, time_ms: int) -> Iterator[tuple[int, Any, Any]]:
+        """Remove and yield the timers up to `time_ms`, each starting with its time and key."""
+
+    def next_ms(self) -> int | None:
+        """Return the time of the earliest timer."""
+
+
+class BatchState(Protocol):
+    """The keyed state of an operator, which is accessed for many keys at once."""
+
+    def values(self, name: str, ttl_ms: int = 0) -> Values:
+        """Return the value state called `name`."""
+
+    def maps(self, name: str, ttl_ms: int = 0) -> Maps:
+        """Return the map state called `name`, whose entries expire individually."""
+
+    def timers(self) -> Timers:
+        """Return the operator's timers."""
+
+    def window_tables(self) -> list[WindowTable]:
+        """Return the existing window tables."""
+
+    def window(self, table: WindowTable) -> Values:
+        """Return a window table, creating it if necessary."""
+
+    def rename_window(self, table: WindowTable, name: str) -> None:
+        """Change the name of a window table."""
+
+    def drop_window(self, table: WindowTable) -> None:
+        """Delete a window table with all its values."""
+
+    def values_by_key(self, tables: Sequence[WindowTable]) -> Iterable[Sequence[Any]]:
+        """Iterate over the values that each key has in the tables, in the order of `tables`."""
+
+
+@dataclass(frozen=True)
+class Input:
+    """The records of an operator's input.
+
+    Attributes:
+        types: The types of the fields, without the row kind.
+        keys: The fields by which the exchange partitions the records.
+        has_kinds: Whether the records end with a row kind.
+    """
+
+    types: Sequence[DataType]
+    keys: Sequence[int]
+    has_kinds: bool
+
+
+@dataclass(frozen=True)
+class Signature:
+    """The inputs and the output of a `BatchFunction`.
+
+    Attributes:
+        types: The types of the output fields, without the row kind.
+        time: The output field with the event time, if there is one.
+        merges_changes: Whether a batch may emit only its net changes.
+    """
+
+    inputs: Sequence[Input]
+    types: Sequence[DataType]
+    changes: ChangelogSpec
+    time: int | None = None
+    merges_changes: bool = False
+
+
+class BatchFunction(ABC):
+    """A keyed query function that processes one batch of changes per call.
+
+    The methods that return batches are generators. The engine may pause them under backpressure,
+    but exhausts them before any other call and before a snapshot.
+
+    Attributes:
+        functions: The user-defined functions that the function calls.
+        in_event_time: Whether time is measured by the watermark rather than by the clock.
+        inputs: The layout of each input, once the function is open.
+        output: The layout of the output, once the function is open.
+    """
+
+    only_reads = True
+    functions: Sequence[Any] = ()
+    in_event_time = True
+
+    def __init__(self, signature: Signature) -> None:
+        self.signature = signature
+        self.changes = signature.changes
+
+    def start(self, state: BatchState, runtime_context: RuntimeContext) -> None:
+        """Prepare the function, after its state has been restored."""
+        signature = self.signature
+        self.inputs = [Layout(part.types, part.has_kinds) for part in signature.inputs]
+        self.output = Layout(signature.types, self.changes.output_has_row_kind)
+
+    def process_batch(
+        self, side: int, batch: RecordBatch, times_ms: Sequence[tuple[int, int]]
+    ) -> Iterator[RecordBatch]:
+        """Process records of the input `side`.
+
+        `times_ms` has pairs of a position, starting with 0, and the time that had been reached
+        when the records from that position on arrived. `advance` is called for these times later.
+        """
+        positions, reached_ms = np.array(times_ms, np.int64).T
+        counts = np.append(positions[1:], len(batch)) - positions
+        return self.process(side, self.inputs[side].changelog(batch), reached_ms.repeat(counts))
+
+    @abstractmethod
+    def process(self, side: int, rows: Changelog, reached_ms: Ints) -> Iterator[RecordBatch]:
+        """Process rows of an input, given the time that had been reached before each row."""
+
+    def advance(self, time_ms: int) -> Iterator[RecordBatch]:
+        """Emit the results that are final at `time_ms`.
+
+        In batch mode, the function receives further keys after it has advanced to the end of time.
+        """
+        return iter(())
+
+    def next_due_ms(self) -> int | None:
+        """Return the earliest time at which `advance` may have work, or None if it has none."""
+        return None
+
+    def keys(self, rows: Changelog, side: int = 0) -> tuple[list[Any], Ints]:
+        """Return the distinct state keys of rows, and the position of each row's key."""
+        return self.inputs[side].keys(rows, self.signature.inputs[side].keys)
+
+    def merges_changes(self, rows: Changelog) -> bool:
+        """Return whether to emit only the net changes that the rows cause."""
+        return self.signature.merges_changes and rows.length >= NET_CHANGES_ROWS_MIN
+
+    def emitted(self, rows: Changelog) -> RecordBatch:
+        """Convert output rows to records, with the event time as their timestamp."""
+        time = self.signature.time
+        times_ms = None if time is None else np.array(milliseconds_of(rows.columns[time]))
+        return self.output.records(rows, times_ms)
+
+    def updates(
+        self,
+        layout: Layout,
+        befores: Sequence[bytes | None],
+        afters: Sequence[bytes | None],
+        ranks: Sequence[int] | None = None,
+    ) -> Iterator[RecordBatch]:
+        """Emit the changes that replace each packed row in `befores` with the one in `afters`.
+
+        Args:
+            ranks: A value for each pair that is appended to both of its rows.
+        """
+        refreshes, upsert_key = self.changes.ttl_ms > 0, self.changes.upsert_key
+        pairs = np.empty((len(afters), 2), object)
+        pairs[:, 0], pairs[:, 1] = befores, afters
+        exists = pairs.astype(np.bool_)
+        is_update = exists.all(axis=1, keepdims=True)
+        kinds = np.where(is_update, (UPDATE_BEFORE, UPDATE_AFTER), (DELETE, INSERT)).astype(np.int8)
+        if not refreshes:
+            exists[pairs[:, 0] == pairs[:, 1]] = False
+        if upsert_key is not None:
+            updated = np.flatnonzero(exists.all(axis=1))
+            exists[updated, 0] = _differ(layout, pairs[updated], upsert_key)
+        rows, kinds, origins = pairs[exists].tolist(), kinds[exists], exists.nonzero()[0]
+        numbers = None if ranks is None else np.array(ranks, np.int64)[origins]
+        for part in slices(np.fromiter(map(len, rows), np.int64, len(rows)), OUTPUT_BYTES_MAX):
+            columns = layout.unpack(rows[part])
+            columns += [] if numbers is None else [column_of(numbers[part])]
+            yield self.emitted(Changelog(columns, kinds[part]))
+
+
+def _differ(layout: Layout, pairs: Any, fields: Sequence[int]) -> Any:
+    """Return whether the two packed rows of each pair differ in one of the fields."""
+    if not fields or not len(pairs):
+        return False
+    columns = layout.unpack(pairs.reshape(-1).tolist())
+    _, groups = layout.keys(Changelog(columns, np.zeros(pairs.size, np.int8)), fields)
+    return groups[0::2] != groups[1::2]

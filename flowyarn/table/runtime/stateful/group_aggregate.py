@@ -1,0 +1,145 @@
+"""Group aggregation for GROUP BY without a window."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Any, Final
+
+import numpy as np
+
+from flowyarn.datastream.runtime_context import RuntimeContext
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
+from flowyarn.table.plan.aggregates import Aggregate
+from flowyarn.table.runtime.stateful.accumulators import Aggregation, Groups
+from flowyarn.table.runtime.stateful.arrays import Flags, Ints, Prefixes, last_rows
+from flowyarn.table.runtime.stateful.function import BatchFunction, BatchState, Signature
+from flowyarn.table.runtime.stateful.layout import Changelog
+
+#: The number of groups whose results are computed together at the end of the input.
+_GROUPS_MAX: Final = 8_192
+
+
+class GroupAggregation(BatchFunction):
+    """Maintains one row per key, with the key fields and the aggregates.
+
+    The state of a key is a pair of its group's state value and its last emitted row.
+    """
+
+    def __init__(self, signature: Signature, aggregates: Sequence[Aggregate]) -> None:
+        super().__init__(signature)
+        self._aggregates = aggregates
+        self.functions = [call.function for call in aggregates if call.function is not None]
+
+    def start(self, state: BatchState, runtime_context: RuntimeContext) -> None:
+        super().start(state, runtime_context)
+        (source,) = self.signature.inputs
+        self._aggregation = Aggregation(
+            source.types, source.keys, self._aggregates, source.has_kinds
+        )
+        self._state = state.values("groups", self.changes.ttl_ms)
+
+    def process(self, side: int, rows: Changelog, reached_ms: Ints) -> Iterator[RecordBatch]:
+        aggregation, merges_changes = self._aggregation, self.merges_changes(rows)
+        keys, row_keys = self.keys(rows)
+        states = self._state.get(keys)
+        stored_keys = np.array([key for key, state in enumerate(states) if state], np.int64)
+        stored = aggregation.unpack([state[0] for state in states if state])
+        groups, count = row_keys, len(keys)
+        if self.changes.input_has_row_kind:
+            counts = np.zeros(len(keys), np.int64)
+            counts[stored_keys] = stored.counts
+            applied, groups, count = _lifetimes(row_keys, rows.signs, counts)
+            if not len(applied):
+                return
+            rows, row_keys = rows.select(applied), row_keys[applied]
+
+        lasts = last_rows(row_keys, len(keys))
+        changed_keys = np.flatnonzero(lasts >= 0)
+        last_groups = groups[lasts[changed_keys]]
+        emits_each = not (merges_changes or self.changes.at_end)
+        if emits_each:
+            merged, has_result, results = aggregation.merge_each(
+                stored, stored_keys, count, (rows, groups)
+            )
+        else:
+            merged = aggregation.merge(stored, stored_keys, count, (rows, groups))
+        remains = merged.counts[last_groups] != 0
+        remaining = merged.select(last_groups[remains])
+
+        emitted = [state and state[1] for state in states]
+        befores: list[bytes | None] = []
+        afters: list[bytes | None] = []
+        if not self.changes.at_end:
+            if not emits_each:
+                row_keys, has_result, results = (
+                    changed_keys,
+                    remains,
+                    aggregation.results(remaining),
+                )
+            afters = _scattered(self.output.pack(results, int(has_result.sum())), has_result)
+            for key, row in zip(row_keys.tolist(), afters, strict=True):
+                befores.append(emitted[key])
+                emitted[key] = row
+        values = _scattered(aggregation.pack(remaining), remains)
+        changed = changed_keys.tolist()
+        self._state.put(
+            [keys[key] for key in changed],
+            [value and (value, emitted[key]) for key, value in zip(changed, values, strict=True)],
+        )
+        yield from self.updates(self.output, befores, afters)
+
+    def advance(self, time_ms: int) -> Iterator[RecordBatch]:
+        """Emit the final rows in batch mode."""
+        if not self.changes.at_end or time_ms != MAX_WATERMARK:
+            return
+        aggregation, items, keys = self._aggregation, self._state.items(), []
+        while chunk := list(islice(items, _GROUPS_MAX)):
+            keys += [key for key, _ in chunk]
+            yield self._final_rows(aggregation.unpack([state[0] for _, state in chunk]))
+        self._state.put(keys, [None] * len(keys))
+        if not keys and not self.signature.inputs[0].keys:
+            # An aggregation without GROUP BY has a result even if there are no rows.
+            nothing = aggregation.unpack([])
+            yield self._final_rows(aggregation.merge(nothing, np.zeros(0, np.int64), 1))
+
+    def _final_rows(self, groups: Groups) -> RecordBatch:
+        kinds = np.zeros(len(groups.counts), np.int8)
+        return self.emitted(Changelog(self._aggregation.results(groups), kinds))
+
+
+def _lifetimes(keys: Ints, signs: Ints, counts: Ints) -> tuple[Ints, Ints, int]:
+    """Assign changes to groups, starting a new group whenever a key has no rows.
+
+    A new group does not inherit rounding errors or unmatched retractions. A retraction for a key
+    without rows is dropped, because the row was never added or its group has expired.
+
+    Args:
+        keys: The key of each change, which is also the number of the key's stored group.
+        counts: The number of rows in each stored group.
+
+    Returns:
+        The changes that apply, the group of each of them, and the number of groups.
+    """
+    prefixes = Prefixes(keys)
+    totals = counts[keys] + prefixes.sums(signs)
+    if totals.min() > 0:
+        return np.arange(len(keys)), keys, len(counts)
+    sizes, current, count = counts.tolist(), list(range(len(counts))), len(counts)
+    applied, groups = [], []
+    for row, (key, sign) in enumerate(zip(keys.tolist(), signs.tolist(), strict=True)):
+        if sizes[key] + sign >= 0:
+            applied.append(row)
+            groups.append(current[key])
+            sizes[key] += sign
+            if not sizes[key]:
+                current[key], count = count, count + 1
+    return np.array(applied, np.int64), np.array(groups, np.int64), count
+
+
+def _scattered(values: list[Any], present: Flags) -> list[Any]:
+    """Return the values at the positions where `present` is true, and None elsewhere."""
+    if len(values) == len(present):
+        return values
+    remaining = iter(values)
+    return [next(remaining) if is_present else None for is_present in present.tolist()]

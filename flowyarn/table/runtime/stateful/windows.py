@@ -1,0 +1,379 @@
+"""Functions that collect rows by key and window, and emit a window's results when it closes.
+
+Window bounds are in local time (see `Timeline`). The *horizon* is the local time up to which all
+windows have closed: a window is open if it ends after the horizon.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import chain, islice
+from typing import Any, Final
+
+import numpy as np
+import pyarrow as pa
+
+from flowyarn.datastream.runtime_context import RuntimeContext
+from flowyarn.metrics.names import LATE_RECORDS
+from flowyarn.records.batch import RecordBatch
+from flowyarn.table.plan.windows import Windows
+from flowyarn.table.runtime.operators.windows import (
+    Timeline,
+    first_and_last_end,
+    slice_end,
+    to_time,
+    window_start,
+)
+from flowyarn.table.runtime.stateful.arrays import (
+    Ints,
+    column_of,
+    group_ids,
+    non_null,
+    numbers,
+    rows_by_group,
+)
+from flowyarn.table.runtime.stateful.function import (
+    BatchFunction,
+    BatchState,
+    Signature,
+    WindowTable,
+)
+from flowyarn.table.runtime.stateful.layout import Changelog
+from flowyarn.table.runtime.stateful.window_contents import WindowContents
+
+#: The number of groups whose results are computed together.
+_GROUPS_MAX: Final = 8_192
+#: Bounds the horizon, so that arithmetic on it cannot overflow.
+_HORIZON_MS_MAX: Final = 2**61
+#: The name of the table of a slice for which no window has closed.
+_SLICE: Final = "windows"
+
+#: A key in a window that has closed: the window's start and end, and the key's state values.
+Closed = tuple[int, int, Sequence[Any]]
+
+
+class WindowFunction(BatchFunction):
+    """Base class with the handling of time and the emission of results.
+
+    Args:
+        zone: The time zone of the window bounds. See `Timeline`.
+        in_event_time: Whether windows close by the watermark rather than by the clock.
+    """
+
+    def __init__(
+        self, signature: Signature, contents: WindowContents, zone: str | None, in_event_time: bool
+    ) -> None:
+        super().__init__(signature)
+        self.contents = contents
+        self.functions = contents.functions
+        self.timeline = Timeline(zone)
+        # In batch mode, all windows close at the end of the input.
+        self.in_event_time = in_event_time or self.changes.at_end
+
+    def start(self, state: BatchState, runtime_context: RuntimeContext) -> None:
+        super().start(state, runtime_context)
+        self.contents.start(self.signature.inputs, self.inputs)
+        self.state = state
+        self.late = runtime_context.get_metrics_group().counter(LATE_RECORDS)
+
+    def horizon(self, time_ms: int) -> int:
+        """Return the horizon once time has reached `time_ms`."""
+        return max(-_HORIZON_MS_MAX, min(self.timeline.closed_until(time_ms), _HORIZON_MS_MAX))
+
+    def horizons(self, reached_ms: Ints) -> Ints:
+        """Return the horizon for each of the times."""
+        if self.timeline.is_utc:
+            return np.clip(reached_ms, -_HORIZON_MS_MAX, _HORIZON_MS_MAX) + 1
+        return _each_distinct(self.horizon, reached_ms)
+
+    def local_times(self, column: pa.Array, reached_ms: Ints) -> Ints:
+        """Return the local time by which each row is assigned to windows."""
+        # The processing time in the row was read upstream, and its window may have closed since.
+        times_ms = numbers(column) // 1000 if self.in_event_time else reached_ms + 1
+        if self.timeline.is_utc:
+            return times_ms
+        seconds, milliseconds = np.divmod(times_ms, 1000)
+        local_ms = self.timeline.local_ms
+        return _each_distinct(lambda ms: local_ms(to_time(ms)), seconds * 1000) + milliseconds
+
+    def results(self, closed: Iterable[Closed]) -> Iterator[RecordBatch]:
+        """Emit the results of closed windows, with their last instant as the timestamp."""
+        timeline, remaining = self.timeline, iter(closed)
+        while chunk := list(islice(remaining, _GROUPS_MAX)):
+            window_starts, window_ends, values = zip(*chunk, strict=True)
+            starts, ends = np.array(window_starts, np.int64), np.array(window_ends, np.int64)
+            times_ms = lasts_ms = ends - 1
+            if not timeline.is_utc:
+                times_ms = _each_distinct(timeline.window_time_ms, ends)
+                lasts_ms = _each_distinct(timeline.last_ms, ends)
+            bounds = [column_of(ms * 1000, pa.timestamp("us")) for ms in (starts, ends, times_ms)]
+            owners = np.arange(len(values)).repeat(list(map(len, values)))
+            results = self.contents.results(list(chain.from_iterable(values)), owners, bounds)
+            for columns, groups in results:
+                rows = Changelog(columns, np.zeros(len(groups), np.int8))
+                if rows.length:
+                    yield self.output.records(
+                        rows, lasts_ms[groups] if self.in_event_time else None
+                    )
+
+
+def _each_distinct(function: Callable[[int], int], values: Ints) -> Ints:
+    distinct, positions = np.unique(values, return_inverse=True)
+    return np.array(list(map(function, distinct.tolist())), np.int64)[positions]
+
+
+@dataclass
+class _Part:
+    """Rows of a slice that belong to its windows from the one that ends at `next_end` on."""
+
+    table: WindowTable
+    next_end: int
+
+
+class AlignedWindows(WindowFunction):
+    """Windows that end at the same time for all keys, with one state table per slice.
+
+    A row that arrives after some of its windows have closed counts only toward the others. The
+    name of a table therefore records the next window that it belongs to, unless that is the first
+    window of its slice. No window is emitted twice, even if the watermark is lost in a restore.
+
+    Args:
+        windows: The tumbling, hopping or cumulating windows to assign. If None, the rows have
+            their windows already.
+        times: The field of each input with the time, or with the window end if `windows` is None.
+        arguments: See `WindowFunction`.
+    """
+
+    def __init__(self, windows: Windows | None, times: Sequence[int], *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._windows = windows
+        self._times = times
+        self._step_ms = 1 if windows is None else windows.step_ms
+
+    def start(self, state: BatchState, runtime_context: RuntimeContext) -> None:
+        super().start(state, runtime_context)
+        #: The end of each slice -> its parts, oldest first.
+        self._slices: dict[int, list[_Part]] = {}
+        self._serial = 0
+        tables = []
+        for name, end in state.window_tables():
+            serial, next_end = map(int, name.split("/")[1:] or (0, self._window_ends(end)[0]))
+            tables.append((serial, next_end, name, end))
+        for self._serial, next_end, name, end in sorted(tables):
+            self._slices.setdefault(end, []).append(_Part((name, end), next_end))
+        self._next_end = min([next_end for _, next_end, _, _ in tables], default=None)
+
+    def _window_ends(self, end: Any) -> tuple[Any, Any]:
+        return (end, end) if self._windows is None else first_and_last_end(self._windows, end)
+
+    def _name(self, next_end: int) -> str:
+        self._serial += 1
+        return f"{_SLICE}/{self._serial}/{next_end}"
+
+    def _table(self, end: int, next_end: int) -> WindowTable:
+        """Return the table for the rows of a slice whose first open window ends at `next_end`."""
+        parts = self._slices.setdefault(end, [])
+        is_first = next_end == self._window_ends(end)[0]
+        for part in parts if is_first else parts[-1:]:
+            if part.next_end == next_end:
+                return part.table
+        parts.append(_Part((_SLICE if is_first else self._name(next_end), end), next_end))
+        self._next_end = next_end if self._next_end is None else min(self._next_end, next_end)
+        return parts[-1].table
+
+    def process(self, side: int, rows: Changelog, reached_ms: Ints) -> Iterator[RecordBatch]:
+        time = self._times[side]
+        timed = np.flatnonzero(non_null([rows.columns[time]], rows.length))
+        rows, reached_ms = rows.select(timed), reached_ms[timed]
+        if self._windows is None:
+            ends = numbers(rows.columns[time]) // 1000
+        else:
+            ends = slice_end(self._windows, self.local_times(rows.columns[time], reached_ms))
+        first, last = self._window_ends(ends)
+        horizons = self.horizons(reached_ms)
+        # Hopping windows with gaps leave slices without windows, whose last end precedes the first.
+        is_open = np.maximum(horizons, first - 1) < last
+        self.late.inc(int((~is_open & (first <= last)).sum()))
+        accepted = np.flatnonzero(is_open)
+        if len(accepted):
+            closed = np.maximum((horizons - first) // self._step_ms + 1, 0)
+            next_ends = first + closed * self._step_ms
+            self._add(side, rows.select(accepted), ends[accepted], next_ends[accepted])
+        return iter(())
+
+    def _add(self, side: int, rows: Changelog, ends: Ints, next_ends: Ints) -> None:
+        keys, row_keys = self.keys(rows, side)
+        parts, firsts = group_ids([column_of(ends), column_of(next_ends)], rows.length)
+        tables = list(map(self._table, ends[firsts].tolist(), next_ends[firsts].tolist()))
+        groups, firsts = group_ids([column_of(parts), column_of(row_keys)], rows.length)
+        group_keys = list(map(keys.__getitem__, row_keys[firsts].tolist()))
+        accesses, values, owners = [], [], []
+        for table, members in zip(tables, rows_by_group(parts[firsts], len(tables)), strict=True):
+            state, table_keys = self.state.window(table), list(map(group_keys.__getitem__, members))
+            accesses.append((state, table_keys, members))
+            for group, value in zip(members, state.get(table_keys), strict=True):
+                if value is not None:
+                    values.append(value)
+                    owners.append(group)
+        stored = values, np.array(owners, np.int64)
+        values = self.contents.added(*stored, len(firsts), side, rows, groups)
+        for state, table_keys, members in accesses:
+            state.put(table_keys, list(map(values.__getitem__, members)))
+
+    def next_due_ms(self) -> int | None:
+        return None if self._next_end is None else self.timeline.last_ms(self._next_end)
+
+    def advance(self, time_ms: int) -> Iterator[RecordBatch]:
+        return self.results(self._closed(self.horizon(time_ms)))
+
+    def _closed(self, horizon: int) -> Iterator[Closed]:
+        """Yield the contents of the windows up to `horizon`, and remove or rename their tables."""
+        if self._next_end is None or self._next_end > horizon:
+            return
+        slice_ends, advanced = sorted(self._slices), {}
+        # The windows close in the order of their slices, and use only slices that end before them.
+        while slice_ends:
+            end = min(part.next_end for part in self._slices[slice_ends[0]])
+            candidates = slice_ends[: bisect_right(slice_ends, end)]
+            end = min(part.next_end for key in candidates for part in self._slices[key])
+            if end > horizon:
+                break
+            parts = [
+                part for key in candidates for part in self._slices[key] if part.next_end == end
+            ]
+            start = end if self._windows is None else window_start(self._windows, end)
+            for values in self.state.values_by_key([part.table for part in parts]):
+                yield start, end, values
+            for part in parts:
+                part.next_end += self._step_ms
+                key = part.table[1]
+                advanced[key] = None
+                if part.next_end > self._window_ends(key)[1]:
+                    self.state.drop_window(part.table)
+                    self._slices[key].remove(part)
+                    if not self._slices[key]:
+                        del self._slices[key]
+                        slice_ends.remove(key)
+        for part in chain.from_iterable([self._slices.get(key, ()) for key in advanced]):
+            if part.next_end != self._window_ends(part.table[1])[0]:
+                name = self._name(part.next_end)
+                self.state.rename_window(part.table, name)
+                part.table = name, part.table[1]
+        remaining = chain.from_iterable(self._slices.values())
+        self._next_end = min([part.next_end for part in remaining], default=None)
+
+
+class SessionWindows(WindowFunction):
+    """Session windows, which close after a gap of inactivity of their key.
+
+    The state of a key is a tuple with the start, the end and the value of each open session. The
+    key has a timer, in local time, at or before the earliest end.
+
+    Args:
+        time: The field with the time.
+        arguments: See `WindowFunction`.
+    """
+
+    def __init__(self, gap_ms: int, time: int, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._gap_ms = gap_ms
+        self._time = time
+
+    def start(self, state: BatchState, runtime_context: RuntimeContext) -> None:
+        super().start(state, runtime_context)
+        self._sessions = state.values("sessions")
+        self._timers = state.timers()
+
+    def process(self, side: int, rows: Changelog, reached_ms: Ints) -> Iterator[RecordBatch]:
+        timed = np.flatnonzero(non_null([rows.columns[self._time]], rows.length))
+        rows, reached_ms = rows.select(timed), reached_ms[timed]
+        keys, row_keys = self.keys(rows)
+        times = self.local_times(rows.columns[self._time], reached_ms).tolist()
+        horizons = self.horizons(reached_ms).tolist()
+        stored = self._sessions.get(keys)
+        # A session is a list of its start, its end, its stored values and its new rows.
+        sessions_by_key: list[list[list[Any]]] = []
+        for old, members in zip(stored, rows_by_group(row_keys, len(keys)), strict=True):
+            sessions = [[start, end, [value], []] for start, end, value in old or ()]
+            self._assign(sessions, members, times, horizons)
+            sessions_by_key.append(sessions)
+
+        changed = [session for sessions in sessions_by_key for session in sessions if session[3]]
+        groups = np.full(rows.length, -1, np.int64)
+        members = list(chain.from_iterable([session[3] for session in changed]))
+        groups[members] = np.arange(len(changed)).repeat([len(session[3]) for session in changed])
+        accepted = np.flatnonzero(groups >= 0)
+        self.late.inc(rows.length - len(accepted))
+        if not changed:
+            return iter(())
+        values = [value for session in changed for value in session[2]]
+        owners = np.arange(len(changed)).repeat([len(session[2]) for session in changed])
+        rows, groups = rows.select(accepted), groups[accepted]
+        values = self.contents.added(values, owners, len(changed), side, rows, groups)
+        for session, value in zip(changed, values, strict=True):
+            session[2] = [value]
+        updated = [
+            tuple([(start, end, value) for start, end, (value,), _ in sessions]) or None
+            for sessions in sessions_by_key
+        ]
+        for key, old, new in zip(keys, stored, updated, strict=True):
+            if new and not (old and old[0][1] <= new[0][1]):
+                self._timers.add(new[0][1], key)
+        self._sessions.put(keys, updated)
+        return iter(())
+
+    def _assign(
+        self, sessions: list[list[Any]], rows: list[int], times: list[int], horizons: list[int]
+    ) -> None:
+        """Add the rows of a key to its sessions, which are ordered by end, unless they are late."""
+        gap_ms = self._gap_ms
+        for row in rows:
+            start, horizon = times[row], horizons[row]
+            end = start + gap_ms
+            if sessions and (last := sessions[-1])[0] <= start <= last[1] > horizon:
+                last[3].append(row)
+                if end > last[1]:
+                    last[1] = end
+                continue
+            # A session that had closed when the row arrived is emitted after this batch.
+            first = bisect_right(sessions, max(start - 1, horizon), key=_end)
+            stop = first
+            while stop < len(sessions) and sessions[stop][0] <= end:
+                stop += 1
+            if stop == first and end <= horizon:
+                continue
+            merged: list[Any] = [start, end, [], [row]]
+            for session in sessions[first:stop]:
+                merged[:2] = min(merged[0], session[0]), max(merged[1], session[1])
+                merged[2] += session[2]
+                merged[3] += session[3]
+            sessions[first:stop] = [merged]
+
+    def next_due_ms(self) -> int | None:
+        end = self._timers.next_ms()
+        return None if end is None else self.timeline.last_ms(end)
+
+    def advance(self, time_ms: int) -> Iterator[RecordBatch]:
+        return self.results(self._closed(self.horizon(time_ms)))
+
+    def _closed(self, horizon: int) -> Iterator[Closed]:
+        """Yield and remove the sessions up to `horizon`."""
+        while timers := list(islice(self._timers.due(horizon), _GROUPS_MAX)):
+            keys = list(dict.fromkeys([timer[1] for timer in timers]))
+            closed: list[Closed] = []
+            remaining = []
+            for key, sessions in zip(keys, self._sessions.get(keys), strict=True):
+                count = bisect_right(sessions or (), horizon, key=_end)
+                closed += [(start, end, (value,)) for start, end, value in (sessions or ())[:count]]
+                remaining.append(sessions and sessions[count:] or None)
+                if remaining[-1]:
+                    self._timers.add(sessions[count][1], key)
+            self._sessions.put(keys, remaining)
+            yield from sorted(closed, key=_end)
+
+
+def _end(session: Sequence[Any]) -> int:
+    end: int = session[1]
+    return end

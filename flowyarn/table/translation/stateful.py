@@ -1,0 +1,162 @@
+"""Translation of aggregations, rankings and joins to vectorized, stateful operators.
+
+This module imports Arrow and NumPy, so it is loaded only when a query needs such an operator.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from flowyarn.datastream import DataStream, KeyedStream
+from flowyarn.datastream import operator_specs as specs
+from flowyarn.datastream.output_types import UNKNOWN
+from flowyarn.table.plan.aggregates import GroupAggregate, WindowAggregate
+from flowyarn.table.plan.expressions import Expression
+from flowyarn.table.plan.joins import Join
+from flowyarn.table.plan.ordering import ChangelogNormalize, Rank, Sort, Upserts
+from flowyarn.table.plan.relations import ROWTIME, SingleRel
+from flowyarn.table.plan.traits import RequiredTraits
+from flowyarn.table.plan.windows import AssignWindows
+from flowyarn.table.runtime.operators.changelog import ChangelogSpec
+from flowyarn.table.runtime.stateful.function import BatchFunction, Input, Signature
+from flowyarn.table.runtime.stateful.group_aggregate import GroupAggregation
+from flowyarn.table.runtime.stateful.regular_join import RegularJoin
+from flowyarn.table.runtime.stateful.top_n import FirstRows, Ranks, TopN
+from flowyarn.table.runtime.stateful.upserts import ChangelogNormalizer, SinkUpsertMaterializer
+from flowyarn.table.runtime.stateful.window_contents import Aggregates, AllRows, JoinedRows, TopRows
+from flowyarn.table.runtime.stateful.windows import AlignedWindows, SessionWindows
+from flowyarn.table.translation.core import Translation, key_by
+
+
+def group_aggregate(
+    relation: GroupAggregate, translation: Translation, needs: RequiredTraits
+) -> DataStream:
+    """Translate GROUP BY without a window."""
+    changes = translation.changes(relation, needs, range(len(relation.keys)))
+    if not translation.settings.batch:
+        changes = replace(changes, ttl_ms=translation.ttl_ms(relation.input))
+    signature = _signature(relation, translation, relation.keys, changes)
+    return _applied(relation, translation, GroupAggregation(signature, relation.aggregates))
+
+
+def window_aggregate(relation: WindowAggregate, translation: Translation) -> DataStream:
+    """Translate GROUP BY with a window."""
+    windows, time = relation.windows, relation.time
+    # Sessions that end together may have different starts, so an assigned start is part of the key.
+    keys = relation.keys if windows else (*relation.keys, time - 1)
+    arguments = (
+        _signature(relation, translation, keys, translation.changes(relation)),
+        Aggregates(relation.aggregates, start_is_key=windows is None),
+        translation.window_zone(relation.window),
+        relation.in_event_time,
+    )
+    if windows is not None and windows.kind == "SESSION":
+        return _applied(relation, translation, SessionWindows(windows.size_ms, time, *arguments))
+    return _applied(relation, translation, AlignedWindows(windows, [time], *arguments))
+
+
+def session_rows(relation: AssignWindows, translation: Translation) -> DataStream:
+    """Translate the SESSION table function, which buffers rows until their session ends."""
+    function = SessionWindows(
+        relation.windows.size_ms,
+        relation.time,
+        _signature(relation, translation, relation.keys, translation.changes(relation)),
+        AllRows(relation.time),
+        translation.window_zone(relation.window),
+        relation.window.in_event_time,
+    )
+    return _applied(relation, translation, function)
+
+
+def rank(relation: Rank, translation: Translation, needs: RequiredTraits) -> DataStream:
+    """Translate a streaming Top-N, deduplication or LIMIT, unless it waits for event time."""
+    fixed = *relation.keys, len(relation.input.fields)
+    changes = translation.changes(relation, needs, fixed, expires=not relation.windowed)
+    signature = _signature(relation, translation, relation.keys, changes)
+    ranks = Ranks(
+        relation.order, relation.first, relation.last, relation.numbered, relation.latest_first
+    )
+    function: BatchFunction
+    if relation.windowed:
+        window = relation.input.window
+        assert window is not None, "the input of a window Top-N must have a window"
+        zone = translation.window_zone(window)
+        function = AlignedWindows(None, [window.end], signature, TopRows(ranks), zone, True)
+    else:
+        function = (TopN if relation.is_updating else FirstRows)(signature, ranks)
+    return _applied(relation, translation, function)
+
+
+def sorted_changelog(relation: Sort, translation: Translation) -> DataStream:
+    """Translate the sort of a bounded, updating input, which emits the final rows at the end."""
+    changes = replace(translation.changes(relation), at_end=True, output_has_row_kind=False)
+    function = TopN(_signature(relation, translation, (), changes), Ranks(relation.order))
+    return _applied(relation, translation, function)
+
+
+def normalize(relation: ChangelogNormalize, translation: Translation) -> DataStream:
+    """Translate the conversion of an upsert source to a full changelog."""
+    changes = translation.changes(relation, expires=True)
+    function = ChangelogNormalizer(_signature(relation, translation, relation.keys, changes))
+    return _applied(relation, translation, function)
+
+
+def upserts(relation: Upserts, translation: Translation, needs: RequiredTraits) -> DataStream:
+    """Translate the conversion of a changelog to the upserts of a sink."""
+    changes = translation.changes(relation, needs, relation.keys, expires=True)
+    function = SinkUpsertMaterializer(_signature(relation, translation, relation.keys, changes))
+    return _applied(relation, translation, function)
+
+
+def join(
+    relation: Join,
+    translation: Translation,
+    keys: Sequence[tuple[Expression, Expression]],
+    streams: Sequence[KeyedStream],
+) -> DataStream:
+    """Translate a regular or window join of streams whose records end with the values of `keys`."""
+    inputs = [
+        Input(
+            [*source.types, *[pair[side].data_type for pair in keys]],
+            range(len(source.fields), len(source.fields) + len(keys)),
+            translation.updates(source),
+        )
+        for side, source in enumerate(relation.inputs)
+    ]
+    signature = Signature(inputs, relation.types, translation.changes(relation))
+    arguments = relation.kind, relation.condition, translation.settings.zone
+    function: BatchFunction
+    if relation.windowed:
+        left, right = relation.left.window, relation.right.window
+        assert left and right, "both inputs of a window join must have a window"
+        contents, zone = JoinedRows(*arguments), translation.window_zone(left)
+        function = AlignedWindows(None, [left.end, right.end], signature, contents, zone, True)
+    else:
+        ttls_ms = translation.ttl_ms(relation.left), translation.ttl_ms(relation.right)
+        function = RegularJoin(signature, *arguments, ttls_ms)
+    name = relation.summary.partition("(")[0]
+    return streams[0]._two_input_operator(streams[1], name, _spec(translation, function), UNKNOWN)
+
+
+def _signature(
+    relation: SingleRel, translation: Translation, keys: Sequence[int], changes: ChangelogSpec
+) -> Signature:
+    source = Input(relation.input.types, keys, translation.updates(relation.input))
+    times = [column for column, kind in relation.times.items() if kind == ROWTIME]
+    merges_changes = translation.settings.merges_changes
+    return Signature([source], relation.types, changes, min(times, default=None), merges_changes)
+
+
+def _applied(relation: SingleRel, translation: Translation, function: BatchFunction) -> DataStream:
+    keys = function.signature.inputs[0].keys
+    keyed = key_by(translation.stream(relation.input), keys, relation.input.types)
+    output = keyed._operator(type(relation).__name__, _spec(translation, function))
+    return translation.with_state(output, relation, keys, in_one_place=not keys)
+
+
+def _spec(translation: Translation, function: BatchFunction) -> specs.BatchFunctionSpec:
+    settings = translation.settings
+    return specs.BatchFunctionSpec(
+        function=function, latency_ms=settings.mini_batch_ms, size=settings.mini_batch_rows
+    )

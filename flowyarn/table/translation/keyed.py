@@ -6,17 +6,13 @@ In batch mode, these operators compute only the relations that cannot run in a f
 from __future__ import annotations
 
 import datetime
-from dataclasses import replace
-from typing import Final
 
 from flowyarn.cep import CEP
 from flowyarn.datastream import DataStream
 from flowyarn.datastream.transformations import is_bounded
 from flowyarn.errors import SqlError
-from flowyarn.records.data_types import DataTypes
 from flowyarn.table.binder.builder import identity
-from flowyarn.table.plan.aggregates import Aggregate, GroupAggregate, WindowAggregate
-from flowyarn.table.plan.expressions import Apply, Constant, Expression, conjunction
+from flowyarn.table.plan.aggregates import GroupAggregate, WindowAggregate
 from flowyarn.table.plan.ordering import (
     ChangelogNormalize,
     Match,
@@ -36,9 +32,6 @@ from flowyarn.table.runtime.operators.rank import (
 )
 from flowyarn.table.runtime.operators.row_windows import RowWindowAggregation
 from flowyarn.table.translation.core import Translation, key_by, translate
-
-_ROW_NUMBER: Final = Aggregate("COUNT", (), DataTypes.BIGINT(False))
-
 
 # ---------------------------------------------------------------------------------- aggregates
 
@@ -94,40 +87,9 @@ def _(relation: Rank, translation: Translation, needs: RequiredTraits) -> DataSt
         )
         stream = translation.stream(relation.input)
         return translation.keyed(relation, stream, relation.keys, function)
-    if relation.by_time and relation.input.times[relation.order[0].column] == ROWTIME:
-        return _ranked_by_time(relation, translation)
     from flowyarn.table.translation import stateful
 
     return stateful.rank(relation, translation, needs)
-
-
-def _ranked_by_time(relation: Rank, translation: Translation) -> DataStream:
-    """Number the rows in event time order, and emit the rows within the rank range."""
-    input_relation, time = relation.input, relation.order[0].column
-    function = OverAggregation(
-        (_ROW_NUMBER,),
-        time,
-        True,
-        "ROWS",
-        None,
-        translation.changes(relation, expires=True),
-    )
-    stream = translation.keyed(
-        relation, translation.stream(input_relation), relation.keys, function
-    )
-    if (relation.first, relation.last) == (1, None):
-        return stream
-    numbered_relation = replace(relation, first=1, last=None, numbered=True)
-    row_number = numbered_relation.reference(len(input_relation.fields))
-    bounds: list[Expression] = [_comparison(">=", row_number, relation.first)]
-    if relation.last is not None:
-        bounds.append(_comparison("<=", row_number, relation.last))
-    return translation.calc(numbered_relation, stream, conjunction(bounds), identity(relation))
-
-
-def _comparison(sign: str, value: Expression, number: int) -> Expression:
-    constant = Constant(DataTypes.BIGINT(False), number)
-    return Apply(DataTypes.BOOLEAN(False), sign, (value, constant))
 
 
 @translate.register

@@ -22,6 +22,7 @@ from flowyarn.table.runtime.operators.changelog import ChangelogSpec
 from flowyarn.table.runtime.stateful.function import BatchFunction, Input, Signature
 from flowyarn.table.runtime.stateful.group_aggregate import GroupAggregation
 from flowyarn.table.runtime.stateful.regular_join import RegularJoin
+from flowyarn.table.runtime.stateful.time_rank import TimeRank
 from flowyarn.table.runtime.stateful.top_n import FirstRows, Ranks, TopN
 from flowyarn.table.runtime.stateful.upserts import ChangelogNormalizer, SinkUpsertMaterializer
 from flowyarn.table.runtime.stateful.window_contents import Aggregates, AllRows, JoinedRows, TopRows
@@ -70,7 +71,7 @@ def session_rows(relation: AssignWindows, translation: Translation) -> DataStrea
 
 
 def rank(relation: Rank, translation: Translation, needs: RequiredTraits) -> DataStream:
-    """Translate a streaming Top-N, deduplication or LIMIT, unless it waits for event time."""
+    """Translate a streaming Top-N, deduplication or LIMIT."""
     fixed = *relation.keys, len(relation.input.fields)
     changes = translation.changes(relation, needs, fixed, expires=not relation.windowed)
     signature = _signature(relation, translation, relation.keys, changes)
@@ -83,6 +84,8 @@ def rank(relation: Rank, translation: Translation, needs: RequiredTraits) -> Dat
         assert window is not None, "the input of a window Top-N must have a window"
         zone = translation.window_zone(window)
         function = AlignedWindows(None, [window.end], signature, TopRows(ranks), zone, True)
+    elif relation.by_time and relation.input.times[relation.order[0].column] == ROWTIME:
+        function = TimeRank(signature, ranks)
     else:
         function = (TopN if relation.is_updating else FirstRows)(signature, ranks)
     return _applied(relation, translation, function)

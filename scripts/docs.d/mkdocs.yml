@@ -229,6 +229,7 @@ nav:
           - internals/checkpoints.md
           - internals/sql.md
           - internals/optimizer.md
+          - internals/streaming-sql.md
           - internals/batch-sql.md
           - internals/deployment.md
           - internals/tools.md

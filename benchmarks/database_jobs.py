@@ -102,9 +102,27 @@ def log_end(execute: Callable[[str], Any]) -> tuple[str, int]:
     return file, offset
 
 
+def run_script(script: Path, file: str) -> None:
+    """Execute the statements of a script on the input `file`.
+
+    The last statement is an INSERT, or a SELECT that is stopped after its first row.
+    """
+    from flowyarn.table import TableEnvironment
+
+    tables = TableEnvironment.create()
+    tables.get_config().set("parallelism.default", "1")
+    for statement in script.read_text().split(";"):
+        result = tables.execute_sql(statement.replace("{file}", file))
+        if statement.strip().startswith("SELECT"):
+            with result.collect() as rows:
+                next(rows)
+        else:
+            result.wait()
+
+
 def compare(title: str, script: str, rows: int, inputs: tuple[str, str], rounds: int) -> None:
     """Print the CPU time per row of both systems, and their ratio."""
-    command = (sys.executable, str(run.HERE / "sql.py"), "--job", script)
+    command = (sys.executable, __file__, "--job", script)
     directories = os.pathsep.join(map(str, (run.HERE, run.HERE.parent, run.HERE.parent / "engine")))
     ours = run.process(
         "flowyarn", rows, *command, inputs[0], fixed=(*command, inputs[1]), PYTHONPATH=directories
@@ -128,7 +146,11 @@ def main() -> None:
     )
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--rows", type=int, default=300_000)
+    parser.add_argument("--job", nargs=2, metavar=("STATEMENTS", "FILE"), help=argparse.SUPPRESS)
     arguments = parser.parse_args()
+    if arguments.job:
+        run_script(Path(arguments.job[0]), arguments.job[1])
+        return
     rows = arguments.rows
     data.DIRECTORY.mkdir(exist_ok=True)
     for kind in _KINDS:

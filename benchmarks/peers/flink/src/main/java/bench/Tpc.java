@@ -97,7 +97,7 @@ public final class Tpc {
     }
 
     /** Returns the CPU time of this process, less that of the JIT compiler's threads. */
-    private static double cpuSeconds() throws IOException {
+    static double cpuSeconds() throws IOException {
         var system = (com.sun.management.OperatingSystemMXBean)
                 ManagementFactory.getOperatingSystemMXBean();
         double seconds = system.getProcessCpuTime() / 1e9;

@@ -1,0 +1,1 @@
+"""The Nexmark benchmark in SQL. Run it with `scripts/bench nexmark-sql`."""

@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 
 from flowyarn.common.units import parse_duration
 from flowyarn.errors import SqlError
-from flowyarn.records.data_types import RowField
+from flowyarn.records.data_types import DataTypes, RowField
 from flowyarn.table.binder.builder import (
     combined_relation,
     identity,
@@ -30,6 +30,9 @@ from flowyarn.table.binder.time_windows import checked, interval_ms, time_column
 from flowyarn.table.functions.registry import BuiltIn, built_ins
 from flowyarn.table.functions.type_rules import TIMESTAMPS, with_nullability
 from flowyarn.table.plan.expressions import (
+    Apply,
+    Conditional,
+    Constant,
     Expression,
     Reference,
     conjunction,
@@ -371,13 +374,14 @@ class SourceBinder:
             )
         values = [shifted(expression, width) for _, expression in columns]
         both = (*left.references(), *values)
-        pairs, rest = split_keys(None if condition is None else substitute(condition, both), width)
-        keys = [
-            (value, table.names[column.index])
-            for value, column in pairs
-            if isinstance(column, Reference)
-        ]
-        if node.kind not in ("INNER", "LEFT") or not keys or len(keys) < len(pairs):
+        keys, rest = [], []
+        for part in conjuncts(None if condition is None else substitute(condition, both)):
+            match split_keys(part, width)[0]:
+                case [(value, Reference(index=index))]:
+                    keys.append((value, table.names[index]))
+                case _:
+                    rest.append(part)
+        if node.kind not in ("INNER", "LEFT") or not keys:
             raise self._text.error(
                 "a lookup join must be an INNER or LEFT join with equality conditions on columns "
                 "of the lookup table",
@@ -387,10 +391,8 @@ class SourceBinder:
         joined = LookupJoin(left, node.kind, table, tuple(keys), conjunction(rest), retry)
         names = [*left.names, *[name for name, _ in columns]]
         if node.kind == "LEFT":
-            values = [
-                replace(value, data_type=with_nullability(value.data_type, True))
-                for value in values
-            ]
+            key = joined.reference(width + table.names.index(keys[0][1]))
+            values = [_null_without_match(value, key) for value in values]
         return project(
             joined, list(zip(names, (*joined.references()[:width], *values), strict=True))
         )
@@ -502,3 +504,12 @@ class SourceBinder:
         relation = self.with_time(relation, scope, name)
         bound = self._binder(relation, scope).bind(name)
         return relation, scope, time_column(relation, bound, column, self._text)
+
+
+def _null_without_match(column: Expression, key: Expression) -> Expression:
+    """Make a column of a lookup table NULL in padded rows, which are the rows with a NULL `key`."""
+    data_type = with_nullability(column.data_type, True)
+    if isinstance(column, Reference):
+        return replace(column, data_type=data_type)
+    is_padded = Apply(DataTypes.BOOLEAN(False), "IS NULL", (key,))
+    return Conditional(data_type, (is_padded, Constant(data_type, None), column))

@@ -833,7 +833,8 @@ MANAGED_MEMORY: ConfigOption[int | None] = _option(
     "taskmanager.memory.managed.size", _MEMORY, None, minimum=_MB,
     description="Memory of a TaskManager for the joins, aggregations and sorts of batch SQL "
     "queries, divided equally among its slots. A query that needs more memory spills to local "
-    "disk. If not set, `taskmanager.memory.managed.fraction` determines the size.",
+    "disk. A slot's share also limits the size of each table that a lookup join loads into memory. "
+    "If not set, `taskmanager.memory.managed.fraction` determines the size.",
 )
 MANAGED_MEMORY_FRACTION: ConfigOption[float] = _option(
     "taskmanager.memory.managed.fraction", _FLOAT, 0.4, minimum=0,

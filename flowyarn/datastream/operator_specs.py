@@ -120,6 +120,16 @@ class BatchFunctionSpec(OperatorSpec, frozen=True, kw_only=True):
     size: int
 
 
+class CachedLookupSpec(OperatorSpec, frozen=True, kw_only=True):
+    """Joins the rows of a query with a table that each subtask holds in memory.
+
+    Attributes:
+        join: A `flowyarn.table.runtime.operators.cached_lookup.CachedLookupJoin`.
+    """
+
+    join: Any
+
+
 class SplitSpec(OperatorSpec, frozen=True, kw_only=True):
     """Routes each record to the side outputs selected by `selector(record)`.
 

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterator
+from contextlib import closing
 from copy import copy
 from dataclasses import dataclass
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from flowyarn.errors import ConfigurationError
@@ -21,6 +24,7 @@ from flowyarn.io.file_format import FileFormat, FileSplit
 from flowyarn.io.file_splits import DirectoryFilter, FileEnumerator, FileFinder
 from flowyarn.io.filesystems import exists, from_directory, list_files
 from flowyarn.io.source_reader import SourceReaderBase, SplitReader
+from flowyarn.records.batch import RecordBatch
 
 if TYPE_CHECKING:
     from flowyarn.common.time import Duration
@@ -274,18 +278,20 @@ class FileSource(Source):
             context: The enumerator's interface to the engine.
             restored: The enumerator's checkpointed state, or None for a fresh start.
         """
+        finder = self._finder(context.batch if self.splits_files is None else self.splits_files)
+        return FileEnumerator(
+            context, finder, self.interval_ms, restored, files_overlap=self.files_overlap
+        )
+
+    def _finder(self, splits_files: bool) -> FileFinder:
         paths = [from_directory(self.directory, path) for path in self.paths]
-        splits_files = context.batch if self.splits_files is None else self.splits_files
-        finder = FileFinder(
+        return FileFinder(
             paths,
             self.format,
             splits_files,
             self.path_pattern,
             self.allows_missing_paths,
             self.directories,
-        )
-        return FileEnumerator(
-            context, finder, self.interval_ms, restored, files_overlap=self.files_overlap
         )
 
     def uses_enumerator_watermarks(self, split: FileSplit) -> bool:
@@ -330,6 +336,22 @@ class FileSource(Source):
 
     def __repr__(self) -> str:
         return f"FileSource({', '.join(self.paths)})"
+
+
+def read_all(source: FileSource) -> Iterator[RecordBatch]:
+    """Read the current files of a source on the calling thread, outside a source operator."""
+    # File formats use only these attributes of their context.
+    context: Any = SimpleNamespace(
+        output_type=source.get_produced_type(), prefers_columns=True, fields_read=None
+    )
+    finder = source._finder(splits_files=False)
+    for split in finder.splits(finder.files(), readers=1):
+        with closing(source.format.open(split, context)) as reader:
+            block = None
+            while block is None or not block.finished:
+                block = reader.fetch()
+                if block is not None and block.batch is not None:
+                    yield block.batch
 
 
 class _FileReader(SourceReaderBase[FileSplit]):

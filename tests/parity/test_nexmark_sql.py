@@ -1,7 +1,6 @@
 """The queries of `scripts/bench nexmark-sql`, compared with DuckDB, and the benchmark's verdicts.
 
-q12 is omitted, because its windows fire only after up to 10 s of processing time. q13 is omitted,
-because it needs a lookup join on a file.
+q12 is omitted, because its windows fire only after up to 10 s of processing time.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ _MODES = {
     "streaming": EnvironmentSettings.in_streaming_mode,
     "batch": EnvironmentSettings.in_batch_mode,
 }
-_QUERIES = [query for query in statements.QUERIES if query not in ("q12", "q13")]
+_QUERIES = [query for query in statements.QUERIES if query != "q12"]
 
 
 class _Recorder(SinkFunction):

@@ -30,6 +30,7 @@ _MODULES = {
     "SplitSpec": "functions.stateless",
     "CalcSpec": "functions.calc",
     "BatchFunctionSpec": "functions.batch_function",
+    "CachedLookupSpec": "functions.cached_lookup",
     "FragmentSpec": "fragments.operator",
     "TimestampsAndWatermarksSpec": "watermarks",
     "DelayWatermarksSpec": "watermarks",

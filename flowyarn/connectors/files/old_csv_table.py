@@ -8,16 +8,19 @@ sink writes `path` as a single file instead of a directory.
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from flowyarn.common.config_options import ConfigOption, OptionType
 from flowyarn.common.watermark_strategy import WatermarkStrategy
+from flowyarn.connectors.files.options import LOOKUP_CACHE_TTL
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import SqlError
 from flowyarn.formats.csv.format import CsvReaderFormat, CsvSchema
-from flowyarn.io.file_source import FileSource
+from flowyarn.io.file_source import FileSource, read_all
 from flowyarn.io.text_sinks import CsvFileSink
 from flowyarn.table.connectors.base import Connector
+from flowyarn.table.runtime.operators.lookup import FullLookup
 from flowyarn.table.table_descriptor import TableDescriptor
 
 PATH: ConfigOption[str] = ConfigOption(
@@ -82,6 +85,7 @@ class OldCsvTable(Connector):
 
     name = "old-csv"
     side_effect_free = True
+    caches_lookup_table = True
     options = (
         PATH,
         FIELD_DELIMITER,
@@ -92,6 +96,7 @@ class OldCsvTable(Connector):
         IGNORE_PARSE_ERRORS,
         EMPTY_COLUMN_AS_NULL,
         WRITE_MODE,
+        LOOKUP_CACHE_TTL,
     )
     required = (PATH.key,)
 
@@ -102,10 +107,11 @@ class OldCsvTable(Connector):
         name: str,
         watermarks: WatermarkStrategy | None,
     ) -> DataStream:
-        form = CsvReaderFormat(_csv_schema(table), table.option(IGNORE_PARSE_ERRORS))
-        source = FileSource.for_record_stream_format(form, table.option(PATH)).build()
-        source.files_overlap = True
-        return env.from_source(source, watermarks, name)
+        return env.from_source(_source(table), watermarks, name)
+
+    def full_lookup(self, table: TableDescriptor) -> FullLookup:
+        ttl_ms = table.option(LOOKUP_CACHE_TTL).to_millis()
+        return FullLookup(partial(read_all, _source(table)), ttl_ms)
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         if QUOTE_CHARACTER.key in table.options:
@@ -119,6 +125,13 @@ class OldCsvTable(Connector):
             _unescaped_option(table, FIELD_DELIMITER),
         )
         return rows.sink_to(CsvFileSink(table.option(PATH), mode == "OVERWRITE", lines, fields))
+
+
+def _source(table: TableDescriptor) -> FileSource:
+    form = CsvReaderFormat(_csv_schema(table), table.option(IGNORE_PARSE_ERRORS))
+    source = FileSource.for_record_stream_format(form, table.option(PATH)).build()
+    source.files_overlap = True
+    return source
 
 
 def _unescaped_option(table: TableDescriptor, option: ConfigOption[Any]) -> str:

@@ -42,6 +42,12 @@ REPORT_STATISTICS: ConfigOption[str] = ConfigOption(
     description="Whether the optimizer reads the sizes and footers of the files to estimate the "
     "number of rows. The estimates determine the join order in batch mode.",
 )
+LOOKUP_CACHE_TTL: ConfigOption[Duration] = ConfigOption(
+    "lookup.join.cache.ttl",
+    OptionType.DURATION,
+    default=Duration.of_minutes(60),
+    description="Time after which a lookup join loads the table into memory again.",
+)
 FILE_SIZE: ConfigOption[int] = ConfigOption(
     "sink.rolling-policy.file-size",
     OptionType.MEMORY,
@@ -171,6 +177,7 @@ OPTIONS: Final = (
     MONITOR_INTERVAL,
     PATH_PATTERN,
     REPORT_STATISTICS,
+    LOOKUP_CACHE_TTL,
     *SINK_OPTIONS,
 )
 

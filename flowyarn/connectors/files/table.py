@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 from flowyarn.common.serialization import BulkWriterFactory
@@ -25,6 +25,7 @@ from flowyarn.connectors.files.options import (
     FILE_SIZE,
     FORMAT,
     INACTIVITY_INTERVAL,
+    LOOKUP_CACHE_TTL,
     MONITOR_INTERVAL,
     OPTIONS,
     PATH,
@@ -57,7 +58,7 @@ from flowyarn.errors import SqlError
 from flowyarn.formats.message_files import MessageLineFormat, MessageLineWriters
 from flowyarn.io import filesystems as fs
 from flowyarn.io.file_format import FileFormat as FileReaderFormat
-from flowyarn.io.file_source import FileSource, FileSourceBuilder, StreamFormat
+from flowyarn.io.file_source import FileSource, FileSourceBuilder, StreamFormat, read_all
 from flowyarn.io.file_splits import FileFinder
 from flowyarn.io.filesystems import FileInfo
 from flowyarn.records.data_types import RowField
@@ -72,6 +73,7 @@ from flowyarn.table.formats import base as formats
 from flowyarn.table.formats.base import FileFormat, MessageFormat
 from flowyarn.table.formats.text import TextFormat
 from flowyarn.table.functions.java_regex import java_pattern
+from flowyarn.table.runtime.operators.lookup import FullLookup
 from flowyarn.table.table_descriptor import FormatDescriptor, TableDescriptor
 
 
@@ -80,6 +82,7 @@ class FileSystem(Connector):
 
     name = "filesystem"
     side_effect_free = True
+    caches_lookup_table = True
     options = OPTIONS
     required = (PATH.key, FORMAT.key)
     unsupported_options = UNSUPPORTED_OPTIONS
@@ -159,6 +162,15 @@ class FileSystem(Connector):
         watermarks: WatermarkStrategy | None,
     ) -> DataStream:
         return env.from_source(_source(table), watermarks, name)
+
+    def full_lookup(self, table: TableDescriptor) -> FullLookup:
+        if _is_changelog(table):
+            raise SqlError(
+                f"a lookup join cannot read files in the changelog format {table.option(FORMAT)}",
+                hint="use a regular join, or a temporal join on event time",
+            )
+        ttl_ms = table.option(LOOKUP_CACHE_TTL).to_millis()
+        return FullLookup(partial(read_all, _source(table)), ttl_ms)
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         return self._write(rows, table, overwrites=False)

@@ -7,7 +7,7 @@ from typing import Final
 
 from flowyarn.common.config_options import ConfigOption, OptionType
 from flowyarn.common.time import Duration
-from flowyarn.connectors.files.options import POLICY_KIND, SINK_OPTIONS
+from flowyarn.connectors.files.options import LOOKUP_CACHE_TTL, POLICY_KIND, SINK_OPTIONS
 from flowyarn.connectors.files.options import UNSUPPORTED_OPTIONS as UNSUPPORTED_FILE_OPTIONS
 
 URI: ConfigOption[str | None] = ConfigOption(
@@ -41,22 +41,37 @@ STREAMING: ConfigOption[bool] = ConfigOption(
     OptionType.BOOLEAN,
     default=False,
     description="Whether the source continuously reads new data, which makes the table unbounded. "
-    "Ignored in batch mode.",
+    "Scans ignore this option in batch mode. In a lookup join, it selects the latest partition.",
 )
 MONITOR_INTERVAL: ConfigOption[Duration] = ConfigOption(
     "streaming-source.monitor-interval",
     OptionType.DURATION,
     default=Duration.of_minutes(1),
-    description="Interval at which the source checks for new data. Requires "
+    description="Interval at which the source checks for new data, or at which a lookup join "
+    "loads the table again. For a lookup join, the default is 60 min. Requires "
     "`streaming-source.enable`.",
 )
 PARTITION_INCLUDE: ConfigOption[str] = ConfigOption(
     "streaming-source.partition.include",
     OptionType.ENUM,
     default="all",
-    choices=("all",),
-    description="Partitions that a streaming source reads. Flink's value `latest` is not "
-    "supported.",
+    choices=("all", "latest"),
+    description="Partitions to read with `streaming-source.enable`. A scan requires `all`, and a "
+    "lookup join with a partitioned table requires `latest`.",
+)
+PARTITION_ORDER: ConfigOption[str] = ConfigOption(
+    "streaming-source.partition-order",
+    OptionType.ENUM,
+    default="partition-name",
+    choices=("partition-name", "partition-time"),
+    description="Order that determines the latest partition for a lookup join. `partition-name` "
+    "compares the names as strings. `partition-time` compares the times that the "
+    "`partition.time-extractor.*` options extract. A streaming scan rejects this option.",
+)
+_LOOKUP_CACHE_TTL: Final = replace(
+    LOOKUP_CACHE_TTL,
+    description=f"{LOOKUP_CACHE_TTL.description} With `streaming-source.enable`, "
+    "`streaming-source.monitor-interval` applies instead.",
 )
 _POLICY_KIND: Final = replace(
     POLICY_KIND,
@@ -76,6 +91,8 @@ _STORED_OPTIONS: Final = (
     STREAMING,
     MONITOR_INTERVAL,
     PARTITION_INCLUDE,
+    PARTITION_ORDER,
+    _LOOKUP_CACHE_TTL,
     *[_POLICY_KIND if option is POLICY_KIND else option for option in SINK_OPTIONS],
 )
 OPTIONS: Final = (*_IDENTIFYING_OPTIONS, FILTER, *_STORED_OPTIONS)
@@ -85,13 +102,10 @@ IDENTIFYING_KEYS: Final = tuple([option.key for option in _IDENTIFYING_OPTIONS])
 #: The keys of the options that are stored with the table, as parameters in the Metastore.
 STORED_KEYS: Final = tuple([option.key for option in _STORED_OPTIONS])
 
-_ORDER_HINT: Final = "remove the option; the source reads every new partition"
 UNSUPPORTED_OPTIONS: Final = {
     **UNSUPPORTED_FILE_OPTIONS,
     "compaction.small-files.avg-size": "set `auto-compaction` and `compaction.file-size` instead",
-    "lookup.join.cache.ttl": "Hive tables do not support lookup joins; use a regular join",
-    "streaming-source.consume-order": _ORDER_HINT,
+    "streaming-source.consume-order": "remove the option; the source reads every new partition",
     "streaming-source.consume-start-offset": "skip older partitions with a WHERE clause on the "
     "partition columns",
-    "streaming-source.partition-order": _ORDER_HINT,
 }

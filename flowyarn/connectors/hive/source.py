@@ -11,14 +11,10 @@ from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.connectors.files.partitions import pruning, read_with
 from flowyarn.connectors.hive.storage import StorageFormat
 from flowyarn.io import filesystems as fs
-from flowyarn.io.base import (
-    SourceReaderContext,
-    SplitEnumerator,
-    SplitEnumeratorContext,
-)
+from flowyarn.io.base import SourceReaderContext
 from flowyarn.io.file_format import FileSplit
 from flowyarn.io.file_source import BulkFormat, FileSource
-from flowyarn.io.file_splits import FileEnumerator, FileFinder
+from flowyarn.io.file_splits import FileFinder
 from flowyarn.io.filesystems import FileInfo
 from flowyarn.io.source_reader import SplitReader
 from flowyarn.table.formats.base import row_type
@@ -96,15 +92,13 @@ class HiveSource(FileSource):
     ) -> None:
         super().__init__(_HiveFormat(table), (), interval_ms)
         self._filter_digest = "" if table.scan_filter is None else table.scan_filter.digest
+        self.files_overlap = True
         self.parts = parts
 
-    def create_enumerator(
-        self, context: SplitEnumeratorContext, restored: Any = None
-    ) -> SplitEnumerator[FileSplit]:
-        """Create an enumerator that discovers files once or periodically."""
-        finder = _Finder(self.parts, self.format, context.batch)
+    def _finder(self, splits_files: bool) -> FileFinder:
+        finder = _Finder(self.parts, self.format, splits_files)
         finder.filter_digest = self._filter_digest
-        return FileEnumerator(context, finder, self.interval_ms, restored, files_overlap=True)
+        return finder
 
     def __repr__(self) -> str:
         return "HiveSource()"

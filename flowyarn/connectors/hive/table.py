@@ -9,9 +9,13 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final, NamedTuple
+from urllib.parse import quote
 
+from flowyarn.common.time import Duration
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.config.options import RUNTIME_MODE
+from flowyarn.connectors.files.options import LOOKUP_CACHE_TTL
+from flowyarn.connectors.files.partition_commit import PartitionTime
 from flowyarn.connectors.files.partitions import parse_partition_value
 from flowyarn.connectors.files.statistics import TableFile, file_statistics, sample
 from flowyarn.connectors.hive.filters import partition_filter
@@ -21,6 +25,8 @@ from flowyarn.connectors.hive.options import (
     HIVE_CONF_DIR,
     MONITOR_INTERVAL,
     OPTIONS,
+    PARTITION_INCLUDE,
+    PARTITION_ORDER,
     STREAMING,
     TABLE,
     UNSUPPORTED_OPTIONS,
@@ -34,6 +40,7 @@ from flowyarn.errors import InputError, SqlError
 from flowyarn.formats.bounds import Bounds
 from flowyarn.hadoop.metastore.client import Metastore, MetastoreError, MetastoreSettings
 from flowyarn.hadoop.metastore.types import Partition, Table
+from flowyarn.io.file_source import read_all
 from flowyarn.records.data_types import DataType
 from flowyarn.table.connectors.base import Connector
 from flowyarn.table.connectors.scan_filter import ScanFilter
@@ -43,10 +50,13 @@ from flowyarn.table.connectors.table_statistics import (
     format_pruning,
     while_planning,
 )
+from flowyarn.table.runtime.operators.lookup import FullLookup
 from flowyarn.table.table_descriptor import TableDescriptor
 
 #: The number of partitions whose files are listed to estimate the size of a table.
 _SAMPLED_PARTITIONS: Final = 16
+#: The default of `streaming-source.monitor-interval` in a lookup join.
+_LOOKUP_MONITOR_INTERVAL: Final = Duration.of_minutes(60)
 
 
 class HiveTable(Connector):
@@ -54,6 +64,7 @@ class HiveTable(Connector):
 
     name = "hive"
     side_effect_free = True
+    caches_lookup_table = True
     options = OPTIONS
     unsupported_options = UNSUPPORTED_OPTIONS
     required = (DATABASE.key, TABLE.key)
@@ -121,9 +132,39 @@ class HiveTable(Connector):
         source = HiveSource(table, FixedParts([entry.part for entry in partitions.planned()]))
         in_batch = env.get_configuration().get(RUNTIME_MODE) == "BATCH"
         if table.option(STREAMING) and not in_batch:
+            if table.option(PARTITION_INCLUDE) == "latest" or PARTITION_ORDER.key in table.options:
+                raise SqlError(
+                    f"a streaming scan of {name!r} reads all partitions, in no particular order",
+                    hint=f"set '{PARTITION_INCLUDE.key}' = 'latest' and {PARTITION_ORDER.key} only "
+                    "for lookup joins, for example in an OPTIONS hint",
+                )
             interval_ms = table.option(MONITOR_INTERVAL).to_millis()
             source = HiveSource(table, partitions, interval_ms)
         return env.from_source(source, watermarks, name)
+
+    def full_lookup(self, table: TableDescriptor) -> FullLookup:
+        is_streaming, is_latest = (
+            table.option(STREAMING),
+            table.option(PARTITION_INCLUDE) == "latest",
+        )
+        if table.partition_keys and is_streaming != is_latest:
+            raise SqlError(
+                f"a lookup join requires both '{STREAMING.key}' = 'true' and "
+                f"'{PARTITION_INCLUDE.key}' = 'latest', or neither",
+                hint="set both options to join the latest partition, or neither to join all "
+                "partitions",
+            )
+        parts: Parts = _Partitions.of(table)
+        if table.partition_keys and is_latest:
+            by_time = table.option(PARTITION_ORDER) == "partition-time"
+            # A join condition must not make an older partition the latest.
+            candidates = _Partitions.of(replace(table, scan_filter=None))
+            parts = _LatestPartition(candidates, PartitionTime(table) if by_time else None)
+        ttl = table.option(LOOKUP_CACHE_TTL)
+        if is_streaming:
+            is_set = MONITOR_INTERVAL.key in table.options
+            ttl = table.option(MONITOR_INTERVAL) if is_set else _LOOKUP_MONITOR_INTERVAL
+        return FullLookup(partial(read_all, HiveSource(table, parts)), ttl.to_millis())
 
     def date_time_separator(self, table: TableDescriptor) -> str | None:
         files = self._files(table)
@@ -257,6 +298,34 @@ class _Partitions(Parts):
             if not self.condition:
                 raise
             return metastore.partitions(self.database, self.table)
+
+
+@dataclass(frozen=True)
+class _LatestPartition(Parts):
+    """The last of a table's partitions by `time`, or by name if `time` is None."""
+
+    partitions: _Partitions
+    time: PartitionTime | None
+
+    def now(self) -> Sequence[HiveTablePartition]:
+        table, partitions = self.partitions._fetch()
+        if not partitions:
+            raise InputError(
+                f"Hive table {self.partitions.database}.{table.name} has no partition",
+                hint="a lookup join with the latest partition requires at least one partition",
+            )
+        keys = [key.name for key in table.partition_keys or ()]
+
+        def order(partition: Partition) -> tuple[int, str]:
+            pairs = list(zip(keys, partition.values, strict=True))
+            name = "/".join([f"{key}={text}" for key, text in pairs])
+            if self.time is None:
+                return 0, name
+            return self.time.of("/".join([f"{key}={quote(text, '')}" for key, text in pairs])), name
+
+        return [
+            entry.part for entry in self.partitions._selected(table, [max(partitions, key=order)])
+        ]
 
 
 def _row_count(parameters: Mapping[str, str] | None) -> int:

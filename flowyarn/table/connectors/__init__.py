@@ -32,7 +32,7 @@ from flowyarn.table.connectors.table_statistics import TableStatistics
 from flowyarn.table.connectors.table_statistics import planning as planning
 from flowyarn.table.plan.expressions import Expression, Reference, substitute
 from flowyarn.table.plan.settings import Settings
-from flowyarn.table.runtime.operators.lookup import TableLookup
+from flowyarn.table.runtime.operators.lookup import FullLookup, TableLookup
 from flowyarn.table.schema import Schema
 from flowyarn.table.sql.nodes import Column
 from flowyarn.table.table_descriptor import TableDescriptor
@@ -299,6 +299,16 @@ def lookup(table: TableDescriptor, keys: Sequence[str]) -> TableLookup:
         SqlError: If the connector does not support lookups.
     """
     return _connector_of(table).lookup(table, keys)
+
+
+def caches_lookup_table(table: TableDescriptor) -> bool:
+    """Return whether a lookup join loads the whole table with `full_lookup`."""
+    return _connector_of(table).caches_lookup_table
+
+
+def full_lookup(table: TableDescriptor) -> FullLookup:
+    """Return the reader of all rows of a lookup table."""
+    return _connector_of(table).full_lookup(table)
 
 
 def write(rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:

@@ -22,7 +22,7 @@ from flowyarn.table.connector_options import (
 )
 from flowyarn.table.connectors.table_statistics import TableStatistics
 from flowyarn.table.plan.expressions import Expression
-from flowyarn.table.runtime.operators.lookup import TableLookup
+from flowyarn.table.runtime.operators.lookup import FullLookup, TableLookup
 from flowyarn.table.table_descriptor import TableDescriptor
 
 EMIT_STRATEGY: ConfigOption[str] = ConfigOption(
@@ -153,6 +153,8 @@ class Connector:
             `table-name`.
         emits_upserts: Whether the source emits upserts, that is, the latest row per key without
             the previous row.
+        caches_lookup_table: Whether a lookup join loads the whole table with `full_lookup`, instead
+            of fetching rows by key with `lookup`.
         metadata_types: The types in which metadata is read. A value is cast if its column declares
             a different type.
         side_effect_free: Whether planning and lookups leave external systems unchanged. All methods
@@ -167,6 +169,7 @@ class Connector:
     unsupported_options: Mapping[str, str] = {}
     location_options: Collection[str] = _LOCATION_OPTIONS
     emits_upserts = False
+    caches_lookup_table = False
     metadata_types: Mapping[str, DataType] = {}
 
     def check(self, table: TableDescriptor) -> None:
@@ -363,8 +366,12 @@ class Connector:
         raise SqlError(
             f"connector {self.name} does not support lookup joins",
             hint="FOR SYSTEM_TIME AS OF with processing time requires a connector with lookups, "
-            "such as jdbc",
+            "such as jdbc, filesystem or hive",
         )
+
+    def full_lookup(self, table: TableDescriptor) -> FullLookup:
+        """Return the reader for lookup joins, if `caches_lookup_table` is set."""
+        raise NotImplementedError
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         """Write a stream of rows with the fields `table.schema.written_fields` to the table."""

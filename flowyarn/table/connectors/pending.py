@@ -20,8 +20,10 @@ from flowyarn.io.base import (
 )
 from flowyarn.io.source_reader import PositionedSplit, SourceReaderBase, SplitReader
 from flowyarn.io.split_assigner import FixedSplitEnumerator
+from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import DataTypes
 from flowyarn.table.connectors.base import Connector, SinkChangelogMode
+from flowyarn.table.runtime.operators.lookup import FullLookup
 from flowyarn.table.table_descriptor import PendingChange, TableDescriptor
 
 
@@ -30,6 +32,7 @@ class PendingTable(Connector):
 
     def __init__(self, connector: Connector) -> None:
         self.name = connector.name
+        self.caches_lookup_table = connector.caches_lookup_table
         self._connector = connector
 
     def check(self, table: TableDescriptor) -> None:
@@ -58,6 +61,9 @@ class PendingTable(Connector):
     ) -> DataStream:
         return env.from_source(_PendingSource(table, name), watermarks, name)
 
+    def full_lookup(self, table: TableDescriptor) -> FullLookup:
+        return FullLookup(_altered_rows if table.pending is PendingChange.ALTER else tuple, 0)
+
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         return rows.sink_to(_PendingSink()).name(f"{name} ({self.name})")
 
@@ -65,6 +71,13 @@ class PendingTable(Connector):
         self, rows: DataStream, table: TableDescriptor, name: str, partition: Sequence[Any] | None
     ) -> DataStreamSink:
         return self.write(rows, table, name)
+
+
+def _altered_rows() -> list[RecordBatch]:
+    raise ReadOnlyError(
+        "cannot read the lookup table: its ALTER TABLE is skipped in read-only mode",
+        hint="execute the ALTER TABLE statement first, with `flow sql`",
+    )
 
 
 class _PendingSource(Source):

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from flowyarn.table import connectors
 from flowyarn.table.binder.builder import identity
 from flowyarn.table.optimizer.rewriting import inputs_first, is_volatile_relation
 from flowyarn.table.optimizer.scans import projected_scan
@@ -138,7 +139,9 @@ class ColumnPruning:
         self, relation: Relation, inputs: Sequence[_Pruned], used: set[int]
     ) -> _Pruned:
         children = tuple([source.relation for source in inputs])
-        if isinstance(relation, LookupJoin) and relation.is_updating:
+        if isinstance(relation, LookupJoin) and (
+            relation.is_updating or connectors.caches_lookup_table(relation.table.table)
+        ):
             stored = _looked_up_columns(relation, used)
             if (relation, children, stored) not in self._rebuilt:
                 self._rebuilt[relation, children, stored] = _rebuilt_lookup(
@@ -351,7 +354,8 @@ def _rebuilt_lookup(join: LookupJoin, source: _Pruned, stored: Sequence[int]) ->
     outputs = {**source.indices, **{old_width + old: width + n for n, old in enumerate(stored)}}
     table, names = join.table.table, [join.table.names[column] for column in stored]
     columns = tuple([column for column in table.schema.columns if column.name in names])
-    table = replace(table, schema=replace(table.schema, columns=columns, watermark=None))
+    schema = replace(table.schema, columns=columns, watermark=None)
+    table = replace(table, schema=schema, projected_from=table.declared_schema)
     lookup = replace(
         join,
         input=source.relation,

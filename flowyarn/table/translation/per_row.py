@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from dataclasses import replace
 from typing import Final
 
 from flowyarn.datastream import DataStream
 from flowyarn.datastream import operator_specs as specs
 from flowyarn.datastream.async_data_stream import AsyncDataStream
-from flowyarn.datastream.output_types import OutputType
+from flowyarn.datastream.output_types import UNKNOWN, OutputType
 from flowyarn.errors import SqlError
 from flowyarn.table import connectors
 from flowyarn.table.binder.builder import identity, is_volatile
 from flowyarn.table.plan.expressions import (
+    TRUE,
     Constant,
     Expression,
     conjunction,
@@ -23,6 +26,7 @@ from flowyarn.table.plan.joins import LookupJoin
 from flowyarn.table.plan.relations import Calc, Correlate, StateTtl, Union
 from flowyarn.table.plan.traits import EVERYTHING, RequiredTraits
 from flowyarn.table.plan.windows import AssignWindows
+from flowyarn.table.runtime.evaluation.calculation import Calculation
 from flowyarn.table.runtime.evaluation.types import record_type
 from flowyarn.table.runtime.operators.changelog import INSERT
 from flowyarn.table.runtime.operators.correlate import Correlation
@@ -31,7 +35,7 @@ from flowyarn.table.runtime.operators.lookup import BundledRows, LookupFunction
 from flowyarn.table.runtime.operators.windows import WindowAssignment
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn.table.translation.calc import computed
-from flowyarn.table.translation.core import KIND, Translation, described, translate
+from flowyarn.table.translation.core import KIND, Translation, changed, described, translate
 
 #: The maximum number of rows per subtask that may wait for lookups at the same time.
 _LOOKUPS_MAX: Final = 1_000
@@ -117,11 +121,63 @@ def _with_sessions(relation: AssignWindows, translation: Translation) -> DataStr
 
 @translate.register
 def _(relation: LookupJoin, translation: Translation, needs: RequiredTraits) -> DataStream:
-    widths = len(relation.input.fields), len(relation.table.fields)
-    zone = translation.settings.zone
     # The table can change before a row is retracted, so the matches of updating rows are stored.
     forwards_needs = _is_identified_by_input(relation, needs)
     materializes = translation.updates(relation) and not forwards_needs
+    lookups = _cached_lookups if connectors.caches_lookup_table(relation.table.table) else _lookups
+    looked_up = lookups(relation, translation, materializes)
+    rows = translation.stream(relation.input, needs if forwards_needs else EVERYTHING)
+    stream = translation.in_place(rows, looked_up)
+    return translation.materialized(relation, BundledRows(), stream) if materializes else stream
+
+
+def _cached_lookups(
+    relation: LookupJoin, translation: Translation, bundles: bool
+) -> Callable[[DataStream], DataStream]:
+    """Return a function that joins a stream with a table that is loaded as a whole."""
+    from flowyarn.table.runtime.operators.cached_lookup import CachedLookupJoin
+
+    scan, width, zone = relation.table, len(relation.input.fields), translation.settings.zone
+    if relation.retry is not None:
+        raise SqlError(
+            f"the LOOKUP hint cannot retry lookups in {scan.name!r}, which is cached as a whole",
+            hint="remove the retry options, and set lookup.join.cache.ttl to reload the table",
+        )
+    filters = [
+        shifted(part, -width)
+        for part in conjuncts(relation.condition)
+        if all(column >= width for column in references(part))
+    ]
+    table = connectors.pruned(scan.table, filters, translation.settings)
+    # Some formats cannot skip the columns that the optimizer has removed.
+    table = replace(table, schema=table.declared_schema, projected_from=None)
+    table = connectors.projected(table, scan.names)
+    source = replace(scan, table=table, watermarks=None)
+    typed = connectors.emits_typed_values(table)
+    columns = dict(changed("$FROM_TYPED_RECORD" if typed else "$FROM_RECORD", source))
+    join = CachedLookupJoin(
+        scan.name,
+        connectors.full_lookup(table),
+        Calculation(None, tuple([columns[name] for name in scan.names]), zone),
+        tuple([scan.names.index(name) for _, name in relation.keys]),
+        Calculation(None, tuple([value for value, _ in relation.keys]), zone),
+        None if relation.condition is None else Calculation(relation.condition, (TRUE,), zone),
+        relation.kind == "LEFT",
+        width,
+        record_type([*relation.types, *([KIND] if translation.updates(relation) else [])]),
+        bundles,
+    )
+    spec = specs.CachedLookupSpec(join=join)
+    output = UNKNOWN if bundles else OutputType(join.output_type, False)
+    return lambda branch: described(branch._operator("LookupJoin", spec, output), relation)
+
+
+def _lookups(
+    relation: LookupJoin, translation: Translation, bundles: bool
+) -> Callable[[DataStream], DataStream]:
+    """Return a function that joins a stream with the rows that it fetches by key."""
+    widths = len(relation.input.fields), len(relation.table.fields)
+    zone = translation.settings.zone
     table, condition = _with_pushed_filters(relation)
     function = LookupFunction(
         connectors.lookup(table, [name for _, name in relation.keys]),
@@ -131,7 +187,7 @@ def _(relation: LookupJoin, translation: Translation, needs: RequiredTraits) -> 
         zone,
         relation.retry or (0, 0),
         translation.changes(relation),
-        bundles=materializes,
+        bundles=bundles,
     )
 
     def looked_up(branch: DataStream) -> DataStream:
@@ -140,9 +196,7 @@ def _(relation: LookupJoin, translation: Translation, needs: RequiredTraits) -> 
         translation.identify(output._transformation, "LookupJoin", meaning)
         return described(output, relation)
 
-    rows = translation.stream(relation.input, needs if forwards_needs else EVERYTHING)
-    stream = translation.in_place(rows, looked_up)
-    return translation.materialized(relation, BundledRows(), stream) if materializes else stream
+    return looked_up
 
 
 def _with_pushed_filters(relation: LookupJoin) -> tuple[TableDescriptor, Expression | None]:

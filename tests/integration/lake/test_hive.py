@@ -345,6 +345,44 @@ def test_streaming_read_discovers_new_partitions(
             add(number + 1)
 
 
+def test_lookup_join_reads_all_partitions_or_the_latest(
+    metastore: MetastoreServer, directory: Path
+) -> None:
+    database, columns = metastore.new_database(directory), [("note", "string"), ("id", "int")]
+    files = storage("orc", f"file:{directory}/t", columns)
+    register(metastore.client, database, "t", files, [("dt", "string")])
+    session = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
+    session.register_catalog("hive", HiveCatalog("hive", database, metastore.conf_dir))
+    streaming = "'streaming-source.enable' = 'true'"
+    latest = f"{streaming}, 'streaming-source.partition.include' = 'latest'"
+
+    def add(day: str) -> None:
+        write("orc", directory / day / "a", pa.table({"note": ["unused"], "id": [1]}))
+        files = storage("orc", f"file:{directory}/{day}", columns)
+        add_partition(metastore.client, database, "t", [day], files)
+
+    def days(options: str, condition: str = "TRUE") -> list[str]:
+        query = (
+            "SELECT t.dt FROM (SELECT 1 AS id, PROCTIME() AS p) AS o "
+            f"JOIN hive.{database}.t /*+ OPTIONS({options}) */ FOR SYSTEM_TIME AS OF o.p AS t "
+            f"ON t.id = o.id AND {condition}"
+        )
+        return [day for (day,) in rows(session, query)]
+
+    with pytest.raises(FlowyarnError, match="has no partition"):
+        days(latest)
+    add("2026-9-30")
+    add("2026-10-1")
+    assert days("'lookup.join.cache.ttl' = '1 h'") == ["2026-10-1", "2026-9-30"]
+    assert days(latest) == ["2026-9-30"]
+    assert days(latest, "t.dt = '2026-10-1'") == []
+    assert days(f"{latest}, 'streaming-source.partition-order' = 'partition-time'") == ["2026-10-1"]
+    with pytest.raises(FlowyarnError, match="requires both"):
+        days(streaming)
+    with pytest.raises(FlowyarnError, match="reads all partitions"):
+        rows(session, f"SELECT * FROM hive.{database}.t /*+ OPTIONS({latest}) */")
+
+
 def test_delta_table_registered_in_metastore_can_be_queried_by_name(
     metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:

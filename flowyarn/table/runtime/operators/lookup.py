@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -18,6 +18,7 @@ from flowyarn.table.runtime.operators.join import LEFT, JoinCondition
 
 if TYPE_CHECKING:
     from flowyarn.datastream.runtime_context import RuntimeContext
+    from flowyarn.records.batch import RecordBatch
 
 Record = tuple[Any, ...]
 
@@ -46,6 +47,19 @@ class TableLookup(Protocol):
 
     def rows(self, keys: Sequence[Record]) -> dict[Record, list[Record]]:
         """Return the rows of each key. May block, and may omit keys that have no rows."""
+
+
+@dataclass(frozen=True)
+class FullLookup:
+    """A table that a lookup join loads into memory as a whole.
+
+    Attributes:
+        read: Reads the current rows, as the table's source would emit them. May block.
+        ttl_ms: The time after which the rows are loaded again.
+    """
+
+    read: Callable[[], Iterable[RecordBatch]]
+    ttl_ms: int
 
 
 class BundledRows:

@@ -37,6 +37,19 @@ Evaluate = Callable[[Frame], Any]
 
 #: With fewer rows per entry, evaluating an expression on a dictionary saves little.
 _ROWS_PER_ENTRY_MIN: Final = 4
+#: The functions that only read the clock. The rows of a batch share one reading.
+_CLOCK_FUNCTIONS: Final = frozenset(
+    (
+        "CURRENT_DATE",
+        "CURRENT_ROW_TIMESTAMP",
+        "CURRENT_TIME",
+        "CURRENT_TIMESTAMP",
+        "LOCALTIME",
+        "LOCALTIMESTAMP",
+        "NOW",
+        "PROCTIME",
+    )
+)
 
 
 @dataclass(frozen=True, eq=False)
@@ -72,6 +85,9 @@ def compiled(expression: Expression, zone: datetime.tzinfo) -> Node:
     if name in ("$FROM_RECORD", "$FROM_TYPED_RECORD"):
         # A frame converts every column to its internal type.
         return compiled(expression.operands[0], zone)
+    if isinstance(expression, Apply) and name in _CLOCK_FUNCTIONS:
+        read_clock = RowFallback([expression], [], zone).column
+        return Node(expression, (), lambda frame: full(read_clock([], 1)[0], frame.length), True)
     operands = [compiled(operand, zone) for operand in expression.operands]
     expression = expression.with_operands(tuple([node.expression for node in operands]))
     names = tuple([function for node in operands for function in node.row_functions])

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from decimal import Decimal
 from itertools import repeat
+from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -20,7 +21,7 @@ import pyarrow as pa
 
 from flowyarn.records.data_types import EXACT, DataType
 from flowyarn.records.values import defensive_copy
-from flowyarn.table.functions.aggregates import Distinct
+from flowyarn.table.functions.aggregates import Distinct, Kernel
 from flowyarn.table.functions.type_rules import FLOATS, INTEGERS
 from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.runtime.fragments.columns import is_opaque
@@ -40,6 +41,7 @@ from flowyarn.table.runtime.stateful.arrays import (
 from flowyarn.table.runtime.stateful.layout import (
     Changelog,
     Packer,
+    is_exact,
     stored_type,
     to_column,
     to_values,
@@ -243,6 +245,64 @@ class _KernelAggregate:
         return zip(groups[chosen].tolist(), map(self._argument, records), retracts, strict=True)
 
 
+class _CountDistinct(Kernel):
+    """Kernel for COUNT(DISTINCT) on insert-only values that are their own canonical form.
+
+    The values are the keys of a dict, which the garbage collector does not track, unlike a set.
+    """
+
+    mutates = True
+
+    def add(self, state: dict[Any, None] | None, value: Any) -> dict[Any, None]:
+        values = state or {}
+        values[value] = None
+        return values
+
+    def retract(self, state: Any, value: Any) -> Any:
+        raise AssertionError("retraction is not supported on insert-only input")
+
+    def merge(self, state: dict[Any, None] | None, other: dict[Any, None] | None) -> Any:
+        return {**(state or {}), **(other or {})}
+
+    def result(self, state: dict[Any, None] | None) -> int:
+        return len(state or ())
+
+    def results(self, states: Sequence[Any]) -> list[int]:
+        return [len(values) if values else 0 for values in states]
+
+
+class _CountDistinctAggregate(_KernelAggregate):
+    """An aggregate with the kernel `_CountDistinct`, which adds rows without a call per row."""
+
+    def __init__(self, aggregate: Aggregate, types: Sequence[DataType]) -> None:
+        super().__init__(aggregate, types, retracts=False)
+        self.kernel = _CountDistinct()
+
+    def add(self, states: list[Any], rows: Changelog, groups: Ints) -> None:
+        column = rows.columns[self.aggregate.arguments[0]]
+        passes = _passes_filter(self.aggregate, rows) & non_null([column], rows.length)
+        if not passes.all():
+            column, groups = take([column], np.flatnonzero(passes))[0], groups[passes]
+        for group, value in zip(groups.tolist(), to_values(column, self._types[0]), strict=True):
+            if (values := states[group]) is None:
+                states[group] = {value: None}
+            else:
+                values[value] = None
+
+
+def _kernel_aggregate(
+    aggregate: Aggregate, types: Sequence[DataType], retracts: bool
+) -> _KernelAggregate:
+    is_count = aggregate.function is None and aggregate.name == "COUNT" and aggregate.distinct
+    if (
+        is_count
+        and not retracts
+        and [is_exact(types[index]) for index in aggregate.arguments] == [True]
+    ):
+        return _CountDistinctAggregate(aggregate, types)
+    return _KernelAggregate(aggregate, types, retracts)
+
+
 class Groups(NamedTuple):
     """The state of several groups.
 
@@ -292,7 +352,7 @@ class Aggregation:
             accumulator = _accumulator(aggregate, types, retracts)
             self._uses_kernel.append(accumulator is None)
             if accumulator is None:
-                self._kernels.append(_KernelAggregate(aggregate, types, retracts))
+                self._kernels.append(_kernel_aggregate(aggregate, types, retracts))
                 continue
             start = len(state_types)
             state_types += accumulator.types
@@ -308,7 +368,7 @@ class Aggregation:
         """Return the inverse of `pack`."""
         if not self._kernels:
             return Groups(self._packer.unpack(values), [])
-        parts = [[value[index] for value in values] for index in range(len(self._kernels) + 1)]
+        parts = [list(map(itemgetter(index), values)) for index in range(len(self._kernels) + 1)]
         return Groups(self._packer.unpack(parts[0]), parts[1:])
 
     def merge(

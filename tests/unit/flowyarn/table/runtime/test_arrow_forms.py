@@ -17,6 +17,7 @@ from flowyarn.records.data_types import EXACT, DataType, DataTypes, RowField
 from flowyarn.table import StreamTableEnvironment
 from flowyarn.table.binder.expression_binder import ExpressionBinder
 from flowyarn.table.binder.scope import Scope
+from flowyarn.table.functions.external_conversion import as_text, map_leaf_types
 from flowyarn.table.plan.expressions import Apply, Expression
 from flowyarn.table.plan.relations import LogicalValues
 from flowyarn.table.runtime.vectorized.branches import BRANCHES
@@ -81,6 +82,10 @@ COLUMNS: dict[str, tuple[DataType, st.SearchStrategy[Any]]] = {
     "month_span": (DataType("INTERVAL_YEAR_MONTH"), integers(12)),
     "nums": (DataTypes.ARRAY(DataTypes.INT()), st.lists(st.none() | integers(32), max_size=3)),
     "pair": (PAIR, st.tuples(st.none() | decimals(5, 2)[1], st.none() | TEXTS)),
+    "timed": (
+        DataTypes.ROW([RowField("a", DataTypes.TIMESTAMP(6)), RowField("b", DataTypes.STRING())]),
+        st.tuples(st.none() | TIMES, TEXTS),
+    ),
 }
 TYPES = [data_type for data_type, _ in COLUMNS.values()]
 RELATION = LogicalValues(tuple(map(RowField, COLUMNS, TYPES)), ())
@@ -184,7 +189,12 @@ def test_arrow_forms_match_row_implementations(monkeypatch: pytest.MonkeyPatch) 
         monkeypatch.setitem(BRANCHES, name, recording(name, build))
     not_null = Apply(TYPES[1].not_null(), "$NOT_NULL", (bound("i"), bound("'i'")))
     single_row = Apply(TYPES[1], "$SINGLE_ROW", (bound("i"), bound("COALESCE(big, 0)")))
-    expressions = [*map(bound, EXPRESSIONS), not_null, single_row]
+    texts = [
+        Apply(map_leaf_types(value.data_type, as_text), function, (value,))
+        for function in ("$TO_TEXT ", "$TO_TEXTT")
+        for value in map(bound, ("t", "ltz", "FLOOR(t TO MINUTE)", "timed"))
+    ]
+    expressions = [*map(bound, EXPRESSIONS), not_null, single_row, *texts]
     rows: list[tuple[Any, ...]] = [(None,) * len(TYPES)]
 
     # Compiling an expression costs more than evaluating it, so all rows are drawn first.

@@ -110,13 +110,14 @@ def distinct_rows(columns: Sequence[pa.Array]) -> tuple[np.ndarray, np.ndarray]:
     import numpy as np
 
     codes = np.zeros(len(columns[0]), np.int64)
+    firsts = np.zeros(min(len(codes), 1), np.int64)
     for column in columns:
         values = getattr(column, "storage", column)  # Arrow cannot encode extension types
         encoded = values.dictionary_encode(null_encoding="encode")
-        codes = codes * len(encoded.dictionary) + encoded.indices.to_numpy()
-        # Renumbered after each column, so that the product cannot overflow.
-        codes = np.unique(codes, return_inverse=True)[1]
-    _, firsts, codes = np.unique(codes, return_index=True, return_inverse=True)
+        if len(encoded.dictionary) > 1:
+            codes = codes * len(encoded.dictionary) + encoded.indices.to_numpy()
+            # Renumbered after each column, so that the product cannot overflow.
+            _, firsts, codes = np.unique(codes, return_index=True, return_inverse=True)
     return firsts, codes
 
 

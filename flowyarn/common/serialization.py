@@ -79,6 +79,20 @@ class SerializationSchema(ABC):
         """
         return list(map(self.serialize, elements))
 
+    def serialize_columns(self, columns: pa.RecordBatch) -> list[bytes] | None:
+        """Serialize a batch of records that are stored as Arrow columns.
+
+        This is an optional fast path. The default implementation returns None.
+
+        Args:
+            columns: The records to serialize, with one column per field.
+
+        Returns:
+            The result that `serialize_all` returns for the same records, or None to fall back to
+            `serialize_all`.
+        """
+        return None
+
 
 class DeserializationSchema(ABC):
     """Base class for schemas that deserialize bytes into records.
@@ -369,9 +383,12 @@ class BulkWriterFactory(ABC):
 
     Attributes:
         by_rows: Whether the writers accept lists of records instead of Arrow record batches.
+        also_by_columns: Whether writers that accept lists of records also accept Arrow record
+            batches. If so, a columnar batch is written without creating its records.
     """
 
     by_rows: bool = False
+    also_by_columns: bool = False
 
     @abstractmethod
     def create(self, stream: BinaryIO, type_info: TypeInformation) -> BulkWriter:

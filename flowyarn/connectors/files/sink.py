@@ -119,7 +119,9 @@ class FileSink(Sink, SupportsPreprocessing):
         self.check_interval_ms = check_interval_ms
         self.compaction = compaction
         self.holds_back = compaction is not None
-        self.takes_columns = isinstance(form, BulkWriterFactory) and not form.by_rows
+        self.takes_columns = isinstance(form, BulkWriterFactory) and (
+            form.also_by_columns or not form.by_rows
+        )
 
     def get_transformer(self) -> StreamTransformer | None:
         """Return None, because the writer converts the records itself."""
@@ -464,11 +466,12 @@ class _BulkPart(_Part):
     ) -> None:
         super().__init__(path, target, now_ms)
         self._writer = factory.create(self.file, type_info)  # type: ignore[arg-type]
-        self._by_rows = factory.by_rows
+        self._factory = factory
         self._type = type_info
 
     def write(self, batch: RecordBatch) -> None:
-        if self._by_rows:
+        is_columnar = batch.has_columns and not batch.has_rows and batch.type_info == self._type
+        if self._factory.by_rows and not (self._factory.also_by_columns and is_columnar):
             write = partial(self._writer.write_rows, batch.rows())
         else:
             if not batch.has_columns or batch.type_info != self._type:

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from flowyarn.common.serialization import SerializationSchema, SimpleStringSchema
 from flowyarn.errors import ConfigurationError
+from flowyarn.records.batch import RecordBatch
 
 #: Serialized record values. None is a tombstone, which deletes the key in a compacted topic.
 Bytes = Sequence[bytes | str | None]
@@ -149,6 +150,9 @@ class KafkaRecordSerializationSchema(SerializationSchema):
             )
             for topic, indices in by_topic.items()
         ]
+
+    def _batch_messages(self, batch: RecordBatch) -> list[Messages]:
+        return self.messages(batch.rows(), batch.timestamps)
 
     def _messages(
         self, topic: str, rows: Sequence[Any], timestamps: Sequence[int] | None

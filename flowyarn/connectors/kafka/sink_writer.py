@@ -60,7 +60,7 @@ class _Sender:
 
     def messages(self, batch: RecordBatch) -> list[Messages]:
         """Serialize a batch to Kafka messages, grouped by topic."""
-        return self._schema.messages(batch.rows(), batch.timestamps)
+        return self._schema._batch_messages(batch)
 
     def send(self, producer: BufferedProducer, all_messages: Sequence[Messages]) -> None:
         """Send messages, in order."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.serialization import DeserializationSchema, SerializationSchema
@@ -62,12 +62,16 @@ from flowyarn.connectors.kafka.source import KafkaSource
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import OutputError, SqlError
 from flowyarn.io.base import DeliveryGuarantee, Sink
+from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import DataType, DataTypes, RowField
 from flowyarn.table.connector_options import DeclaredOption
 from flowyarn.table.connectors.base import Connector, DerivedField, SinkChangelogMode
 from flowyarn.table.formats import base as formats
 from flowyarn.table.formats.base import MessageFormat
 from flowyarn.table.table_descriptor import FormatDescriptor, TableDescriptor
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 
 class _Metadata(NamedTuple):
@@ -688,6 +692,9 @@ class _ProjectingSerializer(SerializationSchema):
             elements = rows
         return self._schema.serialize_all(elements)
 
+    def serialize_columns(self, columns: pa.RecordBatch) -> list[bytes] | None:
+        return self._schema.serialize_columns(columns.select(self._places))
+
 
 class FixedPartitioner(KafkaPartitioner):
     """Partitioner that maps each subtask to a single partition."""
@@ -760,6 +767,16 @@ class _RowSerializer(KafkaRecordSerializationSchema):
                 hint="write NULL to use the send time",
             )
         return max(epoch_ms, 1)  # librdkafka replaces 0 with the send time
+
+    def _batch_messages(self, batch: RecordBatch) -> list[Messages]:
+        if batch.has_columns and not batch.has_rows and self.topic and not self._metadata:
+            columns, key_schema = batch.columns(), self._key_schema
+            keys = key_schema.serialize_columns(columns) if key_schema else None
+            is_supported = key_schema is None or keys is not None
+            if is_supported and (values := self._value_schema.serialize_columns(columns)):
+                # The partitioner of a table does not read the records.
+                return [Messages(self.topic, [None] * len(values), values, keys)]
+        return super()._batch_messages(batch)
 
     def _messages(
         self, topic: str, rows: Sequence[Any], timestamps: Sequence[int] | None

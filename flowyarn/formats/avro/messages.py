@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.serialization import DeserializationSchema, SerializationSchema
-from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation
+from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation, Types
 from flowyarn.common.types import Row
 from flowyarn.errors import ConfigurationError, InputError
 from flowyarn.formats.avro.schema import (
@@ -20,13 +20,14 @@ from flowyarn.formats.avro.schema import (
     number_check,
     type_of_schema,
 )
-from flowyarn.formats.json.columnar import is_plain
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
 #: Exceptions that fastavro raises for corrupt data, in addition to `SchemaResolutionError`.
 _CORRUPT: Final = (ValueError, KeyError, TypeError, IndexError, EOFError, OverflowError)
+#: The field types whose decoded values Arrow stores without conversion.
+_PLAIN: Final = (Types.STRING(), Types.INT(), Types.LONG(), Types.DOUBLE(), Types.BOOLEAN())
 
 
 class AvroDeserializationSchema(DeserializationSchema):
@@ -201,7 +202,8 @@ class AvroRowDeserializationSchema(AvroDeserializationSchema):
             The result is None if a field is not a string, `int`, `long`, `double` or boolean, if a
             message is corrupt, or if a subclass overrides `deserialize`.
         """
-        plain = isinstance(self._type, RowTypeInfo) and is_plain(self._type)
+        types = self._type.get_field_types() if isinstance(self._type, RowTypeInfo) else []
+        plain = bool(types) and all(field_type in _PLAIN for field_type in types)
         if not plain or not self._uses_default_deserialize():
             return None
         import pyarrow as pa

@@ -7,9 +7,11 @@ it contains the escape character, or a character less than or equal to the large
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from dataclasses import replace
 from decimal import Decimal
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 from flowyarn.common.java_format import jackson_decimal
@@ -22,10 +24,13 @@ from flowyarn.io.filesystems import copy_all
 from flowyarn.records.batch import RecordBatch
 
 if TYPE_CHECKING:
+    import numpy as np
     import pyarrow as pa
 
-#: Matches the decimals that `_decimals` does not format with Arrow.
+#: Matches the decimals that `jackson_decimals` does not format with Arrow.
 _RARE_DECIMAL: Final = r"[Ee]|0$|0\.000000"
+#: Matches the characters that are two UTF-16 code units long.
+_SURROGATE_PAIR: Final = r"[\x{10000}-\x{10ffff}]"
 
 
 class CsvBulkWriterFactory(RowDataBulkWriterFactory):
@@ -57,6 +62,8 @@ class CsvBulkWriter(BulkWriter):
     """A writer for a single CSV file."""
 
     def __init__(self, stream: BinaryIO, schema: CsvSchema) -> None:
+        import numpy as np
+
         self._stream = stream
         self._schema = schema
         self._formatters = FieldFormatters(
@@ -70,12 +77,11 @@ class CsvBulkWriter(BulkWriter):
             retains_scale=schema.retains_scale,
         )
         self._quote_if = self._formatters.unsafe_pattern
+        is_unsafe = re.compile(self._quote_if).match
+        self._is_unsafe_ascii = np.array([bool(is_unsafe(chr(code))) for code in range(128)])
         stream.write(_header(schema))
 
     def write_batch(self, batch: pa.RecordBatch) -> None:
-        import pyarrow as pa
-        import pyarrow.compute as pc
-
         if not batch.num_rows:
             return
         schema = self._schema
@@ -83,17 +89,8 @@ class CsvBulkWriter(BulkWriter):
             self._format_column(column, array)
             for column, array in zip(schema.columns, batch.columns, strict=True)
         ]
-        lines = pc.binary_join_element_wise(*fields, schema.column_separator)
-        lines = pc.binary_join_element_wise(lines, "", schema.line_separator)
-        # Arrow stores the strings of a column contiguously, so the data buffer is the file content.
-        lines = lines.cast(pa.large_string())
-        _, offsets, data = lines.buffers()
-        first, last = (
-            pa.Array.from_buffers(pa.int64(), len(lines) + 1, [None, offsets], offset=lines.offset)
-            .take([0, len(lines)])
-            .to_pylist()
-        )
-        self._stream.write(data.slice(first, last - first).to_pybytes())
+        parts = [part for field in fields for part in (field, schema.column_separator)]
+        self._stream.write(utf8_of(concat(*parts[:-1], schema.line_separator))[1])
 
     def _format_column(self, column: CsvColumn, array: pa.Array) -> pa.Array:
         import pyarrow as pa
@@ -127,23 +124,60 @@ class CsvBulkWriter(BulkWriter):
         return pa.array([text_of(row[0]) for row in rows], pa.string())
 
     def _quoted(self, strings: pa.Array) -> pa.Array:
+        import numpy as np
+        import pyarrow as pa
         import pyarrow.compute as pc
 
         quote, escape = self._schema.quote_char, self._schema.escape_char
         if quote is None:
             return strings
-        long = pc.greater(pc.utf8_length(strings), UNQUOTED_CHARS_MAX)
-        unsafe = pc.or_(long, pc.match_substring_regex(strings, self._quote_if))
-        if not pc.any(unsafe).as_py():
+        offsets, data = utf8_of(strings)
+        if data.isascii():  # NumPy needs less time than Arrow needs to compile a pattern
+            characters = np.frombuffer(data, np.uint8)
+            is_unsafe = np.diff(offsets) > UNQUOTED_CHARS_MAX
+            if not is_unsafe.all():
+                positions = np.flatnonzero(self._is_unsafe_ascii.take(characters))
+                is_unsafe |= np.diff(positions.searchsorted(offsets)) > 0
+            unsafe = pa.array(is_unsafe)
+        else:
+            pairs = pc.count_substring_regex(strings, _SURROGATE_PAIR)
+            long = pc.greater(pc.add(pc.utf8_length(strings), pairs), UNQUOTED_CHARS_MAX)
+            unsafe = pc.or_(long, pc.match_substring_regex(strings, self._quote_if))
+        if not unsafe.true_count:
             return strings
         inner = strings
-        if escape is not None and escape != quote:
-            inner = pc.replace_substring(inner, escape, escape * 2)
-        inner = pc.replace_substring(inner, quote, quote * 2)
-        return pc.if_else(unsafe, pc.binary_join_element_wise(quote, inner, quote, ""), strings)
+        for character in dict.fromkeys((escape, quote)):
+            if character is not None and character.encode() in data:
+                inner = pc.replace_substring(inner, character, character * 2)
+        quoted = concat(quote, inner, quote)
+        return pc.if_else(unsafe, quoted, strings) if unsafe.false_count else quoted
 
     def finish(self) -> None:
         """Do nothing, because CSV files have no footer."""
+
+
+def utf8_of(strings: pa.Array) -> tuple[np.ndarray, bytes]:
+    """Return the offsets of the strings, including the end offset, and their contiguous bytes."""
+    import numpy as np
+
+    _, offsets, data = strings.buffers()
+    bounds = np.frombuffer(offsets, np.int32, len(strings) + 1, 4 * strings.offset)
+    return bounds - bounds[0], bytes(memoryview(data or b"")[bounds[0] : bounds[-1]])
+
+
+def concat(*parts: pa.Array | str) -> pa.Array:
+    """Concatenate string columns and constants. The result is NULL where a part is NULL."""
+    import pyarrow.compute as pc
+
+    operands = [_scalar(part) if isinstance(part, str) else part for part in parts]
+    return pc.binary_join_element_wise(*operands, _scalar(""))
+
+
+@lru_cache(maxsize=4096)
+def _scalar(text: str) -> pa.Scalar:
+    import pyarrow as pa
+
+    return pa.scalar(text, pa.string())
 
 
 def _decimals(array: pa.Array, schema: CsvSchema) -> pa.Array:
@@ -152,13 +186,18 @@ def _decimals(array: pa.Array, schema: CsvSchema) -> pa.Array:
     import pyarrow.compute as pc
 
     rendered = array.cast(pa.string())
-    if schema.retains_scale:
-        if not pc.any(pc.match_substring(rendered, "E", ignore_case=True)).as_py():
-            return rendered
-        return pa.array(
-            [text and f"{Decimal(text):f}" for text in rendered.to_pylist()], pa.string()
-        )
-    is_plain = schema.plain_decimals
+    if not schema.retains_scale:
+        return jackson_decimals(rendered, schema.plain_decimals)
+    if not pc.any(pc.match_substring(rendered, "E", ignore_case=True)).as_py():
+        return rendered
+    return pa.array([text and f"{Decimal(text):f}" for text in rendered.to_pylist()], pa.string())
+
+
+def jackson_decimals(rendered: pa.Array, is_plain: bool) -> pa.Array:
+    """Format the string column of decimals like `jackson_decimal`."""
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
     trimmed = pc.utf8_rtrim(pc.utf8_rtrim(rendered, "0"), ".")
     strings = pc.if_else(pc.match_substring(rendered, "."), trimmed, rendered)
     rare = pc.fill_null(pc.match_substring_regex(strings, _RARE_DECIMAL), False)

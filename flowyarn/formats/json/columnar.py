@@ -6,19 +6,37 @@ number as a string. If Arrow rejects any message, the whole batch falls back to 
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from flowyarn.common.typeinfo import BasicType, BasicTypeInfo, RowTypeInfo
+from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation, Types
+from flowyarn.formats.json.decoder import element_type, is_bytes
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
 #: Types whose values Arrow either parses exactly as the deserialization schema does, or rejects.
-_PLAIN: Final = frozenset(
-    {BasicType.STRING, BasicType.INT, BasicType.LONG, BasicType.DOUBLE, BasicType.BOOLEAN}
+_PLAIN: Final = (
+    *(Types.STRING(), Types.BOOLEAN()),
+    *(Types.BYTE(), Types.SHORT(), Types.INT(), Types.LONG()),
 )
+_FLOATS: Final = (Types.FLOAT(), Types.DOUBLE())
+
+_DATE: Final = r"[1-9]\d{3}-\d\d-\d\d"
+_TIME: Final = r"(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d"
+_TIMESTAMP: Final = rf"{_DATE}<separator>{_TIME}(?:\.\d{{1,9}})?"
+#: RE2 patterns for the strings that Arrow either converts exactly as the schema does, or rejects.
+_NOTATIONS: Final[dict[TypeInformation, str]] = {
+    Types.SQL_DATE(): _DATE,
+    Types.SQL_TIME(): _TIME,
+    Types.SQL_TIMESTAMP(): f"{_TIMESTAMP}<zone>",
+    Types.INSTANT(): f"{_TIMESTAMP}Z",
+    Types.BIG_DEC(): r"(?:0|-?[1-9]\d{0,27}|-?\d{1,28}\.\d{1,28})(?:[eE][+-]?\d)?",
+}
+#: Timestamp standard -> the patterns for `<separator>` and `<zone>`.
+_TIMESTAMP_PARTS: Final = {"SQL": (" ", ""), "ISO-8601": ("T", "Z?"), None: ("[ T]", "Z?")}
 
 #: The minimum batch size. Below it, Arrow's fixed overhead makes Python's `json` faster.
 MESSAGES_MIN: Final = 50
@@ -31,55 +49,145 @@ _CONSTANTS: Final = (
 )
 
 
-def is_plain(type_info: RowTypeInfo) -> bool:
-    """Return whether vectorized parsing supports this row type."""
-    return all(
-        isinstance(field_type, BasicTypeInfo) and field_type._basic_type in _PLAIN
-        for field_type in type_info.get_field_types()
-    ) and bool(type_info.get_field_names())
+class _Declined(Exception):
+    """A type or a value needs the row-by-row parser."""
 
 
-def columns_of_json(messages: Sequence[bytes], type_info: RowTypeInfo) -> pa.RecordBatch | None:
-    """Parse the messages into a batch with one row per message, in order.
+class JsonColumnParser:
+    """A parser of messages into the columns of a row type.
 
-    Returns:
-        The batch, or `None` if there are too few messages or any of them needs the row-by-row
-        parser.
+    Arrow parses dates, times and decimals as strings. They are converted only if all of them have
+    the usual notation.
+
+    Args:
+        timestamp_standard: See `Converters`.
     """
-    import pyarrow as pa
-    from pyarrow import json
 
-    from flowyarn.records.arrow import arrow_schema
+    def __init__(self, type_info: RowTypeInfo, timestamp_standard: str | None) -> None:
+        import pyarrow as pa
 
-    if len(messages) < MESSAGES_MIN:
-        return None
-    text = b"\n".join(messages)
-    if not _are_objects(messages, text):
-        return None
-    if any(first in text and pattern.search(text) for first, pattern in _CONSTANTS):
-        return None
-    if not text.isascii():
-        try:
-            text.decode()
-        except UnicodeDecodeError:
+        self._type = type_info
+        self._standard = timestamp_standard
+        #: The names of all fields at any depth, each with whether it is a decimal.
+        self._names: set[tuple[str, bool]] = set()
+        self._schema: pa.Schema | None = None
+        with contextlib.suppress(_Declined):
+            self._schema = pa.schema(self._parsed_type(type_info))
+        # `_quote_decimals` finds fields by name only, so it must not match other fields.
+        self._decimal_keys = [
+            f'"{name}":'.encode()
+            for name, is_decimal in self._names
+            if is_decimal and name.isidentifier() and (name, False) not in self._names
+        ]
+        if any('"' in name for name, _ in self._names):
+            self._decimal_keys = []
+
+    def _parsed_type(self, type_info: TypeInformation) -> pa.DataType:
+        """Return the type as which Arrow parses the values of a type."""
+        import pyarrow as pa
+
+        from flowyarn.records.arrow import arrow_type
+
+        if isinstance(type_info, RowTypeInfo):
+            names, types = type_info.get_field_names(), type_info.get_field_types()
+            if not 0 < len({*names}) == len(names):
+                raise _Declined
+            self._names.update(zip(names, [part == Types.BIG_DEC() for part in types], strict=True))
+            return pa.struct(list(zip(names, map(self._parsed_type, types), strict=True)))
+        if (element := element_type(type_info)) is not None and not is_bytes(type_info):
+            return pa.list_(self._parsed_type(element))
+        if type_info in _FLOATS:
+            return pa.float64()
+        if type_info in _PLAIN:
+            return arrow_type(type_info)
+        if type_info in _NOTATIONS:
+            return pa.string()
+        raise _Declined
+
+    def parse(self, messages: Sequence[bytes]) -> pa.RecordBatch | None:
+        """Parse the messages into a batch with one row per message, in order.
+
+        Returns:
+            The batch, or `None` if any message needs the row-by-row parser.
+        """
+        import pyarrow as pa
+        from pyarrow import json
+
+        from flowyarn.records.arrow import arrow_schema
+
+        if self._schema is None:
             return None
-    schema = arrow_schema(type_info)
-    try:
-        table = json.read_json(
-            pa.BufferReader(text),
-            json.ReadOptions(use_threads=False, block_size=len(text) + 1),
-            json.ParseOptions(explicit_schema=schema, unexpected_field_behavior="ignore"),
-        )
-        if b"\\" in text:
-            table.validate(full=True)  # an escaped lone surrogate can result in invalid UTF-8
-    except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
-        return None
-    if table.num_rows != len(messages):
-        return None
-    columns = table.select(schema.names).combine_chunks().to_batches()
-    if len(columns) != 1:
-        return None
-    return columns[0] if columns[0].schema == schema else columns[0].cast(schema)
+        text = b"\n".join(messages)
+        if not _are_objects(messages, text):
+            return None
+        if any(first in text and pattern.search(text) for first, pattern in _CONSTANTS):
+            return None
+        for key in self._decimal_keys:
+            text = _quote_decimals(text, key)
+        try:
+            if not text.isascii():
+                text.decode()
+            table = json.read_json(
+                pa.BufferReader(text),
+                json.ReadOptions(use_threads=False, block_size=len(text) + 1),
+                json.ParseOptions(explicit_schema=self._schema, unexpected_field_behavior="ignore"),
+            )
+            if b"\\" in text:
+                table.validate(full=True)  # an escaped lone surrogate can result in invalid UTF-8
+            if table.num_rows != len(messages):
+                return None
+            (parsed,) = table.select(self._schema.names).combine_chunks().to_batches()
+            arrays = list(map(self._convert, parsed.columns, self._type.get_field_types()))
+        except (pa.ArrowInvalid, pa.ArrowNotImplementedError, UnicodeDecodeError, _Declined):
+            return None
+        return pa.RecordBatch.from_arrays(arrays, schema=arrow_schema(self._type))
+
+    def _convert(self, values: pa.Array, type_info: TypeInformation) -> pa.Array:
+        """Convert parsed values to the Arrow type of `type_info`."""
+        import pyarrow as pa
+        import pyarrow.compute as pc
+
+        from flowyarn.records.arrow import arrow_type
+
+        if type_info in _PLAIN:
+            return values
+        if values.null_count == len(values):
+            return pa.nulls(len(values), arrow_type(type_info))
+        if isinstance(type_info, RowTypeInfo):
+            fields = list(map(self._convert, values.flatten(), type_info.get_field_types()))
+            names = type_info.get_field_names()
+            return pa.StructArray.from_arrays(fields, names, mask=values.is_null())
+        if (element := element_type(type_info)) is not None:
+            elements = self._convert(values.values, element)
+            return pa.ListArray.from_arrays(values.offsets, elements, mask=values.is_null())
+        target = arrow_type(type_info)
+        if type_info in _FLOATS:
+            # The literal `-0` is the integer 0, but Arrow parses it as -0.0.
+            if pc.min(values.view(pa.int64())).as_py() == -(2**63):
+                raise _Declined
+            return values.cast(target)
+        separator, zone = _TIMESTAMP_PARTS[self._standard]
+        pattern = _NOTATIONS[type_info].replace("<separator>", separator).replace("<zone>", zone)
+        if pc.match_substring_regex(values, rf"\A(?:{pattern})\z").false_count:
+            raise _Declined
+        if type_info == Types.SQL_TIME():
+            timestamps = pc.binary_replace_slice(values, 0, 0, "1970-01-01 ")
+            return timestamps.cast(pa.timestamp("us")).cast(target)
+        if type_info == Types.SQL_TIMESTAMP():
+            return pc.utf8_slice_codeunits(pc.ascii_rtrim(values, "Z"), 0, 26).cast(target)
+        if type_info == Types.INSTANT():
+            seconds = pc.utf8_slice_codeunits(values, 0, 19).cast(pa.timestamp("s"))
+            nanos = pc.ascii_rpad(pc.utf8_slice_codeunits(values, 20, -1), 9, "0").cast(pa.int32())
+            parts = [seconds.view(pa.int64()).fill_null(0), nanos.fill_null(0)]
+            return pa.StructArray.from_arrays(parts, fields=list(target), mask=values.is_null())
+        return values.cast(target)
+
+
+def _quote_decimals(text: bytes, key: bytes) -> bytes:
+    """Turn the numbers after a key into strings, because Arrow does not retain their literals."""
+    pieces = re.split(key + rb" *(-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?)", text)
+    pieces[1::2] = [b'%b"%b"' % (key, number) for number in pieces[1::2]]
+    return b"".join(pieces)
 
 
 def _are_objects(messages: Sequence[bytes], text: bytes) -> bool:

@@ -21,6 +21,8 @@ from flowyarn.io.source_reader import Block
 from flowyarn.records.batch import RecordBatch
 
 if TYPE_CHECKING:
+    import pyarrow as pa
+
     from flowyarn.formats.json.format import (
         JsonRowDeserializationSchema,
         JsonRowSerializationSchema,
@@ -85,6 +87,7 @@ class JsonWriterFactory(BulkWriterFactory):
     """A factory for writers that write one JSON object per line."""
 
     by_rows = True
+    also_by_columns = True
 
     def __init__(self, schema: JsonRowSerializationSchema) -> None:
         self._schema = schema
@@ -105,11 +108,21 @@ class JsonWriterFactory(BulkWriterFactory):
 class _JsonWriter(BulkWriter):
     def __init__(self, stream: BinaryIO, schema: JsonRowSerializationSchema) -> None:
         self._stream = stream
-        self._serialize_all = schema.serialize_all
+        self._type = schema.get_type()
+        self._schema = schema
 
     def write_rows(self, rows: list[Any]) -> None:
-        if rows:
-            self._stream.write(b"\n".join(self._serialize_all(rows)) + b"\n")
+        self._write_lines(self._schema.serialize_all(rows))
+
+    def write_batch(self, batch: pa.RecordBatch) -> None:
+        lines = self._schema.serialize_columns(batch)
+        if lines is None:
+            self.write_rows(RecordBatch.from_columns(batch, self._type).rows())
+        else:
+            self._write_lines(lines)
+
+    def _write_lines(self, lines: list[bytes]) -> None:
+        self._stream.write(b"\n".join([*lines, b""]))
 
     def finish(self) -> None:
         pass

@@ -22,7 +22,7 @@ from flowyarn.common.typeinfo import (
 )
 from flowyarn.common.types import Row
 from flowyarn.errors import ConfigurationError, InputError
-from flowyarn.formats.json.columnar import columns_of_json, is_plain
+from flowyarn.formats.json.columnar import MESSAGES_MIN, JsonColumnParser
 from flowyarn.formats.json.decoder import (
     PARSE_ERRORS,
     Convert,
@@ -45,6 +45,9 @@ __all__ = [
     "JsonRowDeserializationSchema",
     "JsonRowSerializationSchema",
 ]
+
+#: Smaller batches are serialized faster as rows.
+_ENCODED_ROWS_MIN: Final = 128
 
 
 class JsonReaderFormat(StreamFormat):
@@ -144,9 +147,11 @@ class JsonRowDeserializationSchema(DeserializationSchema):
         self._convert: Convert | None = None
         self._parser: JsonParser | None = None
         self._parse: Convert = json.loads
+        self._column_parser: JsonColumnParser | None = None
 
     def __getstate__(self) -> dict[str, Any]:
-        return {**self.__dict__, "_convert": None, "_parser": None, "_parse": json.loads}
+        parsers = {"_parser": None, "_parse": json.loads, "_column_parser": None}
+        return {**self.__dict__, "_convert": None, **parsers}
 
     def open(self) -> None:
         self._convert = Converters(
@@ -191,9 +196,9 @@ class JsonRowDeserializationSchema(DeserializationSchema):
     def deserialize_columns(self, messages: list[bytes]) -> pa.RecordBatch | None:
         """Deserialize a batch of messages into Arrow columns, if possible.
 
-        Vectorized parsing supports only STRING, INT, LONG, DOUBLE and BOOLEAN fields. It is not
-        used for small batches, with `fail_on_missing_field`, or if a subclass overrides
-        `deserialize`.
+        Vectorized parsing supports strings, booleans, numbers other than BIG_INT, dates, times and
+        timestamps, and rows and arrays of these types. It is not used for small batches, with
+        `fail_on_missing_field`, or if a subclass overrides `deserialize`.
 
         Args:
             messages: The encoded JSON objects.
@@ -203,9 +208,11 @@ class JsonRowDeserializationSchema(DeserializationSchema):
             a time.
         """
         is_default_method = type(self).deserialize is JsonRowDeserializationSchema.deserialize
-        if self._fail_on_missing_field or not is_default_method or not is_plain(self._type):
+        if self._fail_on_missing_field or not is_default_method or len(messages) < MESSAGES_MIN:
             return None
-        return columns_of_json(messages, self._type)
+        if self._column_parser is None:
+            self._column_parser = JsonColumnParser(self._type, self._timestamp_standard)
+        return self._column_parser.parse(messages)
 
     def get_produced_type(self) -> TypeInformation:
         return self._type
@@ -333,6 +340,18 @@ class JsonRowSerializationSchema(SerializationSchema):
             self.open()
         encoded = objects_of(elements, self._type, self._field_encoders)
         return super().serialize_all(elements) if encoded is None else encoded
+
+    def serialize_columns(self, columns: pa.RecordBatch) -> list[bytes] | None:
+        is_subclass = type(self) is not JsonRowSerializationSchema
+        if is_subclass or len(columns) < _ENCODED_ROWS_MIN or not columns.num_columns:
+            return None
+        import pyarrow as pa
+
+        from flowyarn.formats.json.column_encoder import encode_column
+        from flowyarn.records.arrow import values_of
+
+        objects = encode_column(columns.to_struct_array(), self._type, self._encoding)
+        return values_of(objects.view(pa.binary()))
 
     def get_type(self) -> RowTypeInfo:
         """Return the declared row type."""

@@ -85,6 +85,30 @@ def test_window_query_on_a_kafka_table_can_use_key_and_metadata_columns(kafka: K
     ]
 
 
+def test_kafka_json_with_nested_rows_is_copied_unchanged(kafka: KafkaServer) -> None:
+    source, sink = kafka.new_topic(), kafka.new_topic()
+    messages = [
+        f'{{"id":{n},"bid":{{"price":{n}.5,"at":"2026-01-01 00:00:00.{n}1"}},"person":null}}'
+        for n in range(900)
+    ]
+    kafka.write(source, messages)
+    tables = session()
+    columns = "id INT, bid ROW<price DECIMAL(9, 2), `at` TIMESTAMP(6)>, person ROW<name STRING>"
+    options = f"""'connector' = 'kafka', 'format' = 'json',
+        'properties.bootstrap.servers' = '{kafka.address}'"""
+    tables.execute_sql(f"""
+        CREATE TABLE events ({columns}, `at` AS bid.`at`, WATERMARK FOR `at` AS `at`)
+        WITH ({options}, 'topic' = '{source}',
+            'scan.startup.mode' = 'earliest-offset', 'scan.bounded.mode' = 'latest-offset')""")
+    tables.execute_sql(f"""
+        CREATE TABLE copies ({columns}) WITH ({options}, 'topic' = '{sink}',
+            'key.format' = 'json', 'key.fields' = 'id', 'sink.partitioner' = 'fixed')""")
+    tables.execute_sql("INSERT INTO copies SELECT id, bid, person FROM events").wait()
+    assert [(copy.key().decode(), copy.value().decode()) for copy in kafka.read(sink)] == [
+        (f'{{"id":{n}}}', message) for n, message in enumerate(messages)
+    ]
+
+
 @pytest.mark.parametrize("rows", [0, 100])
 def test_upsert_kafka_keeps_the_latest_row_of_each_key(kafka: KafkaServer, rows: int) -> None:
     topic = kafka.new_topic(2)

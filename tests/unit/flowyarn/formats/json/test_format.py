@@ -113,7 +113,7 @@ def test_columnar_deserialization_returns_none_for_unsupported_input():
     assert reader(plain).deserialize_columns(messages).num_rows == 60
     assert reader(plain, "fail_on_missing_field").deserialize_columns(messages) is None
     assert reader(plain).deserialize_columns([b'{"f": "\xff"}'] * 60) is None
-    nested = Types.ROW_NAMED(["f"], [Types.LIST(Types.INT())])
+    nested = Types.ROW_NAMED(["f"], [Types.MAP(Types.STRING(), Types.INT())])
     assert reader(nested).deserialize_columns(messages) is None
 
 

@@ -19,7 +19,8 @@ _NEWEST: Final = 0.25
 class FanOutLimiter:
     """Limits input batches so that their expected output fits the downstream capacity.
 
-    The expected output is based on the measured fan-out (output records per input row).
+    The expected output is based on the measured fan-out (output records per input row). Each
+    output has its own fan-out, so a slow output that receives few records does not limit the input.
 
     Args:
         partitions: The task's outputs. Only partitions with buffer debloating enabled limit the
@@ -30,19 +31,17 @@ class FanOutLimiter:
 
     def __init__(self, partitions: Sequence[ResultPartition]) -> None:
         self._partitions = [partition for partition in partitions if partition.by_pace]
-        self._per_row = 0.0
-        self._before = 0
+        self._per_row = [0.0] * len(self._partitions)
+        self._before = [0] * len(self._partitions)
 
     def rows(self, requested: int) -> int:
         """Return the number of rows to pass to the chain, between 1 and `requested`."""
-        partitions = self._partitions
-        if not partitions:
-            return requested
-        self._before = sum([partition.records_out for partition in partitions])
-        capacity = min([partition.batch_rows() for partition in partitions])
-        if requested * self._per_row <= capacity:
-            return requested
-        return int(capacity / self._per_row) or 1
+        for index, partition in enumerate(self._partitions):
+            self._before[index] = partition.records_out
+            capacity, per_row = partition.batch_rows(), self._per_row[index]
+            if requested * per_row > capacity:
+                requested = int(capacity / per_row) or 1
+        return requested
 
     def measured(self, rows: int) -> None:
         """Update the estimate of output records per input row after a batch is processed.
@@ -50,9 +49,10 @@ class FanOutLimiter:
         Args:
             rows: The number of input rows processed since the last call to the `rows()` method.
         """
-        if rows and self._partitions:
-            emitted = sum([partition.records_out for partition in self._partitions]) - self._before
-            per_row = emitted / rows
-            if per_row < self._per_row:
-                per_row = (1 - _NEWEST) * self._per_row + _NEWEST * per_row
-            self._per_row = per_row
+        if not rows:
+            return
+        for index, partition in enumerate(self._partitions):
+            per_row = (partition.records_out - self._before[index]) / rows
+            if per_row < self._per_row[index]:
+                per_row = (1 - _NEWEST) * self._per_row[index] + _NEWEST * per_row
+            self._per_row[index] = per_row

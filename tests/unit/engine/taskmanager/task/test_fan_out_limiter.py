@@ -36,9 +36,23 @@ def test_input_row_limit_is_lower_when_each_row_produces_more_output() -> None:
 def test_output_with_the_least_capacity_determines_the_input_row_limit() -> None:
     one, other = Partition(), Partition()
     outflow = FanOutLimiter([one, other])
-    fed(outflow, one, 100, 1)
+    outflow.rows(100)
+    other.emit(rows(*range(100)))
+    one.emit(rows(*range(100)))
+    outflow.measured(100)
     one.takes, other.takes = 50, 7
     assert outflow.rows(100) == 7
+
+
+def test_output_with_few_records_limits_input_rows_by_its_own_fan_out() -> None:
+    busy, rare = Partition(), Partition()
+    outflow = FanOutLimiter([busy, rare])
+    outflow.rows(128)
+    busy.emit(rows(*range(128)))
+    rare.emit(rows(0))
+    outflow.measured(128)
+    busy.takes, rare.takes = 5000, 7
+    assert outflow.rows(5000) == 7 * 128
 
 
 def test_task_without_outputs_is_not_limited() -> None:

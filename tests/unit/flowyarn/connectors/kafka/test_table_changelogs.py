@@ -14,6 +14,7 @@ from flowyarn.common.types import Row, RowKind
 from flowyarn.connectors.kafka.records import Decoder
 from flowyarn.connectors.kafka.table import KafkaTable, UpsertKafkaTable
 from flowyarn.errors import SqlError
+from flowyarn.records.batch import RecordBatch
 from flowyarn.table import EnvironmentSettings, TableDescriptor, TableEnvironment
 from flowyarn.table.formats.base import row_type
 
@@ -156,3 +157,18 @@ def test_cdc_events_duplicate_requires_primary_key_only_for_changelogs() -> None
     assert "ChangelogNormalize" not in inserts.explain_sql("SELECT * FROM t")
     with pytest.raises(SqlError, match="requires a primary key"):
         changes.explain_sql("SELECT * FROM t")
+
+
+@pytest.mark.parametrize(("key_format", "creates_rows"), [("json", False), ("raw", True)])
+def test_json_sink_serializes_columns_like_rows(key_format: str, creates_rows: bool) -> None:
+    options = f""", 'key.format' = '{key_format}', 'key.fields' = 'id',
+        'value.fields-include' = 'EXCEPT_KEY'"""
+    table = descriptor("name STRING, id INT", "json", options)
+    type_info = row_type(table.schema.physical_fields)
+    schema = KafkaTable()._messages(type_info, table, ["id"])
+    rows = [Row(f'"{number}"', number) for number in range(200)]
+    columns = RecordBatch.from_rows(rows, type_info=type_info).columns()
+    batch = RecordBatch.from_columns(columns, type_info)
+    (messages,), (expected,) = schema._batch_messages(batch), schema.messages(rows, None)
+    assert messages._replace(rows=rows) == expected
+    assert batch.has_rows == creates_rows

@@ -30,8 +30,9 @@ if TYPE_CHECKING:
 
 #: The approximate size limit of the buffered records.
 _BUFFER_BYTES_MAX: Final = 16 * 2**20
-#: User functions may be slow, and a barrier waits for the buffered records.
-_USER_FUNCTION_ROWS_MAX: Final = 64
+#: The time in which a full buffer should be processed, including the time that chained operators
+#: and backpressure add. A barrier has to wait for that long.
+_FLUSH_MS: Final = 500
 
 #: Records, and the time that had been reached when they arrived.
 Arrival = tuple[RecordBatch, int]
@@ -49,6 +50,7 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
         self._called = CalledFunctions()
         self._buffers: dict[int, list[Arrival]] = {}
         self._rows = self._bytes = 0
+        self._rows_max = spec.size
         self._watermark = self._advanced_ms = NO_TIMESTAMP
         self._rested_at_ms = 0
         self._timer_ms: int | None = None
@@ -92,9 +94,7 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
                 buffer.append((part, self._reached_ms(now_ms)))
         self._rows += len(batch)
         self._bytes += approximate_bytes(batch) if len(batch) else 0
-        is_full = self._rows >= self.spec.size or self._bytes >= _BUFFER_BYTES_MAX
-        if self.calls_functions and self._rows >= _USER_FUNCTION_ROWS_MAX:
-            is_full = True
+        is_full = self._rows >= self._rows_max or self._bytes >= _BUFFER_BYTES_MAX
         if is_full or self._has_rested(now_ms):
             self._flush()
         else:
@@ -157,7 +157,8 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
 
     def _flush(self, then: Callable[[], None] | None = None) -> None:
         """Process the buffered records, advance time and forward the watermark."""
-        buffers, self._buffers, self._rows, self._bytes = self._buffers, {}, 0, 0
+        buffers, rows = self._buffers, self._rows
+        self._buffers, self._rows, self._bytes = {}, 0, 0
         now_ms = self.context.clock.now_ms()
         watermark, reached_ms = self._watermark, self._reached_ms(now_ms)
 
@@ -170,7 +171,11 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
 
         def done() -> None:
             if buffers:
-                self._rested_at_ms = self.context.clock.now_ms() + self.spec.latency_ms
+                end_ms = self.context.clock.now_ms()
+                self._rested_at_ms = end_ms + self.spec.latency_ms
+                self._rows_max = self.spec.size
+                if end_ms > now_ms:
+                    self._rows_max = min(self._rows_max, rows * _FLUSH_MS // (end_ms - now_ms))
             self.output.emit_watermark(watermark)
             self._schedule()
             if then is not None:

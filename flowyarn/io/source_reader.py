@@ -327,7 +327,7 @@ class SourceReaderBase(SourceReader[P]):
                 open_split.skip -= dropped
                 open_split.emitted = dropped
             if open_split.emitted < length:
-                if batch.has_columns and not self.context.prefers_rows:
+                if (batch.has_columns or batch.has_changelog) and not self.context.prefers_rows:
                     max_rows = length if self.maximizes_batches else max_rows * COLUMN_ROWS_FACTOR
                     max_rows = min(max_rows, COLUMN_ROWS_MAX)
                 if block.whole:

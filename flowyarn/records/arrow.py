@@ -14,6 +14,7 @@ from __future__ import annotations
 import pickle
 from array import array
 from collections.abc import Callable, Iterable, Sequence
+from copy import copy
 from decimal import Decimal
 from typing import Any, cast
 
@@ -38,12 +39,15 @@ from flowyarn.common.typeinfo import (
     TypeInformation,
     _ArrayTypeInfo,
 )
-from flowyarn.common.types import RowKind, row_maker
+from flowyarn.common.types import Row, RowKind, row_maker
 from flowyarn.errors import TypeMismatchError
 from flowyarn.records import conversion
 
 #: The Arrow type for FLOAT. A Python float that is too large for it silently becomes infinity.
 _FLOAT = pa.float32()
+
+#: The last column of a changelog, which contains `RowKind` values.
+ROW_KIND = pa.field("$kind", pa.int8())
 
 _BASIC_TYPES: dict[BasicType, pa.DataType] = {
     BasicType.STRING: pa.string(),
@@ -189,6 +193,22 @@ def _columns(rows: Sequence[Any], plan: _Plan) -> pa.RecordBatch:
     return pa.RecordBatch.from_arrays(arrays, schema=plan.schema)
 
 
+def changelog_from_rows(rows: Sequence[Any], type_info: TypeInformation) -> pa.RecordBatch:
+    """Convert Rows like `columns_from_rows`, and append a column of their row kinds."""
+    inserts, kinds = list(rows), bytearray(len(rows))
+    for index, row in enumerate(rows):
+        if isinstance(row, Row) and row._row_kind is not RowKind.INSERT:
+            kinds[index] = row._row_kind.value
+            inserts[index] = copy(row)
+            inserts[index].set_row_kind(RowKind.INSERT)
+    return with_row_kinds(columns_from_rows(inserts, type_info), kinds)
+
+
+def with_row_kinds(columns: pa.RecordBatch, kinds: Any) -> pa.RecordBatch:
+    """Return a changelog of `columns` and a contiguous buffer of one byte per row kind."""
+    return columns.append_column(ROW_KIND, pa.array(np.frombuffer(kinds, np.int8)))
+
+
 def column_encoder(type_info: TypeInformation) -> Callable[[list[Any]], pa.Array]:
     """Return a function that converts the values of one field to a column, without coercion."""
     encode, column_type = _encoder(type_info), arrow_type(type_info)
@@ -323,6 +343,15 @@ def rows_from_columns(columns: pa.RecordBatch, type_info: TypeInformation) -> li
     if plan.is_tuple:
         return list(zip(*values, strict=True)) if values else []
     return values[0]
+
+
+def rows_from_changelog(changelog: pa.RecordBatch, type_info: TypeInformation) -> list[Any]:
+    """Convert columns to Rows, whose row kinds are in the last column."""
+    last, kinds = changelog.num_columns - 1, list(RowKind)
+    rows = rows_from_columns(changelog.remove_column(last), type_info)
+    for row, kind in zip(rows, values_of(changelog.column(last)), strict=True):
+        row._row_kind = kinds[kind]
+    return rows
 
 
 def column_decoder(type_info: TypeInformation) -> Callable[[pa.Array], list[Any]]:

@@ -4,6 +4,10 @@ A batch has a *row* representation (a Python list) and a *columnar* representati
 `pyarrow.RecordBatch`). It is created with one of them, and the other is computed on demand and
 cached. The batch's `type_info` defines the conversion in both directions.
 
+Columns never contain updates or deletions. A batch of Rows with such row kinds can instead have a
+*changelog* representation: the columns followed by an int8 column of `RowKind` values. For such a
+batch, `has_columns` is false, so code that is unaware of changelogs reads Rows with their kinds.
+
 A batch also carries optional metadata that is aligned with its records:
 
 * `timestamps`: Event times in epoch milliseconds, as an `array('q')`. NO_TIMESTAMP indicates a
@@ -73,11 +77,12 @@ class KeyIds(NamedTuple):
 class RecordBatch:
     """An ordered sequence of records, stored as rows, as columns, or as both.
 
-    Create a batch with `from_rows` or `from_columns`. An operator that changes records creates a
-    new batch.
+    Create a batch with `from_rows`, `from_columns` or `from_changelog`. An operator that changes
+    records creates a new batch.
     """
 
     __slots__ = (
+        "_changelog",
         "_columns",
         "_length",
         "_rows",
@@ -99,10 +104,13 @@ class RecordBatch:
         watermarks: Watermarks = (),
         key_numbers: KeyIds | None = None,
         private: bool = False,
+        changelog: pa.RecordBatch | None = None,
     ) -> None:
         self._rows = rows
         self._columns = columns
-        self._length: int = len(rows) if rows is not None else columns.num_rows  # type: ignore[union-attr]
+        self._changelog = changelog
+        records: Any = rows if rows is not None else changelog if columns is None else columns
+        self._length = len(records)
         self.timestamps = timestamps
         self.keys = keys
         self.key_numbers = key_numbers
@@ -134,6 +142,22 @@ class RecordBatch:
         """Create a batch of Arrow columns. `type_info` is the Python type of one record."""
         return cls(None, columns, timestamps, None, type_info)
 
+    @classmethod
+    def from_changelog(
+        cls,
+        changelog: pa.RecordBatch,
+        type_info: TypeInformation,
+        timestamps: array[int] | None = None,
+    ) -> RecordBatch:
+        """Create a batch of Rows from their columns, followed by an int8 column of row kinds.
+
+        If all rows are inserts, the result is an ordinary columnar batch.
+        """
+        last = changelog.num_columns - 1
+        if last and not changelog.column(last).to_numpy().any():
+            return cls.from_columns(changelog.remove_column(last), type_info, timestamps)
+        return cls(None, None, timestamps, None, type_info, changelog=changelog)
+
     def __len__(self) -> int:
         return self._length
 
@@ -147,27 +171,51 @@ class RecordBatch:
         """Whether the columns already exist, so that `columns()` needs no conversion."""
         return self._columns is not None
 
+    @property
+    def has_changelog(self) -> bool:
+        """Whether the records exist only as Arrow columns with row kinds."""
+        return self._changelog is not None and self._rows is None
+
     def rows(self) -> list[Any]:
         """Return the records as Python objects. The caller must not modify the list."""
         if self._rows is None:
-            from flowyarn.records.arrow import rows_from_columns
+            from flowyarn.records.arrow import rows_from_changelog, rows_from_columns
 
-            assert self._columns is not None and self.type_info is not None
-            self._rows = rows_from_columns(self._columns, self.type_info)
+            assert self.type_info is not None, "a columnar batch must have a type"
+            if self._columns is None:
+                self._rows = rows_from_changelog(self._changelog, self.type_info)
+            else:
+                self._rows = rows_from_columns(self._columns, self.type_info)
         return self._rows
 
     def columns(self) -> pa.RecordBatch:
         """Return the records as Arrow columns.
 
         Raises:
-            TypeMismatchError: If a record does not match the declared type.
+            TypeMismatchError: If a record does not match the declared type, or is a Row whose kind
+                is not INSERT.
         """
         if self._columns is None:
             from flowyarn.records.arrow import columns_from_rows
 
-            assert self._rows is not None and self.type_info is not None, "columns require a type"
-            self._columns = columns_from_rows(self._rows, self.type_info)
+            assert self.type_info is not None, "columns require a type"
+            self._columns = columns_from_rows(self.rows(), self.type_info)
         return self._columns
+
+    def changelog(self) -> pa.RecordBatch:
+        """Return a batch of Rows as Arrow columns, followed by an int8 column of row kinds.
+
+        Raises:
+            TypeMismatchError: If a record does not match the declared type.
+        """
+        if self.has_changelog:
+            return self._changelog
+        from flowyarn.records.arrow import changelog_from_rows, with_row_kinds
+
+        if self._rows is None:
+            return with_row_kinds(self._columns, bytes(self._length))
+        assert self.type_info is not None, "columns require a type"
+        return changelog_from_rows(self._rows, self.type_info)
 
     def slice(self, offset: int, length: int) -> RecordBatch:
         """Return up to `length` records from `offset` with their metadata.
@@ -208,8 +256,10 @@ class RecordBatch:
             indices: Distinct indices, which must be ascending if the batch has watermarks. A range
                 is fastest.
         """
-        rows, columns, numbers = self._rows, None, self.key_numbers
-        if rows is None:
+        rows, columns, changelog, numbers = self._rows, None, None, self.key_numbers
+        if self.has_changelog:
+            changelog = _columns_at(self._changelog, indices)
+        elif rows is None:
             # If the batch has both rows and columns, only rows are selected. Columns are recomputed
             # on demand.
             assert self._columns is not None, "a batch must have rows or columns"
@@ -223,6 +273,7 @@ class RecordBatch:
             tuple([(bisect_left(indices, place), time_ms) for place, time_ms in self.watermarks]),
             None if numbers is None else numbers.take(indices),
             self.private,
+            changelog,
         )
 
     def filter(self, chosen: Sequence[Any] | npt.NDArray[np.bool_]) -> RecordBatch:
@@ -251,16 +302,18 @@ class RecordBatch:
         *,
         private: bool | None = None,
         counts: npt.NDArray[Any] | None = None,
+        changelog: pa.RecordBatch | None = None,
     ) -> RecordBatch:
         """Return a batch with new records and the metadata of this batch.
 
         Args:
-            rows: The new records as rows, or None if `columns` is set.
+            rows: The new records as rows, or None if `columns` or `changelog` is set.
             columns: The new records as columns.
             type_info: The type of the new records.
             private: Whether the new records are unshared. None keeps this batch's value.
             counts: The number of new records for each original record, or None for exactly one
                 each. If set, keys and key IDs are dropped.
+            changelog: The new records as columns with row kinds.
         """
         timestamps, keys, watermarks, numbers = (
             self.timestamps,
@@ -279,7 +332,9 @@ class RecordBatch:
                 repeated = np.repeat(np.frombuffer(timestamps, np.int64), counts)
                 timestamps = array("q", repeated.tobytes())
         private = self.private if private is None else private
-        return RecordBatch(rows, columns, timestamps, keys, type_info, watermarks, numbers, private)
+        return RecordBatch(
+            rows, columns, timestamps, keys, type_info, watermarks, numbers, private, changelog
+        )
 
     def own_records(self, on_columns: bool = False) -> RecordBatch:
         """Return a private batch of the same records, copying them if they may be shared.
@@ -292,7 +347,9 @@ class RecordBatch:
         from flowyarn.records.values import defensive_copies
 
         if on_columns and self._rows is None:
-            return self.with_records(None, self._columns, self.type_info, private=True)
+            return self.with_records(
+                None, self._columns, self.type_info, private=True, changelog=self._changelog
+            )
         return self.with_records(defensive_copies(self.rows()), None, self.type_info, private=True)
 
     def with_timestamps(
@@ -308,6 +365,7 @@ class RecordBatch:
             watermarks,
             self.key_numbers,
             self.private,
+            self._changelog,
         )
 
     def with_watermarks(self, watermarks: Watermarks = ()) -> RecordBatch:
@@ -331,12 +389,15 @@ class RecordBatch:
             self.watermarks,
             numbers,
             self.private,
+            self._changelog,
         )
 
     def __repr__(self) -> str:
         representations = "rows" if self._rows is not None else "columns"
         if self._rows is not None and self._columns is not None:
             representations = "rows+columns"
+        elif self.has_changelog:
+            representations = "changelog"
         return f"RecordBatch({self._length} records, {representations})"
 
 
@@ -350,14 +411,13 @@ def join(batches: Sequence[RecordBatch]) -> RecordBatch:
     first = batches[0]
     if len(batches) == 1:
         return first
-    rows, columns, keys = None, None, None
+    rows, columns, changelog, keys = None, None, None, None
     if first.has_rows:
         rows = list(chain.from_iterable([batch.rows() for batch in batches]))
+    elif any([batch.has_changelog for batch in batches]):
+        changelog = _joined_columns([batch.changelog() for batch in batches])
     else:
-        import pyarrow as pa
-
-        table = pa.Table.from_batches([batch.columns() for batch in batches])
-        (columns,) = table.combine_chunks().to_batches()
+        columns = _joined_columns([batch.columns() for batch in batches])
     if first.keys is not None:
         keys = list(chain.from_iterable([batch.keys or () for batch in batches]))
     watermarks: list[tuple[int, int]] = []
@@ -375,7 +435,15 @@ def join(batches: Sequence[RecordBatch]) -> RecordBatch:
         tuple(watermarks),
         _joined_numbers(batches),
         all([batch.private for batch in batches]),
+        changelog,
     )
+
+
+def _joined_columns(parts: Sequence[pa.RecordBatch]) -> pa.RecordBatch:
+    import pyarrow as pa
+
+    (columns,) = pa.Table.from_batches(parts).combine_chunks().to_batches()
+    return columns
 
 
 def _joined_numbers(batches: Sequence[RecordBatch]) -> KeyIds | None:

@@ -7,10 +7,13 @@ from __future__ import annotations
 
 from itertools import chain
 from sys import getsizeof
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.types import Row
 from flowyarn.records.batch import RecordBatch, join
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 #: A row batch is sent at about this many rows. At this size, the Python objects still fit in the
 #: CPU cache, both during encoding and after the receiver decodes them.
@@ -23,17 +26,22 @@ BYTES_FULL: Final = 1024 * 1024
 _SAMPLES: Final = 3
 
 
+def arrow_data(batch: RecordBatch) -> pa.RecordBatch:
+    """Return the columns of a batch, including the row kinds if the batch is a changelog."""
+    return batch.changelog() if batch.has_changelog else batch.columns()
+
+
 def approximate_bytes(batch: RecordBatch) -> int:
     """Estimate the size of a batch in bytes.
 
     For a columnar batch, this is the serialized size without Arrow dictionaries. For a row batch,
     it is extrapolated from a sample of the rows.
     """
-    if batch.has_columns and not batch.has_rows:
+    if not batch.has_rows:
         import pyarrow as pa
 
         # Arrow computes the serialized size five times as fast as `nbytes`.
-        return int(pa.ipc.get_record_batch_size(batch.columns()))
+        return int(pa.ipc.get_record_batch_size(arrow_data(batch)))
     rows = batch.rows()
     count = len(rows)
     samples = rows if count <= _SAMPLES else (rows[0], rows[count // 2], rows[-1])
@@ -138,4 +146,8 @@ def _can_merge(first: RecordBatch, second: RecordBatch) -> bool:
         return False
     if first.type_info is not second.type_info and first.type_info != second.type_info:
         return False
-    return first.has_rows or first.columns().schema.equals(second.columns().schema)
+    if first.has_rows:
+        return True
+    if first.has_changelog or second.has_changelog:
+        return bool(first.changelog().schema.equals(second.changelog().schema))
+    return bool(first.columns().schema.equals(second.columns().schema))

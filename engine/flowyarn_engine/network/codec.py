@@ -30,7 +30,7 @@ from flowyarn.common.types import Row, packed
 from flowyarn.errors import ClusterError, SerializationError
 from flowyarn.records.batch import KeyIds, RecordBatch, Watermarks
 from flowyarn.system.cloudpickle_io import dumps, loads, pickled_plain
-from flowyarn_engine.network.batch_buffer import ROWS_FULL, approximate_bytes
+from flowyarn_engine.network.batch_buffer import ROWS_FULL, approximate_bytes, arrow_data
 from flowyarn_engine.network.elements import (
     Barrier,
     ControlElement,
@@ -102,6 +102,7 @@ KEYS: Final = 8
 DICTIONARIES: Final = 16
 STREAM_BEGINS: Final = 32
 NUMBERS: Final = 64
+ROW_KINDS: Final = 128  # the last column contains the row kinds
 SET: Final = 1  # means "idle" in a STATUS frame, "drain" in END and "stop" in BARRIER
 DRAIN: Final = 2  # in BARRIER: the job is drained
 WHOLE: Final = 4  # in BARRIER: the snapshot must be complete, not incremental
@@ -163,8 +164,9 @@ class Encoder:
         if element.key_numbers is not None and element.key_numbers.key_index is not self._index:
             self._index = element.key_numbers.key_index
             frames.append(frame(INDEX))
-        if element.has_columns and element.keys is None:
-            schema = element.columns().schema
+        columnar = (element.has_columns or element.has_changelog) and element.keys is None
+        if columnar:
+            schema = arrow_data(element).schema
             if self._schema is None or not self._schema.equals(schema):
                 self._schema = schema
                 self._new_schema(schema, frames)
@@ -172,7 +174,7 @@ class Encoder:
                 return frames + [self._encode_stream(piece) for piece in split_batch(element)]
         if cache:
             return frames + cache
-        encode = encode_columns if element.has_columns and element.keys is None else encode_rows
+        encode = encode_columns if columnar else encode_rows
         batch_frames = [encode(piece) for piece in split_batch(element)]
         if cache is not None:
             cache.extend(batch_frames)
@@ -188,7 +190,7 @@ class Encoder:
     def _encode_stream(self, batch: RecordBatch) -> Frame:
         assert self._stream is not None
         flags, parts = _encode_column_metadata(batch)
-        chunks, begins = self._stream.encode(batch.columns())
+        chunks, begins = self._stream.encode(arrow_data(batch))
         flags |= DICTIONARIES | STREAM_BEGINS * begins
         return _checked(frame(COLUMNS, *parts, *chunks, flags=flags, count=len(batch)))
 
@@ -201,7 +203,7 @@ class Encoder:
 
 def split_batch(batch: RecordBatch) -> list[RecordBatch]:
     """Split a batch into slices that are close to the target frame size."""
-    if not batch.has_rows and 2 * batch.columns().get_total_buffer_size() <= 3 * FRAME_BYTES:
+    if not batch.has_rows and 2 * arrow_data(batch).get_total_buffer_size() <= 3 * FRAME_BYTES:
         # Skip the size estimate: the total size of the Arrow buffers is a cheap upper bound, and it
         # already shows that the batch fits into one frame.
         return [batch]
@@ -289,7 +291,7 @@ def encode_columns(batch: RecordBatch) -> Frame:
     The batch must not have dictionary-encoded columns.
     """
     flags, parts = _encode_column_metadata(batch)
-    message = memoryview(batch.columns().serialize())
+    message = memoryview(arrow_data(batch).serialize())
     return _checked(frame(COLUMNS, *parts, message, flags=flags, count=len(batch)))
 
 
@@ -332,6 +334,7 @@ def _encode_column_metadata(batch: RecordBatch) -> tuple[int, list[Any]]:
     The metadata consists of the timestamps, the watermarks and the integer IDs of the keys, if any.
     """
     flags, parts = _encode_metadata(batch)
+    flags |= ROW_KINDS * batch.has_changelog
     if batch.key_numbers is not None:
         numbers = batch.key_numbers.numbers
         flags |= NUMBERS
@@ -422,7 +425,10 @@ class Decoder:
             columns = self._stream.decode(view, bool(flags & STREAM_BEGINS))
         else:
             columns = pa.ipc.read_record_batch(pa.py_buffer(view), self._schema)
-        return RecordBatch(None, columns, timestamps, None, self._type, watermarks, numbers)
+        columns, changelog = (None, columns) if flags & ROW_KINDS else (columns, None)
+        return RecordBatch(
+            None, columns, timestamps, None, self._type, watermarks, numbers, changelog=changelog
+        )
 
 
 def decode_control(kind: int, flags: int, view: memoryview) -> ControlElement:

@@ -244,7 +244,7 @@ class ChainNode(Target):
             return len(batch)
         if operator.single_record_mode and operator.calls_functions:
             return 1
-        if batch.has_columns and not batch.has_rows:
+        if not batch.has_rows:
             # Convert columns to rows in slices. A whole batch would not fit in the CPU cache, and a
             # slow function would block the task for thousands of rows.
             return self.chain.piece_rows

@@ -257,7 +257,7 @@ class _Changes(Statement):
     def values_of(self, batch: RecordBatch) -> list[Values]:
         """Return the parameters of each row, or only its key if the row is a retraction."""
         values = super().values_of(batch)
-        if not batch.has_rows:
+        if batch.has_columns and not batch.has_rows:
             return values
         retraction_kinds = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
         return [

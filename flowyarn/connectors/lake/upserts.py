@@ -48,7 +48,7 @@ class UpsertWriter(LakeWriter):
         if not len(batch):
             return
         deleted = np.zeros(len(batch), bool)
-        if batch.has_rows:
+        if not batch.has_columns or batch.has_rows:
             rows = batch.rows()
             deleted[:] = [row.get_row_kind() in _RETRACTION_KINDS for row in rows]
             batch = RecordBatch.from_rows(list(map(_as_insert, rows)), type_info=batch.type_info)

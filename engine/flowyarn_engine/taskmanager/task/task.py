@@ -331,7 +331,7 @@ class Task:
         assert self.gate is not None, "a batch requires an input gate"
         batch, start, channel = self._pending.popleft()
         input_index = self.gate.input_index[channel]
-        columnar = batch.has_columns and not batch.has_rows
+        columnar = not batch.has_rows
         single_record = self.single_record_mode and not columnar
         rows = self._fan_out.rows(1 if single_record else self._size.rows(columnar))
         length = len(batch)
@@ -364,7 +364,7 @@ class Task:
         self._fan_out.measured(len(piece))
         self.gate.took(len(piece), elapsed_s)
         self._update_budget(len(piece), elapsed_s)
-        if piece.has_columns:
+        if columnar or piece.has_columns:
             self._size.columns_used(as_rows=piece.has_rows)
 
     def _update_budget(self, rows: int, elapsed_s: float) -> None:

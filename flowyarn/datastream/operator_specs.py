@@ -100,10 +100,13 @@ class CalcSpec(OperatorSpec, frozen=True, kw_only=True):
         calculation: A `flowyarn.table.runtime.evaluation.calculation.Calculation`.
         time_field: The index of the output column that contains the event time, without a time
             zone. Its value becomes the row's timestamp. If None, rows keep their timestamps.
+        reads_row_kinds: Whether the input consists of Rows whose kinds the calculation reads as an
+            additional last field.
     """
 
     calculation: Any
     time_field: int | None = None
+    reads_row_kinds: bool = False
 
 
 class BatchFunctionSpec(OperatorSpec, frozen=True, kw_only=True):

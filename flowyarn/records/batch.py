@@ -153,10 +153,8 @@ class RecordBatch:
 
         If all rows are inserts, the result is an ordinary columnar batch.
         """
-        last = changelog.num_columns - 1
-        if last and not changelog.column(last).to_numpy().any():
-            return cls.from_columns(changelog.remove_column(last), type_info, timestamps)
-        return cls(None, None, timestamps, None, type_info, changelog=changelog)
+        columns, changes = columns_or_changelog(changelog)
+        return cls(None, columns, timestamps, None, type_info, changelog=changes)
 
     def __len__(self) -> int:
         return self._length
@@ -399,6 +397,16 @@ class RecordBatch:
         elif self.has_changelog:
             representations = "changelog"
         return f"RecordBatch({self._length} records, {representations})"
+
+
+def columns_or_changelog(
+    changelog: pa.RecordBatch,
+) -> tuple[pa.RecordBatch | None, pa.RecordBatch | None]:
+    """Return `(columns, None)` if a changelog has only inserts, otherwise `(None, changelog)`."""
+    last = changelog.num_columns - 1
+    if changelog.column(last).to_numpy().any():
+        return None, changelog
+    return changelog.remove_column(last), None
 
 
 def join(batches: Sequence[RecordBatch]) -> RecordBatch:

@@ -34,6 +34,7 @@ from flowyarn.datastream.transformations import (
 from flowyarn.errors import ProgramError, TypeMismatchError
 from flowyarn.records.batch import KeyIds, RecordBatch
 from flowyarn_engine.keys.validation import normalize_record_key
+from flowyarn_engine.network.batch_buffer import arrow_data
 
 if TYPE_CHECKING:
     import numpy as np
@@ -274,7 +275,7 @@ class HashPartitioner:
             TypeMismatchError: If a key is not hashable or its type has no encoding.
         """
         fields = self._fields or self._selected_fields(batch)
-        if fields is not None and batch.has_columns and not batch.has_rows:
+        if fields is not None and not batch.has_rows:
             targets, key_ids = self._route_columns(batch, fields)
             if targets is not None:
                 return split_columns(batch, targets, self._num_channels, key_ids)
@@ -374,7 +375,9 @@ class HashPartitioner:
         from flowyarn.records.arrow import stores_plain_values
 
         assert batch.type_info is not None, "a columnar batch must have a type"
-        columns = batch.columns()
+        columns = arrow_data(batch)
+        if batch.has_changelog:
+            columns = columns.remove_column(columns.num_columns - 1)
         indices = column_indices(columns.schema, fields)
         if not stores_plain_values(batch.type_info, indices):
             return None, None

@@ -126,6 +126,8 @@ class _Enforce:
         try:
             if batch.has_columns and not batch.has_rows:
                 return self._conform(batch)
+            if batch.has_changelog and batch.type_info == self._type_info:
+                return batch
             return self._with_rows(batch)
         except TypeMismatchError as error:
             raise TypeMismatchError(

@@ -181,11 +181,9 @@ class EventTime:
 
         The position is the index after that record, where the watermark is embedded in the batch.
         """
-        watermarks, greatest = [], self._greatest
-        for index, time_ms in enumerate(times, 1):
-            if time_ms > greatest:
-                greatest = time_ms
-                watermarks.append((index, time_ms - bound_ms - 1))
+        watermarks = [
+            (index + 1, times[index] - bound_ms - 1) for index in _advancing(times, self._greatest)
+        ]
         if watermarks:
             self.emit_watermark(watermarks[-1][1])
         return watermarks
@@ -283,6 +281,22 @@ def _timestamps_of_column(batch: RecordBatch, field: int | str) -> array[int] | 
         column.to_numpy(zero_copy_only=False).astype(np.int64, copy=False).tobytes()
     )
     return timestamps
+
+
+def _advancing(timestamps: array[int], greatest: int) -> list[int]:
+    """Return the indices of the timestamps that exceed `greatest` and all their predecessors."""
+    indices: list[int] = []
+    if len(timestamps) < _NUMPY_ROWS_MIN:
+        for index, time_ms in enumerate(timestamps):
+            if time_ms > greatest:
+                greatest = time_ms
+                indices.append(index)
+    else:
+        import numpy as np
+
+        maxima = np.maximum.accumulate(np.append(greatest, np.frombuffer(timestamps, np.int64)))
+        indices = np.flatnonzero(maxima[1:] > maxima[:-1]).tolist()
+    return indices
 
 
 def _greatest(timestamps: array[int]) -> int:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from copy import copy
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.common import Row, RowKind
+from flowyarn.common import RowKind
 from flowyarn.connectors.files.partitions import distinct_rows
 from flowyarn.connectors.lake.writer import LakeWriter, Layout
 from flowyarn.io.base import SinkWriterContext
@@ -16,7 +15,7 @@ if TYPE_CHECKING:
     import numpy as np
     import pyarrow as pa
 
-_RETRACTION_KINDS: Final = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
+_RETRACTION_KINDS: Final = (RowKind.UPDATE_BEFORE.value, RowKind.DELETE.value)
 #: Minimum number of buffered rows at which the buffer is deduplicated by key.
 _ROWS_MAX: Final = 1 << 16
 
@@ -47,11 +46,12 @@ class UpsertWriter(LakeWriter):
 
         if not len(batch):
             return
-        deleted = np.zeros(len(batch), bool)
-        if not batch.has_columns or batch.has_rows:
-            rows = batch.rows()
-            deleted[:] = [row.get_row_kind() in _RETRACTION_KINDS for row in rows]
-            batch = RecordBatch.from_rows(list(map(_as_insert, rows)), type_info=batch.type_info)
+        if batch.has_rows or batch.type_info != self._type:
+            batch = RecordBatch.from_rows(batch.rows(), type_info=self._type)
+        changelog = batch.changelog()
+        last = changelog.num_columns - 1
+        deleted = np.isin(changelog.column(last).to_numpy(), _RETRACTION_KINDS)
+        batch = RecordBatch.from_columns(changelog.remove_column(last), self._type)
         self._waiting.append((self.as_declared(batch, deleted), deleted))
         self._rows += len(batch)
         if self._rows >= self._limit:
@@ -87,12 +87,3 @@ def keyed(stream: Any, keys: Sequence[str]) -> Any:
     """Partition a stream by key so that each key's rows reach one writer in order."""
     names = stream.get_type().get_field_names()
     return stream.key_by(*[names.index(key) for key in keys])._plain()
-
-
-def _as_insert(row: Row) -> Row:
-    """Return the row with row kind INSERT, because columnar batches cannot represent row kinds."""
-    if row.get_row_kind() is RowKind.INSERT:
-        return row
-    new = copy(row)
-    new.set_row_kind(RowKind.INSERT)
-    return new

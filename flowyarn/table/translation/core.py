@@ -189,6 +189,8 @@ class Translation:
         columns: Sequence[tuple[str, Expression]],
         time_field: int | None = None,
         rows: TypeInformation | None = None,
+        *,
+        reads_row_kinds: bool = False,
     ) -> DataStream:
         """Filter and project the records of a relation, preserving their row kind.
 
@@ -199,6 +201,7 @@ class Translation:
             columns: The names and expressions of the output columns.
             time_field: The index of the output column that becomes the record's timestamp.
             rows: The type of the `Row` objects to emit, or None to emit tuples.
+            reads_row_kinds: See `CalcSpec`.
         """
         expressions, updates = [column for _, column in columns], self.updates(relation)
         if updates:
@@ -209,7 +212,9 @@ class Translation:
         # Nested rows are tuples within a query; a declared type would turn them into Row objects.
         nested = isinstance(rows, RowTypeInfo) and "RowTypeInfo(" in str(rows.get_field_types())
         output = OutputType(calculation.output_type, nested)
-        spec = specs.CalcSpec(calculation=calculation, time_field=time_field)
+        spec = specs.CalcSpec(
+            calculation=calculation, time_field=time_field, reads_row_kinds=reads_row_kinds
+        )
         return self.in_place(stream, lambda branch: branch._operator("Calc", spec, output))
 
     def keyed(

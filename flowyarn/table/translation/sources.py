@@ -8,7 +8,6 @@ from typing import Any
 from msgspec import structs
 
 from flowyarn.common.time import NO_TIMESTAMP
-from flowyarn.common.types import Row
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.datastream import DataStream
 from flowyarn.datastream import operator_specs as specs
@@ -47,7 +46,7 @@ def _(relation: TableScan, translation: Translation, needs: RequiredTraits) -> D
     strategy = _watermarks(relation, translation, columns)
     stream = connectors.read(translation.env, relation.table, relation.name, strategy)
     _identify_source(relation, translation, stream)
-    return _as_values(relation, translation, _with_kinds(relation, translation, stream), columns)
+    return _from_records(relation, translation, stream, columns)
 
 
 @translate.register
@@ -57,9 +56,9 @@ def _(relation: StreamScan, translation: Translation, needs: RequiredTraits) -> 
         function = _WithTimestamp(relation.kinds)
         stream = translation.in_place(relation.stream, lambda way: way.process(function))
         columns[-1] = identity(relation)[-1]
+        stream = _as_values(relation, translation, stream, columns)
     else:
-        stream = _with_kinds(relation, translation, relation.stream)
-    stream = _as_values(relation, translation, stream, columns)
+        stream = _from_records(relation, translation, relation.stream, columns)
     strategy = _watermarks(relation, translation, identity(relation))
     if strategy is None:
         return stream
@@ -96,18 +95,22 @@ def _watermarks(
     return scan.watermarks.strategy(columns, settings.zone, settings.idle_timeout_ms)
 
 
-def _with_kinds(relation: Relation, translation: Translation, stream: DataStream) -> DataStream:
-    """Append the row kind to each row if the relation is updating."""
+def _from_records(
+    relation: Relation,
+    translation: Translation,
+    stream: DataStream,
+    columns: Sequence[tuple[str, Expression]],
+) -> DataStream:
+    """Like `_as_values`, but also append each Row's kind if the relation is updating."""
     if not relation.is_updating:
-        return stream
+        return _as_values(relation, translation, stream, columns)
     if translation.settings.batch:
         raise SqlError(
             "updating tables can only be read in streaming mode",
             detail=relation.summary,
             hint="SET 'execution.runtime-mode' = 'streaming'",
         )
-    spec = specs.MapSpec(function=_with_kind)
-    return translation.in_place(stream, lambda way: way._operator("Changes", spec))
+    return translation.calc(relation, stream, None, columns, reads_row_kinds=True)
 
 
 def _as_values(
@@ -138,10 +141,6 @@ def _(relation: WatermarkAssigner, translation: Translation, needs: RequiredTrai
 
 
 # ----------------------------------------------------------------------------------- functions
-
-
-def _with_kind(row: Row) -> tuple[Any, ...]:
-    return (*row, row.get_row_kind().value)
 
 
 class _WithTimestamp(ProcessFunction):

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.common.typeinfo import RowTypeInfo, Types
 from flowyarn.datastream.operator_specs import CalcSpec
 from flowyarn.errors import ProgramError
-from flowyarn.records.batch import RecordBatch
+from flowyarn.records.batch import RecordBatch, columns_or_changelog
 from flowyarn_engine.operators.functions.called_functions import CalledFunctions
 from flowyarn_engine.operators.operator import (
     Operator,
@@ -48,7 +48,7 @@ class CalcOperator(Operator[CalcSpec]):
 
     def fields_read(self) -> frozenset[int | str] | None:
         fields: frozenset[int | str] = self._calculation.fields
-        return fields
+        return None if self.spec.reads_row_kinds else fields
 
     def open(self) -> None:
         self._functions.open(self._calculation.functions, self.context)
@@ -59,6 +59,8 @@ class CalcOperator(Operator[CalcSpec]):
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         result = None
+        if self.spec.reads_row_kinds:
+            batch = _with_row_kinds(batch)
         if batch.has_columns and not batch.has_rows:
             if len(batch) >= _COLUMN_ROWS_MIN and self._calculation.knows_columns:
                 result = self._by_columns(batch)
@@ -88,13 +90,28 @@ class CalcOperator(Operator[CalcSpec]):
         kind, time_field = self._calculation.output_type, self.spec.time_field
         rows, columns = (output, None) if isinstance(output, list) else (None, output)
         if time_field is None:
+            changelog = None
+            if self._calculation.kinds and columns is not None:
+                columns, changelog = columns_or_changelog(columns)
             if batch.timestamps is None and not batch.watermarks and mask is not None:
-                return RecordBatch(rows, columns, type_info=kind, private=batch.private)
+                return RecordBatch(
+                    rows, columns, type_info=kind, private=batch.private, changelog=changelog
+                )
             counts = None if mask is None else mask.to_numpy(zero_copy_only=False)
-            return batch.with_records(rows, columns, kind, counts=counts)
+            return batch.with_records(rows, columns, kind, counts=counts, changelog=changelog)
+        assert not self._calculation.kinds, "only internal records are assigned event time"
         if rows is not None:
             return RecordBatch.from_rows(rows, _times_of_rows(rows, time_field), type_info=kind)
         return RecordBatch.from_columns(output, kind, _times_of_column(output.column(time_field)))
+
+
+def _with_row_kinds(batch: RecordBatch) -> RecordBatch:
+    """Convert Rows to tuples whose last field is the row kind."""
+    if batch.has_rows:
+        return batch.with_records([(*row, row.get_row_kind().value) for row in batch.rows()])
+    assert isinstance(batch.type_info, RowTypeInfo), "only Rows have row kinds"
+    kind = Types.TUPLE([*batch.type_info.get_field_types(), Types.BYTE()])
+    return batch.with_records(None, batch.changelog(), kind)
 
 
 def _as_tuples(batch: RecordBatch) -> RecordBatch:

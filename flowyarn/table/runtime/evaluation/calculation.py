@@ -100,10 +100,8 @@ class Calculation:
     def _vectorized(self) -> VectorizedCalculation | None:
         from flowyarn.table.runtime.vectorized.calculation import VectorizedCalculation
 
-        if self.kinds or not self.columns:
-            # Columnar batches cannot store row kinds, and a batch without columns would lose its
-            # row count.
-            return None
+        if len(self.columns) <= self.kinds:
+            return None  # a batch without columns would lose its row count
         if any(_has_state(node) for part in self.expressions for node in walk(part)):
             return None
         try:
@@ -129,7 +127,8 @@ class Calculation:
             The output batch and the filter mask, which is None if there is no filter. The output
             is a list of rows if Arrow cannot store one of its values. The result is None if the
             input columns do not have the types of the expressions. Nothing has been evaluated in
-            that case, and the caller must evaluate the batch row by row.
+            that case, and the caller must evaluate the batch row by row. If `kinds` is set, the
+            output batch is a changelog.
         """
         assert self._vectorized is not None, (
             "the caller must check that the calculation can be vectorized"

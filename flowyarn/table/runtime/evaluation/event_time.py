@@ -71,19 +71,22 @@ class RowTimes(BatchTimestampExtractor):
 
     def of(self, batch: RecordBatch) -> array[int]:
         """Return the timestamps in milliseconds, leaving a columnar batch in columnar form."""
-        if not batch.has_columns or batch.has_rows:
+        if batch.has_rows:
             return _milliseconds(self._calculation.project(batch.rows()))
+        columns = batch.changelog() if batch.has_changelog else batch.columns()
         if self._calculation.knows_columns:
             from flowyarn.records.arrow import milliseconds_of
 
-            computed = self._calculation.of_columns(batch.columns())
+            computed = self._calculation.of_columns(columns)
             if computed is not None and isinstance(computed[0], list):
                 return _milliseconds(computed[0])
             if computed is not None:
                 return milliseconds_of(computed[0].column(0))
-        return _milliseconds(self._narrowed_calculation.project(self._narrowed_rows(batch)))
+        return _milliseconds(
+            self._narrowed_calculation.project(self._narrowed_rows(batch, columns))
+        )
 
-    def _narrowed_rows(self, batch: RecordBatch) -> Sequence[Any]:
+    def _narrowed_rows(self, batch: RecordBatch, columns: pa.RecordBatch) -> Sequence[Any]:
         """Return one tuple per row, containing only the columns that the expression reads."""
         from flowyarn.records.arrow import rows_from_columns
 
@@ -94,9 +97,9 @@ class RowTimes(BatchTimestampExtractor):
             "a table source must produce rows or tuples"
         )
         types = type_info.get_field_types()
-        columns: pa.RecordBatch = batch.columns().select(self._column_indices)
         return rows_from_columns(
-            columns, Types.TUPLE([types[index] for index in self._column_indices])
+            columns.select(self._column_indices),
+            Types.TUPLE([types[index] for index in self._column_indices]),
         )
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 
 from flowyarn.errors import TypeMismatchError
-from flowyarn.records.arrow import arrow_schema, column_decoder
+from flowyarn.records.arrow import ROW_KIND, arrow_schema, column_decoder
 from flowyarn.table.functions.time_zones import time_zone
 from flowyarn.table.plan.expressions import Apply, Expression, Reference, walk
 from flowyarn.table.runtime.evaluation.types import arrow_type, has_arrow_form, type_info
@@ -51,6 +51,8 @@ class VectorizedCalculation:
         }
         self._encoders = [encoder(value.data_type) for value in values]
         self._schema = arrow_schema(calculation.output_type)
+        if calculation.kinds:
+            self._schema = self._schema.append(ROW_KIND)
         self._output_types = self._schema.types
         outputs: list[Expression] = []
         for index, (column, value) in enumerate(zip(calculation.columns, values, strict=True)):

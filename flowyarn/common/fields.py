@@ -33,6 +33,11 @@ _METHOD_TAKES_TIME = (lambda self, record, time: record[0]).__code__
 #: The index of the field in the `co_consts` of such a function.
 _FIELD_AT = _TAKES_FIELD.co_consts.index(0) if 0 in _TAKES_FIELD.co_consts else None
 
+#: The position of a field in a record, followed by positions within nested rows.
+FieldPath = tuple[int, ...]
+#: The fields that a consumer of records reads, by position, name or path.
+FieldsRead = frozenset[int | str | FieldPath]
+
 
 def taken_field(function: Any) -> int | str | None:
     """Return the field that a plain accessor such as `lambda r: r[1]` selects, or None."""

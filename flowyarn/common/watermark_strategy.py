@@ -127,12 +127,13 @@ class BatchTimestampExtractor(ABC):
     """Extracts the times that drive watermarks from a whole batch. Used by table queries.
 
     Attributes:
-        fields: The positions of the fields that the extractor reads.
+        fields: The positions of the fields that the extractor reads. A tuple of positions selects
+            a field of a nested row.
         functions: The user-defined functions that the extractor calls. They are opened before the
             first batch.
     """
 
-    fields: frozenset[int]
+    fields: frozenset[int | tuple[int, ...]]
     functions: Sequence[Any] = ()
 
     @abstractmethod

@@ -78,6 +78,9 @@ class ParquetReader(ColumnFileReader):
     int96_unit: str | None = None
     #: Whether repetitive strings stay dictionary-encoded if all consumers accept that.
     keeps_dictionaries: bool = True
+    #: Whether the unused fields of ROW columns are skipped. The cast to the declared type matches
+    #: fields by name and fills in NULLs.
+    skips_nested_fields: bool = True
 
     def __init__(
         self, split: FileSplit, context: SourceReaderContext, form: ColumnarRowFormat
@@ -111,6 +114,21 @@ class ParquetReader(ColumnFileReader):
 
     def schema_of(self, file: Any) -> pa.Schema:
         return file.schema_arrow
+
+    def _to_read(self, names: list[str | None], schema: pa.Schema) -> list[str]:
+        """Replace each partly used ROW column with the dotted names of its used fields."""
+        import pyarrow as pa
+
+        # The attribute is internal to the engine, and not part of the public context.
+        nested = getattr(self.context, "nested_fields_read", {}) if self.skips_nested_fields else {}
+        read = []
+        for name in super()._to_read(names, schema):
+            in_file, fields = schema.field(name).type, []
+            if pa.types.is_struct(in_file) and names.count(name) == 1:
+                used = nested.get(self._names[names.index(name)], ())
+                fields = [f"{name}.{field.name}" for field in in_file if field.name in used]
+            read += fields or [name]
+        return read
 
     def row_group_offsets(self, file: Any) -> Iterable[int]:
         """Yield the byte offset of the first column chunk of each row group."""

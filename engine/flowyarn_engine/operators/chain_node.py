@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol
 
+from flowyarn.common.fields import FieldPath, FieldsRead
 from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.operator_specs import OperatorBlob
 from flowyarn.records.batch import RecordBatch
@@ -89,9 +90,9 @@ class ChainOutput:
         """Return the operators that are chained directly to the main output."""
         return [target.operator for target in self._main if isinstance(target, ChainNode)]
 
-    def fields_read(self) -> frozenset[int | str] | None:
+    def fields_read(self) -> FieldsRead | None:
         """Return the `Row` fields that consumers may read, or None if they may read any field."""
-        fields_read: set[int | str] = set()
+        fields_read: set[int | str | FieldPath] = set()
         for target in self._all:
             if not isinstance(target, ChainNode):
                 return None

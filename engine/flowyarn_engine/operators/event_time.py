@@ -14,7 +14,7 @@ from math import isfinite
 from operator import itemgetter
 from typing import Any, Final
 
-from flowyarn.common.fields import has_field, reader
+from flowyarn.common.fields import FieldsRead, has_field, reader
 from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.watermark_strategy import (
     FieldTimestampAssigner,
@@ -85,7 +85,7 @@ class EventTime:
         return self._bound_ms is None and self._generator is None and not self._idle_timeout_ms
 
     @property
-    def fields_read(self) -> frozenset[int | str] | None:
+    def fields_read(self) -> FieldsRead | None:
         """The fields that the strategy reads, or None if it needs whole records."""
         if self._extract is not None or self._generator is not None:
             return None

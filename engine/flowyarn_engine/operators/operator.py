@@ -52,6 +52,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from msgspec import Struct
 
+from flowyarn.common.fields import FieldsRead
 from flowyarn.datastream.operator_specs import OperatorBlob, OperatorSpec
 from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import Clock
@@ -316,8 +317,11 @@ class Operator(ABC, Generic[S]):
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Process records of one input."""
 
-    def fields_read(self) -> frozenset[int | str] | None:
-        """Return the `Row` fields that the operator may read, or None if it may read any field."""
+    def fields_read(self) -> FieldsRead | None:
+        """Return the `Row` fields that the operator may read, or None if it may read any field.
+
+        Call this only after all operators of the chain are set up.
+        """
         return None
 
     def process_columns(self, batch: RecordBatch, input_index: int) -> bool:

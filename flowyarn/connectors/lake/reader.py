@@ -135,6 +135,7 @@ class _FileReader(ParquetReader):
     split: LakeSplit
     int96_unit = "us"  # Spark's INT96 timestamps overflow in nanoseconds after the year 2262
     keeps_dictionaries = False
+    skips_nested_fields = False  # nested fields are matched by ID
 
     def __init__(
         self,

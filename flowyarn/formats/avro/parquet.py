@@ -159,6 +159,7 @@ class AvroParquetFormat(StreamFormat):
 
 class _AvroParquetReader(ParquetReader):
     keeps_dictionaries = False
+    skips_nested_fields = False
 
     def __init__(self, split: FileSplit, context: SourceReaderContext, schema: AvroSchema) -> None:
         names = [field["name"] for field in schema.parsed["fields"]]

@@ -11,6 +11,7 @@ from flowyarn.datastream import DataStream
 from flowyarn.datastream.functions import ProcessFunction
 from flowyarn.table.binder.builder import identity, is_volatile
 from flowyarn.table.functions.temporal import WATERMARK
+from flowyarn.table.optimizer.terms import calls_user_code, is_call
 from flowyarn.table.plan.expressions import (
     Apply,
     Expression,
@@ -58,7 +59,50 @@ def computed(
         )
     else:
         stream = translation.records(input_relation, input_needs)
+        if (parts := _split_before_user_code(calc)) is not None:
+            first, calc = parts
+            stream = translation.calc(input_relation, stream, first.condition, first.columns)
+            input_relation = first
     return translation.calc(input_relation, stream, calc.condition, calc.columns, time_field, rows)
+
+
+def _split_before_user_code(calc: Calc) -> tuple[Calc, Calc] | None:
+    """Split a `Calc` into its built-in computations and its calls of user functions.
+
+    An operator that calls user functions receives small slices of a batch, on which vectorized
+    expressions are slow. The result is None if there is nothing to separate.
+    """
+    columns = [column for _, column in calc.columns]
+    terms = conjuncts(calc.condition)
+    if not any(map(calls_user_code, columns)) or any(map(_has_effects, terms)):
+        return None
+    inputs: list[Expression] = []
+
+    def change(node: Expression) -> Expression | None:
+        if isinstance(node, Reference):
+            if node not in inputs:
+                inputs.append(node)
+            return Reference(node.data_type, inputs.index(node))
+        return None
+
+    def moved(column: Expression) -> Expression:
+        if is_call(column, "$TO_RECORD"):  # its values must not be passed to another operator
+            return column.with_operands((moved(column.operands[0]),))
+        if _has_effects(column) or isinstance(column, Reference) or not references(column):
+            return rewrite(column, change)
+        inputs.append(column)
+        return Reference(column.data_type, len(inputs) - 1)
+
+    outputs = tuple([(name, moved(column)) for name, column in calc.columns])
+    if not inputs or not (terms or any(not isinstance(value, Reference) for value in inputs)):
+        return None
+    named = tuple([(f"$f{index}", value) for index, value in enumerate(inputs)])
+    first = Calc(calc.input, calc.condition, named)
+    return first, Calc(first, None, outputs)
+
+
+def _has_effects(expression: Expression) -> bool:
+    return calls_user_code(expression) or is_volatile(expression)
 
 
 def _calculation(translation: Translation, calc: Calc) -> Calculation:

@@ -7,10 +7,12 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final
 
+from flowyarn.common.fields import FieldPath, FieldsRead
 from flowyarn.common.typeinfo import RowTypeInfo, Types
 from flowyarn.datastream.operator_specs import CalcSpec
 from flowyarn.errors import ProgramError
 from flowyarn.records.batch import RecordBatch, columns_or_changelog
+from flowyarn_engine.operators.chain_node import ChainOutput
 from flowyarn_engine.operators.functions.called_functions import CalledFunctions
 from flowyarn_engine.operators.operator import (
     Operator,
@@ -33,6 +35,8 @@ _COLUMN_ROWS_MIN: Final = 128
 class CalcOperator(Operator[CalcSpec]):
     """Filters and projects the rows of a query, vectorized where possible."""
 
+    handles_watermarks = True
+
     def __init__(self, spec: CalcSpec) -> None:
         super().__init__(spec)
         self._calculation = spec.calculation
@@ -46,9 +50,21 @@ class CalcOperator(Operator[CalcSpec]):
         self.decodes_dictionaries = self.takes_columns
         self.calls_functions = bool(self._calculation.functions)
 
-    def fields_read(self) -> frozenset[int | str] | None:
-        fields: frozenset[int | str] = self._calculation.fields
-        return None if self.spec.reads_row_kinds else fields
+    def fields_read(self) -> FieldsRead | None:
+        if self.spec.reads_row_kinds:
+            return None
+        fields: FieldsRead = self._calculation.paths_read(self._used_outputs())
+        return fields
+
+    def _used_outputs(self) -> list[FieldPath] | None:
+        """Return the output fields that the rest of the chain reads, or None for all fields."""
+        if self._calculation.rows is not None or not isinstance(self.output, ChainOutput):
+            return None
+        fields = self.output.fields_read()
+        paths = [field for field in fields or () if isinstance(field, tuple)]
+        if fields is None or len(paths) < len(fields):
+            return None
+        return paths if self.spec.time_field is None else [*paths, (self.spec.time_field,)]
 
     def open(self) -> None:
         self._functions.open(self._calculation.functions, self.context)
@@ -77,7 +93,7 @@ class CalcOperator(Operator[CalcSpec]):
             rows = calculation.project(batch.rows())
         batch = batch.with_records(rows, None, calculation.output_type)
         if time_field is not None:
-            batch = batch.with_timestamps(_times_of_rows(rows, time_field))
+            batch = batch.with_timestamps(_times_of_rows(rows, time_field), batch.watermarks)
         return batch
 
     def _by_columns(self, batch: RecordBatch) -> RecordBatch | None:
@@ -89,20 +105,23 @@ class CalcOperator(Operator[CalcSpec]):
         output, mask = result
         kind, time_field = self._calculation.output_type, self.spec.time_field
         rows, columns = (output, None) if isinstance(output, list) else (None, output)
-        if time_field is None:
-            changelog = None
-            if self._calculation.kinds and columns is not None:
-                columns, changelog = columns_or_changelog(columns)
-            if batch.timestamps is None and not batch.watermarks and mask is not None:
-                return RecordBatch(
-                    rows, columns, type_info=kind, private=batch.private, changelog=changelog
-                )
+        changelog = None
+        if self._calculation.kinds and columns is not None:
+            columns, changelog = columns_or_changelog(columns)
+        if time_field is not None and batch.timestamps is not None:
+            batch = batch.with_timestamps(None, batch.watermarks)
+        if batch.timestamps is None and not batch.watermarks and mask is not None:
+            batch = RecordBatch(
+                rows, columns, type_info=kind, private=batch.private, changelog=changelog
+            )
+        else:
             counts = None if mask is None else mask.to_numpy(zero_copy_only=False)
-            return batch.with_records(rows, columns, kind, counts=counts, changelog=changelog)
-        assert not self._calculation.kinds, "only internal records are assigned event time"
+            batch = batch.with_records(rows, columns, kind, counts=counts, changelog=changelog)
+        if time_field is None:
+            return batch
         if rows is not None:
-            return RecordBatch.from_rows(rows, _times_of_rows(rows, time_field), type_info=kind)
-        return RecordBatch.from_columns(output, kind, _times_of_column(output.column(time_field)))
+            return batch.with_timestamps(_times_of_rows(rows, time_field), batch.watermarks)
+        return batch.with_timestamps(_times_of_column(output.column(time_field)), batch.watermarks)
 
 
 def _with_row_kinds(batch: RecordBatch) -> RecordBatch:

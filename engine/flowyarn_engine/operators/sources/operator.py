@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
+from flowyarn.common.fields import FieldsRead
 from flowyarn.common.time import NO_TIMESTAMP
-from flowyarn.common.typeinfo import TypeInformation
+from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation
 from flowyarn.datastream.operator_specs import SourceSpec
 from flowyarn.io.base import InputStatus, Source, SourceReader
 from flowyarn.io.source_reader import SourceReaderBase
@@ -49,16 +50,23 @@ class _ReaderContext:
         self,
         context: OperatorContext,
         output: Output,
-        timestamp_fields: frozenset[int | str] | None,
+        timestamp_fields: FieldsRead | None,
     ) -> None:
         self._context = context
         chained = output.chained() if isinstance(output, ChainOutput) else []
         self.fields_read: frozenset[int | str] | None = None
+        #: The used fields of each ROW column that is only partly used, by name.
+        self.nested_fields_read: dict[str, frozenset[str]] = {}
         # Do not skip unused fields when a debugger is attached, because the user may inspect the
         # whole record.
         if isinstance(output, ChainOutput) and timestamp_fields is not None and not is_traced():
             read = output.fields_read()
-            self.fields_read = None if read is None else read | timestamp_fields
+            if read is not None:
+                read |= timestamp_fields
+                self.fields_read = frozenset(
+                    [field[0] if isinstance(field, tuple) else field for field in read]
+                )
+                self.nested_fields_read = _nested_fields(read, context.blob.output_type)
         vectorized = [operator.takes_columns or operator.tries_columns for operator in chained]
         self.prefers_columns = any(vectorized)
         self.prefers_rows = not all(vectorized)
@@ -93,6 +101,21 @@ class _ReaderContext:
         # This callback only has to reset `_woken`, because the task polls the source after every
         # mailbox message.
         self._woken = False
+
+
+def _nested_fields(
+    read: FieldsRead, type_info: TypeInformation | None
+) -> dict[str, frozenset[str]]:
+    """Return the names of the used fields of each ROW column that no consumer reads as a whole."""
+    paths = [field for field in read if isinstance(field, tuple)]
+    if not isinstance(type_info, RowTypeInfo) or len(paths) < len(read):
+        return {}
+    columns = zip(type_info.get_field_names(), type_info.get_field_types(), strict=True)
+    return {
+        name: frozenset([column.get_field_names()[path[1]] for path in paths if path[0] == index])
+        for index, (name, column) in enumerate(columns)
+        if isinstance(column, RowTypeInfo) and (index,) not in paths
+    }
 
 
 @implements(SourceSpec)

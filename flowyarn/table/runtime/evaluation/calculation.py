@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from flowyarn.common.fields import FieldPath
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation
 from flowyarn.common.types import RowKind, row_maker
 from flowyarn.table.functions.registry import built_ins
 from flowyarn.table.functions.time_zones import time_zone
 from flowyarn.table.plan.expressions import Apply, Expression, UserCall, references, walk
+from flowyarn.table.runtime.evaluation.field_usage import WHOLE, paths_read
 from flowyarn.table.runtime.evaluation.rows import RowFunction, row_filter, row_projection
 from flowyarn.table.runtime.evaluation.types import record_type
 
@@ -58,6 +60,14 @@ class Calculation:
     def fields(self) -> frozenset[int]:
         """The indices of the input columns that the expressions read."""
         return frozenset().union(*map(references, self.expressions))
+
+    def paths_read(self, used: Collection[FieldPath] | None) -> frozenset[FieldPath]:
+        """Return the input fields that the output fields `used` (None: all) depend on."""
+        uses = [
+            (column, WHOLE if used is None else [path[1:] for path in used if path[0] == index])
+            for index, column in enumerate(self.columns)
+        ]
+        return paths_read(uses if self.condition is None else [*uses, (self.condition, WHOLE)])
 
     @cached_property
     def functions(self) -> list[Any]:

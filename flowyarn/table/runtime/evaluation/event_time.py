@@ -60,9 +60,9 @@ class RowTimes(BatchTimestampExtractor):
         return Calculation(None, (rewrite(self.time, change),), self.zone)
 
     @property
-    def fields(self) -> frozenset[int]:  # type: ignore[override]
-        """The indices of the columns that the expression reads."""
-        return self._calculation.fields
+    def fields(self) -> frozenset[int | tuple[int, ...]]:  # type: ignore[override]
+        """The paths of the fields that the expression reads."""
+        return self._calculation.paths_read(None)
 
     @property
     def functions(self) -> Sequence[Any]:  # type: ignore[override]

@@ -641,8 +641,9 @@ MINI_BATCH_LATENCY: ConfigOption[Duration] = _option(
     "together. An operator that has been idle for this time processes rows at once. 0 disables "
     "buffering.",
 )
+MINI_BATCH_ROWS = 32_768
 MINI_BATCH_SIZE: ConfigOption[int] = _option(
-    "table.exec.mini-batch.size", _INTEGER, 32_768,
+    "table.exec.mini-batch.size", _INTEGER, MINI_BATCH_ROWS,
     description="Maximum number of rows that a stateful SQL operator processes together. Flink's "
     "default, -1, is accepted and means the default.",
 )

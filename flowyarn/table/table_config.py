@@ -202,7 +202,7 @@ class TableConfig:
             broadcast_bytes=self._configuration.get(options.TABLE_BROADCAST_BYTES),
             merges_changes=self._configuration.get(options.MINI_BATCH),
             mini_batch_ms=self._configuration.get(options.MINI_BATCH_LATENCY).to_millis(),
-            mini_batch_rows=options.MINI_BATCH_SIZE.default if size == -1 else size,
+            mini_batch_rows=options.MINI_BATCH_ROWS if size == -1 else size,
             idle_timeout_ms=self._configuration.get(options.TABLE_IDLE_TIMEOUT).to_millis(),
         )
 

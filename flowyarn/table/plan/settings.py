@@ -32,8 +32,8 @@ class Settings:
     ttl_ms: int = 0
     idle_timeout_ms: int = 0
     merges_changes: bool = False
-    mini_batch_ms: int = options.MINI_BATCH_LATENCY.default.to_millis()
-    mini_batch_rows: int = options.MINI_BATCH_SIZE.default
+    mini_batch_ms: int = 0
+    mini_batch_rows: int = options.MINI_BATCH_ROWS
     drops_nulls: bool = False
     reorders_joins: bool = True
     disabled_rules: frozenset[str] = frozenset()

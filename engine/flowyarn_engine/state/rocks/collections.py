@@ -184,7 +184,8 @@ class RocksCollections(RocksRows):
         """Read the values that are not cached with one request to RocksDB."""
         collections = {key: self.entries.get(key) or self._clean.get(key) for key in keys}
         prefixes = {key: self._row_key(key) for key in collections}
-        values, missing, rows = [], [], []
+        values: list[Any] = []
+        missing, rows = [], []
         for key, part in zip(keys, map_keys, strict=True):
             collection = collections[key]
             value = _MISSING if collection is None else collection.parts.get(part, _MISSING)

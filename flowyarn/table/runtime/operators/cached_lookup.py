@@ -159,8 +159,8 @@ class CachedLookupJoin:
                 for record, count, end in zip(batch.rows(), counts.tolist(), ends, strict=True)
             ]
             return batch.with_records(bundles, private=False)
-        records = (pairs.rows(), None) if pairs.has_rows else (None, pairs.columns())
-        return batch.with_records(*records, self.output_type, private=False, counts=counts)
+        joined, columns = (pairs.rows(), None) if pairs.has_rows else (None, pairs.columns())
+        return batch.with_records(joined, columns, self.output_type, private=False, counts=counts)
 
     def _pairs(
         self, batch: RecordBatch, cache: TableCache, left: Indices, right: Indices

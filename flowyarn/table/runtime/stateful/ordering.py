@@ -40,8 +40,8 @@ def order_scores(column: pa.Array) -> Ints:
     """Return integers that are ordered like the values. The scores of NULLs are arbitrary."""
     if column.type == pa.binary() or pa.types.is_decimal(column.type):
         encoded = column.dictionary_encode(null_encoding="encode")
-        ranks = numbers(pc.array_sort_indices(encoded.dictionary)).argsort()
-        return ranks[numbers(encoded.indices)]
+        ranks: Ints = numbers(pc.array_sort_indices(encoded.dictionary)).argsort()
+        return ranks.take(numbers(encoded.indices))
     values = numbers(column)
     if values.dtype.kind != "f":
         return values.astype(np.int64)

@@ -206,7 +206,8 @@ class RegularJoin(BatchFunction):
             # The padded row is deleted before the first match, and inserted after the last one.
             flips = ((before == 0) != (before + steps == 0)).repeat(times)
             padded = ((flips + 1).cumsum() - 1 - adds)[flips]
-            origins, other, adds = [values.repeat(flips + 1) for values in (own, other, adds)]
+            times = flips + 1
+            origins, other, adds = own.repeat(times), other.repeat(times), adds.repeat(times)
             own = origins.copy()
             own[padded], adds[padded] = -1, ~adds[padded]
         if self._outer[side]:

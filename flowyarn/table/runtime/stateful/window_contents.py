@@ -150,7 +150,7 @@ class JoinedRows(WindowContents):
         self, values: list[Any], owners: Ints, count: int, side: int, rows: Changelog, groups: Ints
     ) -> list[Any]:
         stored = dict(zip(owners.tolist(), values, strict=True))
-        lists = [stored.get(group) or ([], []) for group in range(count)]
+        lists: list[Any] = [stored.get(group) or ([], []) for group in range(count)]
         packed = self._layouts[side].pack(rows.columns, rows.length)
         for group, row in zip(groups.tolist(), packed, strict=True):
             lists[group][side].append(row)

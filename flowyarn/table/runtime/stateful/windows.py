@@ -232,7 +232,8 @@ class AlignedWindows(WindowFunction):
         """Yield the contents of the windows up to `horizon`, and remove or rename their tables."""
         if self._next_end is None or self._next_end > horizon:
             return
-        slice_ends, advanced = sorted(self._slices), {}
+        slice_ends = sorted(self._slices)
+        advanced: dict[int, None] = {}
         # The windows close in the order of their slices, and use only slices that end before them.
         while slice_ends:
             end = min(part.next_end for part in self._slices[slice_ends[0]])

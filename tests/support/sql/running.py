@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
 from random import Random
+from typing import Any
+from unittest.mock import patch
 
 from flowyarn.common import Configuration, RestartStrategies
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.functions import MapFunction
 from flowyarn.errors import FlowyarnError
 from flowyarn.table import EnvironmentSettings, StreamTableEnvironment
+from flowyarn.table.runtime.stateful.function import BatchFunction, Signature
+from flowyarn.table.runtime.stateful.layout import Changelog
+from flowyarn_engine.operators.functions import calc
 
 from . import functions
 from .accidents import Slowly, stopped
@@ -38,6 +43,10 @@ class Setting:
         accident: The disruption of the job: `failure`, `savepoint`, or empty for none.
         proven: Whether to verify the traits of relations at run time. See `promises`.
         disabled_rules: The names of the optimizer rules to turn off.
+        merges_small_batches: Whether `mini_batch` applies to batches of any size.
+        vectorizes_small_batches: Whether projections and filters keep columnar batches of any size
+            columnar. This affects only jobs with parallelism 1, which run in this process.
+        options: Additional table options, as pairs of a key and a value.
     """
 
     streaming: bool = True
@@ -48,6 +57,9 @@ class Setting:
     accident: str = ""
     proven: bool = False
     disabled_rules: tuple[str, ...] = ()
+    merges_small_batches: bool = False
+    vectorizes_small_batches: bool = False
+    options: tuple[tuple[str, str], ...] = ()
 
 
 def run(
@@ -87,7 +99,9 @@ def run_together(
     with tempfile.TemporaryDirectory(prefix="fy-sql-") as directory:
         written = sinks or Lines(Path(directory, "out"), setting.accepts)
         job = _Job(tables, views, queries, setting, written, Path(directory))
-        job.run()
+        vectorizing = patch.object(calc, "_COLUMN_ROWS_MIN", 1)
+        with vectorizing if setting.vectorizes_small_batches else nullcontext():
+            job.run()
         return [
             outcome or written.outcome(number, query)
             for number, (query, outcome) in enumerate(zip(queries, job.refused, strict=True))
@@ -103,6 +117,23 @@ def planning_session(
         sinks = Lines(Path(directory, "out"), setting.accepts)
         job = _Job(tables, views, (), setting, sinks, Path(directory))
         yield job.session(StreamExecutionEnvironment.get_execution_environment())
+
+
+def _merging_small_batches() -> AbstractContextManager[Any]:
+    """Make the functions that are created in a `with` block emit net changes for every batch."""
+    initialize = BatchFunction.__init__
+
+    def merging(self: Any, signature: Signature) -> None:
+        initialize(self, signature)
+        if signature.merges_changes:
+            # Unlike a patched constant, an attribute is shipped to tasks in other processes.
+            self.merges_changes = _always
+
+    return patch.object(BatchFunction, "__init__", merging)
+
+
+def _always(rows: Changelog) -> bool:
+    return True
 
 
 class _Job:
@@ -156,7 +187,10 @@ class _Job:
             env.enable_checkpointing(200)
             env.set_restart_strategy(RestartStrategies.fixed_delay_restart(3, 1))
         session = self.session(env)
-        with proven(self._directory / "proofs") if setting.proven else nullcontext():
+        with (
+            proven(self._directory / "proofs") if setting.proven else nullcontext(),
+            _merging_small_batches() if setting.merges_small_batches else nullcontext(),
+        ):
             self._insert(session)
         self._sinks.complete(part)
         return env
@@ -176,6 +210,8 @@ class _Job:
         session = StreamTableEnvironment.create(env, mode())
         config = session.get_config()
         config.set("table.exec.mini-batch.enabled", str(self._setting.mini_batch).lower())
+        for key, value in self._setting.options:
+            config.set(key, value)
         # Keys may be NULL in intermediate results. Only the final result is compared.
         config.set("table.exec.sink.not-null-enforcer", "DROP")
         if rules := self._setting.disabled_rules:

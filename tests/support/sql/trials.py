@@ -19,6 +19,14 @@ _VIEWS: Final = 3
 #: Sources that can be slowed down, so that a failure or savepoint occurs before they end.
 _SLOW: Final = ("stream", "union", "changes")
 _PARALLELISM: Final = (1, 2, 2, 3, 4)
+#: Options that change where the mini-batches of stateful operators end.
+_BATCHING: Final = (
+    (),
+    (),
+    (("table.exec.mini-batch.allow-latency", "0 ms"),),
+    (("table.exec.mini-batch.allow-latency", "200 ms"),),
+    (("table.exec.mini-batch.size", "7"),),
+)
 
 
 @dataclass(frozen=True)
@@ -82,6 +90,7 @@ class Trial:
         accepts = chance.choice(["CHANGES", "UPSERTS", "UPSERTS", "REPLACED"])
         if wanted.server:
             accepts, streaming = "UPSERTS", True
+        batching = self._chance("batching")
         self.setting = Setting(
             streaming,
             wanted.parallelism or parallelism,
@@ -90,6 +99,9 @@ class Trial:
             shared=chance.random() < 0.8,
             accident=wanted.accident,
             proven=self._is_proven(chance.random() < 0.5),
+            merges_small_batches=batching.random() < 0.75,
+            vectorizes_small_batches=batching.random() < 0.75,
+            options=batching.choice(_BATCHING),
         )
         self.tables = self._tables(chance)
         self.views: dict[str, Rows] = {}

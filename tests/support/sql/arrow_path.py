@@ -24,7 +24,7 @@ import pyarrow.parquet as pq
 from flowyarn.common import Row, Types
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.table import Schema, StreamTableEnvironment
-from flowyarn.table.runtime.vectorized import local_aggregate
+from flowyarn.table.runtime.stateful.layout import Layout
 from flowyarn.table.runtime.vectorized.forms.conditions import COMPARISONS
 
 from .collected import collect_all, difference
@@ -197,18 +197,22 @@ def _comparisons_confuse_their_bounds() -> AbstractContextManager[Any]:
     return patch.dict(COMPARISONS, {sign: COMPARISONS[other] for sign, other in confused.items()})
 
 
-def _local_aggregates_count_nulls() -> AbstractContextManager[Any]:
-    states = local_aggregate.LocalAggregate._states
+def _stateful_operators_lose_nulls() -> AbstractContextManager[Any]:
+    stored_columns = Layout._stored_columns
 
-    def counting_nulls(self: Any, number: int, aggregate: Any, lists: dict[str, Any]) -> Any:
-        return states(self, number, aggregate, {**lists, f"a{number}_count": lists["count_all"]})
+    def without_nulls(self: Layout, batch: Any) -> list[pa.Array] | None:
+        columns = stored_columns(self, batch)
+        return columns and [
+            pa.Array.from_buffers(part.type, len(part), [None, *part.buffers()[1:]], 0, part.offset)
+            for part in columns
+        ]
 
-    return patch.object(local_aggregate.LocalAggregate, "_states", counting_nulls)
+    return patch.object(Layout, "_stored_columns", without_nulls)
 
 
 #: The bugs that the queries must detect. Each is active within a `with` block, but only in jobs
 #: with parallelism 1, which run in this process.
 BUGS: Final = {
     "comparisons confuse their bounds": _comparisons_confuse_their_bounds,
-    "local aggregates count NULLs": _local_aggregates_count_nulls,
+    "stateful operators lose NULLs": _stateful_operators_lose_nulls,
 }

@@ -7,10 +7,9 @@ in which each value is replaced with a string.
 
 from __future__ import annotations
 
-import pickle
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from decimal import Decimal
 from random import Random
@@ -23,7 +22,8 @@ from flowyarn.common import Row, RowKind, Types
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.table import Schema, StreamTableEnvironment
-from flowyarn.table.runtime.operators import changelog, join
+from flowyarn.table.runtime.operators import changelog
+from flowyarn.table.runtime.stateful import layout
 
 from .collected import collect_all, difference
 
@@ -233,11 +233,13 @@ def differences(seed: int, queries: int) -> Iterator[tuple[str, str]]:
 
 
 def _rows_are_identified_by_pickle() -> AbstractContextManager[Any]:
-    return patch.object(join, "canonical", pickle.dumps)
+    return patch.object(layout.Layout, "is_exact", True)
 
 
-def _keys_depend_on_the_representation() -> AbstractContextManager[Any]:
-    return patch.object(changelog, "canonical", repr)
+@contextmanager
+def _keys_depend_on_the_representation() -> Iterator[None]:
+    with patch.object(changelog, "canonical", repr), patch.object(layout, "canonical", repr):
+        yield
 
 
 #: The bugs that the queries must detect. Each is active within a `with` block, but only in jobs

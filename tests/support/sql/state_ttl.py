@@ -19,6 +19,7 @@ from typing import Any, Final
 from unittest.mock import patch
 
 from flowyarn.table.runtime.operators.changelog import ChangelogSpec
+from flowyarn.table.runtime.stateful.function import BatchFunction
 from flowyarn.table.translation.core import Translation
 
 from .stepwise import StepwiseQuery
@@ -215,12 +216,13 @@ def _every_operator_expires() -> AbstractContextManager[Any]:
 
 
 def _unchanged_rows_are_suppressed() -> AbstractContextManager[Any]:
-    updates = ChangelogSpec.updates
+    updates = BatchFunction.updates
 
-    def suppressing(self: ChangelogSpec, *rows: Any) -> Any:
-        return updates(replace(self, ttl_ms=0), *rows)
+    def suppressing(self: BatchFunction, *arguments: Any) -> Iterator[Any]:
+        with patch.object(self, "changes", replace(self.changes, ttl_ms=0)):
+            yield from updates(self, *arguments)
 
-    return patch.object(ChangelogSpec, "updates", suppressing)
+    return patch.object(BatchFunction, "updates", suppressing)
 
 
 #: The bugs that the queries must detect. Each is active within a `with` block.

@@ -23,6 +23,7 @@ from flowyarn.testing.output import Emitted
 
 _ROWS = Types.ROW_NAMED(["k", "v", "ms"], [Types.INT(), Types.INT(), Types.LONG()])
 _TABLES = ("a", "b", "upserts", "c", "d")
+_DEFAULTS = {"table.local-time-zone": "UTC", "table.exec.mini-batch.allow-latency": "0 ms"}
 
 
 class StepwiseQuery:
@@ -43,7 +44,7 @@ class StepwiseQuery:
 
     def __init__(self, sql: str, options: Mapping[str, str]) -> None:
         tables = StreamTableEnvironment.create()
-        for key, value in {"table.local-time-zone": "UTC", **options}.items():
+        for key, value in {**_DEFAULTS, **options}.items():
             tables.get_config().set(key, value)
         self._sources = {name: _declare(tables, name) for name in _TABLES}
         table = tables.sql_query(sql)

@@ -22,6 +22,8 @@ from zoneinfo import ZoneInfo
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.table import EnvironmentSettings, StreamTableEnvironment
 from flowyarn.table.runtime.operators.windows import Timeline
+from flowyarn.table.runtime.stateful.window_contents import TopRows
+from flowyarn.table.runtime.stateful.windows import WindowFunction
 
 #: Time zones and the UTC times of their clock changes.
 CLOCK_CHANGES: Final = (
@@ -249,8 +251,15 @@ class _EarlyTimeline(Timeline):
 
 
 def _window_top_n_closes_early() -> AbstractContextManager[Any]:
-    # Tasks run in other processes, so the bug must be shipped with the pickled functions.
-    return patch("flowyarn.table.runtime.operators.rank.Timeline", _EarlyTimeline)
+    initialize = WindowFunction.__init__
+
+    def closing_early(self: Any, signature: Any, contents: Any, zone: Any, *others: Any) -> None:
+        initialize(self, signature, contents, zone, *others)
+        if isinstance(contents, TopRows):
+            # Tasks run in other processes, so the bug must be shipped with the pickled functions.
+            self.timeline = _EarlyTimeline(zone)
+
+    return patch.object(WindowFunction, "__init__", closing_early)
 
 
 #: The bugs that the queries must detect. Each is active within a `with` block.

@@ -2,24 +2,17 @@
 
 from __future__ import annotations
 
-import pyarrow as pa
 import pytest
 
-from flowyarn.table import DataTypes
-from flowyarn.table.plan.aggregates import Aggregate
-from flowyarn.table.runtime.evaluation.types import record_type
-from flowyarn.table.runtime.operators.aggregation import Aggregator
-from flowyarn.table.runtime.vectorized.local_aggregate import LocalAggregate
 from tests.support.sql import arrow_path
 from tests.support.sql.dimensions import planted_difference
+from tests.support.sql.stepwise import StepwiseQuery
 
 
-def test_local_sum_of_doubles_that_cancel_out_is_a_double() -> None:
-    types = [DataTypes.INT(), DataTypes.DOUBLE()]
-    sums = (Aggregate("SUM", (1,), types[1]),)
-    batch = pa.record_batch({"k": [1, 1], "v": [1.5, -1.5]})
-    partials = LocalAggregate(record_type(types), 1, sums, None, None).of_columns([batch])
-    assert partials and repr(Aggregator(sums, False).results(partials[0].group)) == "(0.0,)"
+def test_sum_of_doubles_that_cancel_out_is_a_double() -> None:
+    with StepwiseQuery("SELECT SUM(v * 0.5E0) FROM a GROUP BY k", {}) as query:
+        query.insert("a", *[(1, 3, 0), (1, -3, 0)] * 100)
+    assert repr(query.changes) == "[(0.0, 0)]"
 
 
 def test_random_queries_agree_on_rows_and_columns() -> None:

@@ -16,12 +16,14 @@ from hypothesis import strategies as st
 from flowyarn.common.typeinfo import Types
 from flowyarn.common.types import Row, RowKind
 from flowyarn.datastream import DataStream
-from flowyarn.datastream.operator_specs import CalcSpec, CombineSpec
+from flowyarn.datastream.operator_specs import CalcSpec
 from flowyarn.datastream.transformations import walk
 from flowyarn.records.arrow import columns_from_rows
+from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import DataTypes
 from flowyarn.table import Schema, StreamTableEnvironment
-from flowyarn.table.runtime.operators import aggregation
+from flowyarn.table.runtime.evaluation.types import record_type
+from flowyarn.table.runtime.stateful import function
 from flowyarn.testing import OperatorHarness, Script, check_operator
 from flowyarn.testing import batching_check as check
 from flowyarn.testing.output import Emitted
@@ -36,6 +38,7 @@ def environment() -> StreamTableEnvironment:
     `c`.
     """
     tables = StreamTableEnvironment.create()
+    tables.get_config().set("table.exec.mini-batch.allow-latency", "0 ms")
     row = Row("", 0, EPOCH)
     schema = Schema.new_builder().column("k", DataTypes.STRING()).column("v", DataTypes.BIGINT())
     schema.column("ts", DataTypes.TIMESTAMP(3)).watermark("ts", "ts")
@@ -143,7 +146,7 @@ def test_group_aggregate_matches_reference_result(
     on_backend = partial(make, configuration={"state.backend.type": backend})
     rescaled = check.RESCALED_SHARE if together_min > 1 else 0  # compares individual changes
     with (
-        patch.object(aggregation, "_MERGE_CHANGES_MIN_RECORDS", together_min),
+        patch.object(function, "NET_CHANGES_ROWS_MIN", together_min),
         patch.object(check, "RESCALED_SHARE", rescaled),
     ):
         emitted = check_operator(on_backend, changes(records), seed, compare=table_of)
@@ -163,20 +166,20 @@ def test_group_aggregate_matches_reference_result(
 
 @settings(max_examples=25, deadline=None)
 @given(records=records, each=st.integers(1, 9))
-def test_group_aggregate_result_is_the_same_with_and_without_local_pre_aggregation(
+def test_group_aggregate_result_is_the_same_for_rows_and_columns(
     records: list[tuple[Any, ...]], each: int
 ) -> None:
     aggregates = "COUNT(*), COUNT(v), SUM(v), MIN(v), MAX(ts), AVG(v)"
     make = operator(f"SELECT k, {aggregates} FROM a GROUP BY k", "GroupAggregate")
     rows = as_given(new_rows(records), make)
-    steps = [getattr(one, "spec", None) for one in walk(make.step.inputs[:1])]  # type: ignore[attr-defined]
-    (combination,) = [one.combination for one in steps if isinstance(one, CombineSpec)]
+    (source,) = make.step.spec.function.signature.inputs  # type: ignore[attr-defined]
+    type_info = record_type(source.types)
     with make() as one_by_one, make() as combined:
         for row in left(rows):
             one_by_one.process_element(row)
         for first in range(0, len(records), each):
-            part = columns_from_rows(left(rows)[first : first + each], combination.type_info)
-            combined.process_elements(*combination.of_columns([part]))
+            part = columns_from_rows(left(rows)[first : first + each], type_info)
+            combined.process_batch(RecordBatch.from_columns(part, type_info))
         assert table_of(combined.emitted) == table_of(one_by_one.emitted)
         keys = [one.value[0] for one in combined.emitted if one.kind == "record"]
         assert len(keys) <= 2 * len(one_by_one.emitted)
@@ -190,7 +193,7 @@ def test_idle_groups_expire_after_state_ttl(backend: str) -> None:
     finally:
         TABLES.get_config().set("table.exec.state.ttl", "0 s")
     with (
-        patch.object(aggregation, "_MERGE_CHANGES_MIN_RECORDS", 1),
+        patch.object(function, "NET_CHANGES_ROWS_MIN", 1),
         make(configuration={"state.backend.type": backend}) as harness,
     ):
         harness.process_elements(("a", 1, 0), ("b", 2, 0))

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from flowyarn.table import StreamTableEnvironment
+from flowyarn.datastream.operator_specs import BatchFunctionSpec
+from flowyarn.table import DataTypes, StreamTableEnvironment
 from flowyarn.table.plan.traits import holds_for
 from flowyarn.table.runtime.operators.changelog import (
     DELETE,
@@ -15,7 +16,8 @@ from flowyarn.table.runtime.operators.changelog import (
     UPDATE_BEFORE,
     ChangelogSpec,
 )
-from flowyarn.table.runtime.operators.upserts import SinkUpsertMaterializer
+from flowyarn.table.runtime.stateful.function import Input, Signature
+from flowyarn.table.runtime.stateful.upserts import SinkUpsertMaterializer
 from flowyarn.testing import OperatorHarness
 
 LATEST = """(SELECT id, customer, price FROM (
@@ -63,7 +65,10 @@ def test_upsert_materializer_handles_out_of_order_retraction() -> None:
         (new, UPDATE_BEFORE, [(*new, DELETE)]),
         (new, UPDATE_AFTER, [(*new, INSERT)]),
     ]
-    with OperatorHarness.keyed_process(SinkUpsertMaterializer(changes), itemgetter(0)) as harness:
+    types = [DataTypes.INT(), DataTypes.STRING(), DataTypes.DOUBLE()]
+    function = SinkUpsertMaterializer(Signature([Input(types, [0], True)], types, changes))
+    spec = BatchFunctionSpec(function=function, latency_ms=0, size=1)
+    with OperatorHarness(spec, keys=(itemgetter(0),)) as harness:
         for row, kind, expected in steps:
             before = len(harness.records)
             harness.process_element((*row, kind))

@@ -26,6 +26,7 @@ from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.table import Schema, StreamTableEnvironment
 from flowyarn.table.runtime.stateful.layout import Layout
 from flowyarn.table.runtime.vectorized.forms.conditions import COMPARISONS
+from flowyarn_engine.operators.functions import calc
 
 from .collected import collect_all, difference
 
@@ -181,7 +182,9 @@ def differences(seed: int, queries: int) -> Iterator[tuple[str, str]]:
             pa.array(*pair) for pair in zip(columns.values(), [k[2] for k in types], strict=True)
         ]
         pq.write_table(pa.table(arrays, names=[*columns]), Path(directory, "rows"))
-        results = collect_all(both, declare, _comparable, options)
+        # On a busy machine, a source may emit only small batches, which are not vectorized.
+        with patch.object(calc, "_COLUMN_ROWS_MIN", 1):
+            results = collect_all(both, declare, _comparable, options)
     for number, kind in enumerate(kinds):
         text = difference(results[2 * number], results[2 * number + 1])
         yield kind, text and f"{options}: {both[2 * number]}\n  {text}"

@@ -577,7 +577,7 @@ def test_state_ttl_hint_overrides_global_ttl():
     joined = functions(f"SELECT {hint} x.v, b.v FROM a AS x JOIN b ON x.k = b.k")
     assert joined["RegularJoin"]._ttls_ms == (1000, 7000)
     grouped = functions("SELECT /*+ STATE_TTL('b'='2s') */ k, SUM(v) FROM b WHERE v > 1 GROUP BY k")
-    assert grouped["GroupAggregation"]._changes.ttl_ms == 2000
+    assert grouped["GroupAggregation"].changes.ttl_ms == 2000
     with pytest.raises(
         SqlError, match="STATE_TTL hint refers to 'a', which is not in the FROM clause"
     ):

@@ -129,6 +129,11 @@ def changes(records: list[tuple[Any, ...]], inputs: int = 1) -> Script:
     return script
 
 
+def without_time(script: Script) -> Script:
+    """Remove the column `ts` from changes, like the projection upstream of GROUP BY."""
+    return Script([(kind, (*row[:2], row[-1]), at, side) for kind, row, at, side in script.steps])
+
+
 AGGREGATES = "COUNT(*), COUNT(v), SUM(v), MIN(v), MAX(v), AVG(v), COUNT(DISTINCT v)"
 
 
@@ -149,7 +154,7 @@ def test_group_aggregate_matches_reference_result(
         patch.object(function, "NET_CHANGES_ROWS_MIN", together_min),
         patch.object(check, "RESCALED_SHARE", rescaled),
     ):
-        emitted = check_operator(on_backend, changes(records), seed, compare=table_of)
+        emitted = check_operator(on_backend, without_time(changes(records)), seed, compare=table_of)
     rows = table_of([Emitted("record", one) for one in left(changes(records))])
     expected = Counter()
     for key in {row[0] for row in rows}:
@@ -231,9 +236,8 @@ def left(script: Script) -> list[tuple[Any, ...]]:
 def test_rank_and_distinct_on_updating_input_are_independent_of_batching(
     query: str, name: str, records: list[tuple[Any, ...]], seed: int
 ) -> None:
-    check_operator(
-        operator(query, name), changes(records), seed, watermarks=False, compare=table_of
-    )
+    script = changes(records) if name == "Rank" else without_time(changes(records))
+    check_operator(operator(query, name), script, seed, watermarks=False, compare=table_of)
 
 
 def with_nan(script: Script) -> Script:
@@ -263,7 +267,8 @@ def test_nan_sorts_as_greatest_value(
 
     def check(query: str, name: str, expected: list[tuple[Any, ...]]) -> None:
         make = partial(operator(query, name), configuration={"state.backend.type": backend})
-        emitted = check_operator(make, script, seed, watermarks=False, compare=stringified_table)
+        steps = script if name == "Rank" else without_time(script)
+        emitted = check_operator(make, steps, seed, watermarks=False, compare=stringified_table)
         shown = {4: "nan", None: "None", **{n: f"{n}.0" for n in range(4)}}
         assert stringified_table(emitted) == Counter(
             [(key, *[shown[one] for one in values], *counts) for key, values, *counts in expected]

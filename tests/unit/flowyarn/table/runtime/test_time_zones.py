@@ -34,7 +34,7 @@ def test_window_closes_when_local_time_last_passes_its_end(zone: str, change: st
         )
         for instant in instants
     }
-    before_ms, after_ms = timeline.local_range_ms(ms(change))
+    before_ms, after_ms = local[ms(change) - 1] + 1, local[ms(change) - 1 + step_ms] + 1 - step_ms
     assert before_ms != after_ms
     for end_ms in range(
         min(before_ms, after_ms) - step_ms, max(before_ms, after_ms) + 2 * step_ms, step_ms

@@ -3,7 +3,7 @@
 A query's operator is identified by a digest of its computation. A planner change that alters the
 naming therefore loses state silently.
 
-To create a savepoint with the installed flowyarn version, run `python
+To create a savepoint with the installed flowyarn version, run `PYTHONPATH=tests/support python
 tests/integration/recovery/test_old_sql_savepoints.py NAME`.
 """
 

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 #: The approximate size limit of the buffered records.
 _BUFFER_BYTES_MAX: Final = 16 * 2**20
 #: The time in which a full buffer should be processed, including the time that chained operators
-#: and backpressure add. A barrier has to wait for that long.
+#: and backpressure add. A barrier waits for the buffered records.
 _FLUSH_MS: Final = 500
 
 #: Records, and the time that had been reached when they arrived.
@@ -186,7 +186,7 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
     def _processed(self, side: int, arrivals: list[Arrival]) -> Iterator[RecordBatch]:
         """Pass records to the function in batches of at most `spec.size`."""
         for _, run in groupby(arrivals, lambda arrival: _representation(arrival[0])):
-            # The times travel as watermarks, which stay aligned when a batch is sliced.
+            # The times are attached as watermarks, which stay aligned when a batch is sliced.
             parts = [
                 batch.with_keys(None).with_timestamps(None, ((0, reached_ms),))
                 for batch, reached_ms in run

@@ -76,8 +76,8 @@ def take(columns: Sequence[pa.Array], indices: npt.NDArray[Any]) -> list[pa.Arra
         return []
     is_padded = len(indices) and indices.min() < 0
     positions = column_of(indices, valid=indices >= 0 if is_padded else None)
-    taken: list[pa.Array] = pa.record_batch(columns, [""] * len(columns)).take(positions).columns
-    return taken
+    selected: list[pa.Array] = pa.record_batch(columns, [""] * len(columns)).take(positions).columns
+    return selected
 
 
 def group_ids(columns: Sequence[pa.Array], length: int) -> tuple[Ints, Ints]:

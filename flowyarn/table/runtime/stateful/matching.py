@@ -91,13 +91,13 @@ class Matcher:
         """
         for part in slices(sizes, _PAIRS_MAX):
             counts = sizes[part]
-            own = np.arange(part.start, part.stop).repeat(counts)
-            other = np.arange(len(own)) + (starts[part] - counts.cumsum() + counts).repeat(counts)
-            if self._test is not None and len(own):
-                sides = [Selection(columns, own), Selection(others, other)]
+            probe = np.arange(part.start, part.stop).repeat(counts)
+            other = np.arange(len(probe)) + (starts[part] - counts.cumsum() + counts).repeat(counts)
+            if self._test is not None and len(probe):
+                sides = [Selection(columns, probe), Selection(others, other)]
                 passes = self._passes(self._test, sides[::-1] if side else sides)
-                own, other = own[passes], other[passes]
-            yield part, own, other
+                probe, other = probe[passes], other[passes]
+            yield part, probe, other
 
     def _passes(self, test: Calculation, sides: Sequence[Selection]) -> Flags:
         used = [

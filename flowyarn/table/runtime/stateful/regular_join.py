@@ -93,11 +93,11 @@ class RegularJoin(BatchFunction):
         pairs = self._matcher.pairs(
             side, rows.columns, others.columns, others.starts[groups], sizes
         )
-        for part, own, other in pairs:
-            np.add.at(matches, own, others.copies[other])
+        for part, probe, other in pairs:
+            np.add.at(matches, probe, others.copies[other])
             # As in Flink, the retraction of a row that was never added or has expired is joined.
             # It must not cancel the match of a different row.
-            steps, unknown = signs[own], np.flatnonzero(is_unknown[own])
+            steps, unknown = signs[probe], np.flatnonzero(is_unknown[probe])
             if len(unknown):
                 has_lost = _running(expired, other[unknown], steps[unknown]) > 0
                 steps[unknown[~has_lost]] = 0
@@ -112,9 +112,11 @@ class RegularJoin(BatchFunction):
                 adds = (has_match == (self._kind == "SEMI")).repeat(times)
                 yield from self._output([(LEFT, others.columns, other.repeat(times))], adds)
             else:
-                changes = own, other, steps, before
-                own, other, adds = self._joined(side, changes, signs, others.copies, part, matches)
-                sides = [(side, rows.columns, own), (1 - side, others.columns, other)]
+                changes = probe, other, steps, before
+                probe, other, adds = self._joined(
+                    side, changes, signs, others.copies, part, matches
+                )
+                sides = [(side, rows.columns, probe), (1 - side, others.columns, other)]
                 yield from self._output(sides[::-1] if side else sides, adds)
 
         if self._counted[1 - side] or self._ttls_ms[1 - side]:
@@ -171,10 +173,10 @@ class RegularJoin(BatchFunction):
         """Return how many of the counted matches of each row in `others` have expired."""
         stored, expired = self._stored(side, keys), others.matches.copy()
         starts, sizes = stored.starts[others.keys], stored.sizes[others.keys]
-        for _, other, own in self._matcher.pairs(
+        for _, other, probe in self._matcher.pairs(
             1 - side, others.columns, stored.columns, starts, sizes
         ):
-            np.subtract.at(expired, other, stored.copies[own])
+            np.subtract.at(expired, other, stored.copies[probe])
         return expired
 
     def _joined(
@@ -195,27 +197,27 @@ class RegularJoin(BatchFunction):
             part: The rows whose pairs these are.
             matches: The number of matches of each row.
         """
-        own, other, steps, before = pairs
+        probe, other, steps, before = pairs
         times = copies[other]
         if self._outer[1 - side]:
             # A row that is padded with NULLs has no joined row that could be retracted.
             times = times * ((steps != 0) | (before != 0))
-        origins, other = own.repeat(times), other.repeat(times)
-        own, adds = origins, signs[origins] > 0
+        origins, other = probe.repeat(times), other.repeat(times)
+        probe, adds = origins, signs[origins] > 0
         if self._outer[1 - side]:
             # The padded row is deleted before the first match, and inserted after the last one.
             flips = ((before == 0) != (before + steps == 0)).repeat(times)
             padded = ((flips + 1).cumsum() - 1 - adds)[flips]
             times = flips + 1
-            origins, other, adds = own.repeat(times), other.repeat(times), adds.repeat(times)
-            own = origins.copy()
-            own[padded], adds[padded] = -1, ~adds[padded]
+            origins, other, adds = probe.repeat(times), other.repeat(times), adds.repeat(times)
+            probe = origins.copy()
+            probe[padded], adds[padded] = -1, ~adds[padded]
         if self._outer[side]:
             unmatched = part.start + np.flatnonzero(matches[part] == 0)
             positions = origins.searchsorted(unmatched)
-            own, other = np.insert(own, positions, unmatched), np.insert(other, positions, -1)
+            probe, other = np.insert(probe, positions, unmatched), np.insert(other, positions, -1)
             adds = np.insert(adds, positions, signs[unmatched] > 0)
-        return own, other, adds
+        return probe, other, adds
 
     def _output(
         self, sides: Sequence[tuple[int, list[pa.Array], Ints]], adds: Flags
@@ -229,7 +231,7 @@ class RegularJoin(BatchFunction):
 
 
 def _running(totals: Ints, indices: Ints, steps: Ints) -> Ints:
-    """Add each step to the total at its index, and return that total before each step."""
+    """Add each value to the total at its index, and return that total before each addition."""
     before: Ints = totals[indices] + Prefixes(indices).sums(steps) - steps
     np.add.at(totals, indices, steps)
     return before

@@ -121,7 +121,7 @@ class TopN(BatchFunction):
         keys, groups = self.keys(rows)
         changes, groups = ranking.changes(rows, groups, merges_changes)
         rankings = [list(ranked or ()) for ranked in self._state.get(keys)]
-        # A step is a ranking with the changes whose net effect is emitted.
+        # Each item is a ranking with the changes whose net effect is emitted.
         steps: Iterable[tuple[list[bytes], Iterable[Change]]]
         if merges_changes or self.changes.at_end:
             parts = (map(changes.__getitem__, part) for part in rows_by_group(groups, len(keys)))

@@ -184,6 +184,18 @@ class AlignedWindows(WindowFunction):
         return parts[-1].table
 
     def process(self, side: int, rows: Changelog, reached_ms: Ints) -> Iterator[RecordBatch]:
+        windows = self._windows
+        if windows is None or not self.changes.input_has_row_kind:
+            self._assign(side, rows, reached_ms)
+            return
+        # A late retraction finds its row only if the windows that it has missed were emitted.
+        _, starts = np.unique(slice_end(windows, self.horizons(reached_ms)), return_index=True)
+        for run in np.split(np.arange(rows.length), np.sort(starts)[1:]):
+            yield from self.advance(int(reached_ms[run[0]]))
+            self._assign(side, rows.select(run), reached_ms[run])
+
+    def _assign(self, side: int, rows: Changelog, reached_ms: Ints) -> None:
+        """Add rows to their slices, unless they are late for all windows."""
         time = self._times[side]
         timed = np.flatnonzero(non_null([rows.columns[time]], rows.length))
         rows, reached_ms = rows.select(timed), reached_ms[timed]
@@ -201,7 +213,6 @@ class AlignedWindows(WindowFunction):
             closed = np.maximum((horizons - first) // self._step_ms + 1, 0)
             next_ends = first + closed * self._step_ms
             self._add(side, rows.select(accepted), ends[accepted], next_ends[accepted])
-        return iter(())
 
     def _add(self, side: int, rows: Changelog, ends: Ints, next_ends: Ints) -> None:
         keys, row_keys = self.keys(rows, side)

@@ -120,7 +120,8 @@ class TopN(BatchFunction):
         ranking, merges_changes = self._ranking, self.merges_changes(rows)
         keys, groups = self.keys(rows)
         changes, groups = ranking.changes(rows, groups, merges_changes)
-        rankings = [list(ranked or ()) for ranked in self._state.get(keys)]
+        stored = self._state.get(keys)
+        rankings = [list(ranked or ()) for ranked in stored]
         # Each item is a ranking with the changes whose net effect is emitted.
         steps: Iterable[tuple[list[bytes], Iterable[Change]]]
         if merges_changes or self.changes.at_end:
@@ -135,7 +136,13 @@ class TopN(BatchFunction):
             self._replace_ranks(steps, befores, afters, ranks)
         else:
             self._exchange_rows(steps, befores, afters)
-        self._state.put(keys, list(map(ranking.trim, rankings)))
+        values = list(map(ranking.trim, rankings))
+        if self.changes.ttl_ms and self.changes.input_has_row_kind:
+            # The retraction of an unknown row does not restart the TTL.
+            added = set(groups[rows.signs > 0].tolist())
+            used = [n for n, old in enumerate(stored) if n in added or values[n] != old]
+            keys, values = [keys[n] for n in used], [values[n] for n in used]
+        self._state.put(keys, values)
         if not self.changes.at_end:
             appended = ranks if self._ranks.numbered else None
             yield from self.updates(self.inputs[0], befores, afters, appended)

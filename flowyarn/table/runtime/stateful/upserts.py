@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Any
 
 import numpy as np
 
@@ -52,6 +53,7 @@ class SinkUpsertMaterializer(BatchFunction):
         stored: list[tuple[bytes, ...]] = [value or () for value in self._state.get(keys)]
         befores: list[bytes | None] = []
         afters: list[bytes | None] = []
+        changed: dict[Any, tuple[bytes, ...] | None] = {}
         packed = self.output.pack(rows.columns, rows.length)
         for group, row, kind in zip(groups.tolist(), packed, rows.kinds.tolist(), strict=True):
             old = stored[group]
@@ -64,8 +66,8 @@ class SinkUpsertMaterializer(BatchFunction):
                 new = old[:index] + old[index + 1 :]
             else:
                 continue
-            stored[group] = new
+            stored[group], changed[keys[group]] = new, new or None
             befores.append(old[0] if old else None)
             afters.append(new[0] if new else None)
-        self._state.put(keys, [value or None for value in stored])
+        self._state.put(list(changed), list(changed.values()))
         return self.updates(self.output, befores, afters)

@@ -124,8 +124,8 @@ class Sum(Kernel):
         return state[0] - value, state[1] - 1
 
     def merge(self, state: tuple[Any, int], other: tuple[Any, int]) -> tuple[Any, int]:
-        total, count = self.add(state, other[0])
-        return total, count - 1 + other[1]
+        add = EXACT.add if self._is_decimal else operator.add
+        return add(state[0], other[0]), state[1] + other[1]
 
     def result(self, state: tuple[Any, int]) -> Any:
         if not state[1]:

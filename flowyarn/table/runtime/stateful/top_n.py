@@ -135,7 +135,8 @@ class TopN(BatchFunction):
         if self._ranks.numbered or self._ranks.first == self._ranks.last:
             self._replace_ranks(steps, befores, afters, ranks)
         else:
-            self._exchange_rows(steps, befores, afters)
+            refreshes = self.changes.ttl_ms > 0 and not merges_changes
+            self._exchange_rows(steps, befores, afters, refreshes)
         values = list(map(ranking.trim, rankings))
         if self.changes.ttl_ms and self.changes.input_has_row_kind:
             # The retraction of an unknown row does not restart the TTL.
@@ -175,8 +176,13 @@ class TopN(BatchFunction):
         steps: Iterable[tuple[list[bytes], Iterable[Change]]],
         befores: list[bytes | None],
         afters: list[bytes | None],
+        refreshes: bool,
     ) -> None:
-        """Apply the steps, and append the rows that leave and then those that enter the range."""
+        """Apply the steps, and append the rows that leave and then those that enter the range.
+
+        Args:
+            refreshes: Whether to emit a row that replaces an equal row, to restart downstream TTLs.
+        """
         apply, first, last = self._ranking.apply, self._ranks.first - 1, self._ranks.last
         for ranked, changes in steps:
             counts: dict[bytes, int] = {}
@@ -197,6 +203,8 @@ class TopN(BatchFunction):
                     counts[row] = counts.get(row, 0) - sign
             removed = [row for row, count in counts.items() for _ in range(-count)]
             added = [row for row, count in counts.items() for _ in range(count)]
+            if refreshes and list(counts.values()) == [0]:
+                removed = added = list(counts)
             befores += [*removed, *[None] * len(added)]
             afters += [*[None] * len(removed), *added]
 

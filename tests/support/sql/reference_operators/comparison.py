@@ -156,6 +156,7 @@ class Case:
         is_exact: Whether the changelogs must agree, rather than only the resulting tables.
         time_ms: For windows, returns the time from which a record is late, or None.
         reference_keys: The key fields of the reference, if they differ from the operator's.
+        may_lose_watermark: Whether a restore may reset the watermark.
     """
 
     create: Callable[[int], tuple[Any, BatchFunction]]
@@ -167,6 +168,7 @@ class Case:
     time: Time = field(default_factory=Time)
     time_ms: Callable[[Record], int | None] | None = None
     reference_keys: Sequence[int] | None = None
+    may_lose_watermark: bool = True
 
 
 class _Input(NamedTuple):
@@ -290,7 +292,7 @@ class Comparison:
         self._flush()
         new = _written(snapshots)
         self._close()
-        self._has_lost_watermark |= self._draws.chance(0.3)
+        self._has_lost_watermark |= self._draws.chance(0.3) and self._case.may_lose_watermark
         is_known = self._watermark != NO_TIMESTAMP and not self._has_lost_watermark
         self._start(old, new, self._watermark if is_known else None)
 

@@ -7,7 +7,9 @@ from typing import Any
 
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
+from flowyarn.records.data_types import DataTypes
 from flowyarn.table.functions.canonical_values import canonical, index_of
+from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.plan.ordering import Order
 from flowyarn.table.runtime.operators.changelog import (
     DELETE,
@@ -17,6 +19,7 @@ from flowyarn.table.runtime.operators.changelog import (
     Record,
     at_end,
 )
+from flowyarn.table.runtime.operators.over import OverAggregation
 from flowyarn.table.runtime.operators.rank import sort_key
 from flowyarn.table.runtime.operators.windows import (
     Timeline,
@@ -148,3 +151,19 @@ class TopNFunction(QueryFunction, KeyedProcessFunction):
         if not self._numbered:
             return rows
         return [(*row, rank) for rank, row in enumerate(rows, start=self._first)]
+
+
+class TimeRank(OverAggregation):
+    """Numbers rows by event time with `COUNT(*) OVER`, and emits a range of them."""
+
+    def __init__(
+        self, time: int, first: int, last: int | None, numbered: bool, changes: ChangelogSpec
+    ) -> None:
+        count = Aggregate("COUNT", (), DataTypes.BIGINT(False))
+        super().__init__((count,), time, True, "ROWS", None, changes)
+        self._ranks = range(first, 2**63 if last is None else last + 1)
+        self._numbered = numbered
+
+    def on_timer(self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext) -> Any:
+        rows = [row for row in super().on_timer(timestamp, ctx) or () if row[-1] in self._ranks]
+        return rows if self._numbered else [row[:-1] for row in rows]

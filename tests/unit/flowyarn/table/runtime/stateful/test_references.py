@@ -31,6 +31,7 @@ from flowyarn.table.runtime.stateful import windows as window_functions
 from flowyarn.table.runtime.stateful.function import Input, Signature
 from flowyarn.table.runtime.stateful.group_aggregate import GroupAggregation
 from flowyarn.table.runtime.stateful.regular_join import RegularJoin
+from flowyarn.table.runtime.stateful.time_rank import TimeRank
 from flowyarn.table.runtime.stateful.top_n import FirstRows, Ranks, TopN
 from flowyarn.table.runtime.stateful.upserts import ChangelogNormalizer, SinkUpsertMaterializer
 from flowyarn.table.runtime.stateful.window_contents import Aggregates, AllRows, JoinedRows, TopRows
@@ -387,6 +388,32 @@ def window_join(draws: Draws) -> Case:
     )
 
 
+def time_rank(draws: Draws) -> Case:
+    ttls_ms, times, keys = draws.ttls_ms, WindowTimes(draws), tuple(range(draws.randint(0, 2)))
+    # The reference's timers keep the TTL that they were registered with.
+    draws.ttls_ms, types = (
+        [5 * times.time.unit_ms if any(ttls_ms) else 0],
+        draws.types(len(keys) + 1),
+    )
+    values, time = draws.rows(types, len(keys)), len(types)
+    ranks = replace(random_ranks(draws, range(2)), order=(Order(time),))
+    if any(ttls_ms):  # the reference also restarts the TTL for waiting rows after the last rank
+        ranks = replace(ranks, last=None)
+    output = [*types, TIME, *[T.BIGINT(False)] * ranks.numbered]
+
+    def create(ttl_ms: int) -> tuple[Any, Any]:
+        changes = ChangelogSpec(ttl_ms=ttl_ms)
+        signature = Signature([Input([*types, TIME], keys, False)], output, changes, time)
+        reference = rank.TimeRank(time, ranks.first, ranks.last, ranks.numbered, changes)
+        return reference, TimeRank(signature, ranks)
+
+    sources = [lambda: (*values(), times.instant())]
+    # After a reset, a row that was behind the watermark waits until the watermark has caught up.
+    return Case(
+        create, sources, lambda row: row[: len(keys)], time=times.time, may_lose_watermark=False
+    )
+
+
 CASES: Final[dict[str, Callable[[Draws], Case]]] = {
     "group_aggregation": group_aggregation,
     "tumble": lambda draws: window_aggregation(draws, "TUMBLE"),
@@ -400,6 +427,7 @@ CASES: Final[dict[str, Callable[[Draws], Case]]] = {
     "top_n": top_n,
     "sort": lambda draws: top_n(draws, "sort"),
     "first_rows": lambda draws: top_n(draws, "first"),
+    "time_rank": time_rank,
     "regular_join": regular_join,
     "normalizer": lambda draws: upsert_case(
         draws, upserts.ChangelogNormalizeFunction, ChangelogNormalizer

@@ -29,7 +29,6 @@ from flowyarn.table import connectors
 from flowyarn.table.binder.builder import identity, project
 from flowyarn.table.functions.canonical_values import is_nested
 from flowyarn.table.functions.external_conversion import changes
-from flowyarn.table.functions.type_rules import FLOATS
 from flowyarn.table.optimizer import Optimizer
 from flowyarn.table.optimizer.explain import plan_warnings
 from flowyarn.table.plan.display import hidden_constants
@@ -295,9 +294,8 @@ class Translation:
         input_updates = any(map(self.updates, relation.inputs))
         by = None if needs.by is None else tuple(sorted(needs.by.difference(fixed)))
         batch, ttl_ms = self.settings.batch, self.settings.ttl_ms if expires else 0
-        floats = any(kind in str(data_type) for data_type in relation.types for kind in FLOATS)
         return ChangelogSpec(
-            input_updates, self.updates(relation), by, batch, 0 if batch else ttl_ms, floats
+            input_updates, self.updates(relation), by, batch, 0 if batch else ttl_ms
         )
 
     def ttl_ms(self, relation: Relation) -> int:

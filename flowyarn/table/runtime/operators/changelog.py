@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from operator import itemgetter
 from typing import Any, Final
@@ -52,7 +52,6 @@ class ChangelogSpec:
         at_end: Whether results are emitted only at the end of a key's input.
         ttl_ms: The time-to-live of idle state, or 0 to retain state indefinitely. With a TTL, an
             unchanged row is emitted again, so that its state in downstream operators is refreshed.
-        floats: Whether rows may contain NaN, which is not equal to itself.
     """
 
     input_has_row_kind: bool = False
@@ -60,7 +59,6 @@ class ChangelogSpec:
     upsert_key: tuple[int, ...] | None = None
     at_end: bool = False
     ttl_ms: int = 0
-    floats: bool = True
 
     def is_retraction(self, record: Record) -> bool:
         """Return whether the record retracts an earlier row."""
@@ -69,33 +67,6 @@ class ChangelogSpec:
     def without_kind(self, record: Record) -> Record:
         """Return the record's row without the row kind."""
         return record[:-1] if self.input_has_row_kind else record
-
-    def update(self, before: Record | None, after: Record | None) -> list[Record]:
-        """Return the changelog records that replace `before` with `after` (None: no row)."""
-        return self.updates((before,), (after,))
-
-    def updates(
-        self, befores: Iterable[Record | None], afters: Iterable[Record | None]
-    ) -> list[Record]:
-        """Return the changelog records for each pair of an old row and its replacement."""
-        has_row_kind, upsert_key, floats = self.output_has_row_kind, self.upsert_key, self.floats
-        refreshes = self.ttl_ms > 0
-        records: list[Record] = []
-        for before, after in zip(befores, afters, strict=True):
-            if before is None:
-                if after is not None:
-                    records.append((*after, INSERT) if has_row_kind else after)
-            elif after is None:
-                records.append((*before, DELETE))
-            elif refreshes or (
-                before != after and not (floats and canonical(before) == canonical(after))
-            ):
-                if upsert_key is None or (
-                    upsert_key and any([before[field] != after[field] for field in upsert_key])
-                ):
-                    records.append((*before, UPDATE_BEFORE))
-                records.append((*after, UPDATE_AFTER))
-        return records
 
     def value_state(self, name: str) -> ValueStateDescriptor:
         """Return a descriptor for pickled value state with the configured TTL."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from sql.reference_operators.changes import update
+
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.table.plan.aggregates import Aggregate
@@ -55,10 +57,10 @@ class GroupAggregation(QueryFunction, KeyedProcessFunction):
             return None
         if group is None:
             self.groups.clear()
-            return changes.update(before, None)
+            return update(changes, before, None)
         row = self._key(value) + self._aggregator.results(group)
         self.groups.update((group, row))
-        return changes.update(before, row)
+        return update(changes, before, row)
 
     def _apply_record(
         self, previous: Sequence[Any] | None, record: Record

@@ -5,6 +5,8 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from typing import Any
 
+from sql.reference_operators.changes import update
+
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.records.data_types import DataTypes
@@ -126,7 +128,7 @@ class TopNFunction(QueryFunction, KeyedProcessFunction):
         if removed == added and not self._changes.ttl_ms:
             return []
         if last == self._first and removed and added:
-            return self._changes.update(removed[0], added[0])
+            return update(self._changes, removed[0], added[0])
         return [(*row, DELETE) for row in removed] + [(*row, INSERT) for row in added]
 
     def _moved(self, before: list[Record], after: list[Record], place: int) -> list[Record]:
@@ -138,7 +140,8 @@ class TopNFunction(QueryFunction, KeyedProcessFunction):
             new = after[index] if index < len(after) else None
             if old is None and new is None:
                 break
-            changes += self._changes.update(
+            changes += update(
+                self._changes,
                 None if old is None else (*old, index + 1),
                 None if new is None else (*new, index + 1),
             )

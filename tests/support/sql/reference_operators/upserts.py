@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from sql.reference_operators.changes import update
+
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.table.functions.canonical_values import canonical
@@ -76,4 +78,4 @@ class SinkUpsertMaterializer(QueryFunction, KeyedProcessFunction):
             self._rows.update(after)
         else:
             self._rows.clear()
-        return self._changes.update(before[-1] if before else None, after[-1] if after else None)
+        return update(self._changes, before[-1] if before else None, after[-1] if after else None)

@@ -33,7 +33,7 @@ _NOTATIONS: Final[dict[TypeInformation, str]] = {
     Types.SQL_TIME(): _TIME,
     Types.SQL_TIMESTAMP(): f"{_TIMESTAMP}<zone>",
     Types.INSTANT(): f"{_TIMESTAMP}Z",
-    Types.BIG_DEC(): r"(?:0|-?[1-9]\d{0,27}|-?\d{1,28}\.\d{1,28})(?:[eE][+-]?\d)?",
+    Types.BIG_DEC(): r"(?:-?0\.\d{1,28}|0|-?[1-9]\d{0,27}(?:\.\d{1,28})?)(?:[eE][+-]?\d)?",
 }
 #: Timestamp standard -> the patterns for `<separator>` and `<zone>`.
 _TIMESTAMP_PARTS: Final = {"SQL": (" ", ""), "ISO-8601": ("T", "Z?"), None: ("[ T]", "Z?")}

@@ -148,18 +148,17 @@ class _Benchmark:
     def _measure(self, engine: Engine, query: str, warm_up_runs: int, result: Result) -> None:
         for _ in range(warm_up_runs):
             self._cost(engine, query, result.events)
-        can_grow = not self._arguments.events
         while len(result.rounds_us) < self._arguments.rounds:
             cpu_s, checkpoints = self._cost(engine, query, result.events)
             fixed_s, _ = self._cost(engine, query, _TINY_EVENTS)
             us = (cpu_s - fixed_s) / (result.events - _TINY_EVENTS) * 1e6
-            if can_grow and us < _FAST_US:
-                result.events = _MANY_EVENTS
+            # Any round may be the first fast one, because the JVM can still be warming up.
+            if us < _FAST_US and result.events < _MANY_EVENTS and not self._arguments.events:
+                result.events, result.rounds_us, result.checkpoints = _MANY_EVENTS, [], []
             else:
                 result.rounds_us.append(us)
                 if self._broker:
                     result.checkpoints.append(checkpoints)
-            can_grow = False
 
     def _cost(self, engine: Engine, query: str, count: int) -> tuple[float, int]:
         """Run a query, and return its CPU seconds and the number of completed checkpoints."""

@@ -5,10 +5,12 @@ q12 is omitted, because its windows fire only after up to 10 s of processing tim
 
 from __future__ import annotations
 
+import importlib
 import os
 import pickle
 import subprocess
 import sys
+from argparse import Namespace
 from pathlib import Path
 
 import pytest
@@ -86,6 +88,21 @@ def test_benchmark_saves_its_measurements(tmp_path: Path) -> None:
 
     result = Report.load([saved]).results["flowyarn"]["q10"]
     assert (result.is_checked, len(result.rounds_us)) == (True, 1)
+
+
+def test_benchmark_grows_the_input_after_a_later_fast_round(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.syspath_prepend(_BENCHMARKS)
+    main = importlib.import_module("benchmarks.nexmark_sql.__main__")
+    benchmark = main._Benchmark(Namespace(variant="flat", events=None, rounds=3), None)
+    costs_us = iter([0.7, 0, 0.5, 0, *[0.3, 0] * 3])  # the second run of a round is tiny
+    benchmark._cost = lambda engine, query, count: (next(costs_us) * count / 1e6, 0)
+    result = Result(1_000_000)
+
+    benchmark._measure(None, "q0", 0, result)
+
+    assert (result.events, result.rounds_us) == (5_000_000, pytest.approx([0.3] * 3, rel=0.01))
 
 
 @pytest.mark.parametrize(

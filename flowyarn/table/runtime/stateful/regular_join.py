@@ -154,13 +154,16 @@ class RegularJoin(BatchFunction):
         if len(set(rows)) == len(rows) and (stored + signs).min() >= 0:
             return stored + signs, np.zeros(len(rows), np.bool_)
         counts, totals = dict(zip(rows, stored.tolist(), strict=True)), []
+        is_exact = layout.is_exact
+        added: dict[Any, list[bytes]] = {}
         for index, sign in enumerate(signs.tolist()):
-            if sign < 0 and not counts[rows[index]] and not layout.is_exact:
+            if sign > 0 and not is_exact:
+                added.setdefault(keys[index], []).append(rows[index])
+            elif not (is_exact or counts[rows[index]]):
                 entries, values, _ = maps.entries([keys[index]])
                 for entry, value in zip(entries, values, strict=True):
                     counts.setdefault(entry, value & _COPIES_MASK)
-                added = [rows[earlier] for earlier in range(index) if keys[earlier] is keys[index]]
-                candidates = [row for row in (*entries, *added) if counts[row]]
+                candidates = [row for row in (*entries, *added.get(keys[index], ())) if counts[row]]
                 if (position := layout.find(rows[index], candidates)) >= 0:
                     rows[index] = candidates[position]
             total = counts[rows[index]] + sign

@@ -5,10 +5,12 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import numpy as np
 
+from flowyarn.errors import TypeMismatchError
 from flowyarn.records.arrow import milliseconds_of
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import DataType
@@ -168,6 +170,8 @@ class BatchFunction(ABC):
         `times_ms` has pairs of a position, starting with 0, and the time that had been reached
         when the records from that position on arrived. `advance` is called for these times later.
         """
+        if batch.has_rows:
+            _check_no_time_zones(self.signature.inputs[side], batch.rows())
         positions, reached_ms = np.array(times_ms, np.int64).T
         counts = np.append(positions[1:], len(batch)) - positions
         return self.process(side, self.inputs[side].changelog(batch), reached_ms.repeat(counts))
@@ -230,6 +234,22 @@ class BatchFunction(ABC):
             columns = layout.unpack(rows[part])
             columns += [] if numbers is None else [column_of(numbers[part])]
             yield self.emitted(Changelog(columns, kinds[part]))
+
+
+def _check_no_time_zones(source: Input, records: Sequence[Any]) -> None:
+    """Reject keys with a time zone, which a stored column would lose.
+
+    The state key would differ from the key that the exchange hashes, so rescaling would move the
+    state to another subtask than the records.
+    """
+    for key in source.keys:
+        if source.types[key].name in ("TIME", "TIMESTAMP"):
+            for value in map(itemgetter(key), records):
+                if getattr(value, "tzinfo", None) is not None:
+                    raise TypeMismatchError(
+                        f"the key {value} has a time zone, but its type is {source.types[key]}",
+                        hint="remove the time zone with replace(tzinfo=None), or use TIMESTAMP_LTZ",
+                    )
 
 
 def _differ(layout: Layout, pairs: Any, fields: Sequence[int]) -> Any:

@@ -2,9 +2,16 @@
 
 from __future__ import annotations
 
+import datetime
 import time
 
+import pytest
+
+from flowyarn.common import Row, Types
+from flowyarn.errors import TypeMismatchError
+from flowyarn.table import StreamTableEnvironment
 from flowyarn.table.runtime.operators.changelog import DELETE
+from flowyarn.testing import OperatorHarness
 from tests.support.sql.stepwise import StepwiseQuery
 
 
@@ -16,3 +23,33 @@ def test_join_handles_unknown_retractions_in_linear_time() -> None:
         query.change("c", *changes)
         # Comparing each row with all earlier rows of the batch takes about 20 s.
         assert time.process_time() - started_s < 5
+
+
+def unbuffered_environment() -> StreamTableEnvironment:
+    """Return an environment whose operators process each batch at once."""
+    tables = StreamTableEnvironment.create()
+    tables.get_config().set("table.exec.mini-batch.allow-latency", "0 ms")
+    return tables
+
+
+def stateful_operator(tables: StreamTableEnvironment, sql: str) -> OperatorHarness:
+    """Return a harness for the last stateful operator of a query."""
+    stream = tables._session.translation().stream(tables.sql_query(sql)._relation)
+    while stream._transformation.name == "Calc":
+        stream._transformation = stream._transformation.inputs[0]
+    return OperatorHarness.of(stream)
+
+
+@pytest.mark.parametrize(
+    "key",
+    [datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC), datetime.time(1, tzinfo=datetime.UTC)],
+)
+def test_key_with_time_zone_is_rejected(key: datetime.datetime | datetime.time) -> None:
+    tables = unbuffered_environment()
+    key_type = Types.SQL_TIME() if isinstance(key, datetime.time) else Types.SQL_TIMESTAMP()
+    stream = tables._env.from_collection([Row(key)], Types.ROW_NAMED(["k"], [key_type]))
+    tables.create_temporary_view("t", stream)
+    with stateful_operator(tables, "SELECT k, COUNT(*) FROM t GROUP BY k") as harness:
+        harness.process_elements((None,), (key.replace(tzinfo=None),))
+        with pytest.raises(TypeMismatchError, match="has a time zone"):
+            harness.process_elements((None,), (key,))

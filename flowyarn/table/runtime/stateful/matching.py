@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -35,6 +35,11 @@ def side_by_side(sides: Sequence[Selection]) -> Iterator[tuple[slice, list[pa.Ar
                 sizes += np.maximum(offsets[rows + 1] - offsets[rows], 0)
     for part in slices(sizes, OUTPUT_BYTES_MAX):
         yield part, [column for columns, rows in sides for column in take(columns, rows[part])]
+
+
+def called_functions(condition: Expression | None) -> list[Any]:
+    """Return the user-defined functions that a join condition calls."""
+    return Calculation(condition, ()).functions
 
 
 class Matcher:

@@ -21,7 +21,12 @@ from flowyarn.table.runtime.operators.join import LEFT, OUTER
 from flowyarn.table.runtime.stateful.arrays import Flags, Ints, Prefixes, non_null
 from flowyarn.table.runtime.stateful.function import BatchFunction, BatchState, Signature
 from flowyarn.table.runtime.stateful.layout import Changelog
-from flowyarn.table.runtime.stateful.matching import Matcher, Selection, side_by_side
+from flowyarn.table.runtime.stateful.matching import (
+    Matcher,
+    Selection,
+    called_functions,
+    side_by_side,
+)
 
 #: The state value of a row is its number of copies, plus its number of matches in the upper bits.
 _COPIES_BITS: Final = 32
@@ -66,6 +71,7 @@ class RegularJoin(BatchFunction):
         self._kind = kind
         self._condition = condition
         self._zone = zone
+        self.functions = called_functions(condition)
         self._ttls_ms = ttls_ms
         self._outer = OUTER.get(kind, (False, False))
         self._is_filter = kind in ("SEMI", "ANTI")

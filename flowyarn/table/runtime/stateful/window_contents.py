@@ -17,7 +17,12 @@ from flowyarn.table.runtime.stateful.accumulators import Aggregation
 from flowyarn.table.runtime.stateful.arrays import Ints, non_null, numbers, take
 from flowyarn.table.runtime.stateful.function import Input
 from flowyarn.table.runtime.stateful.layout import Changelog, Layout
-from flowyarn.table.runtime.stateful.matching import Matcher, Selection, side_by_side
+from flowyarn.table.runtime.stateful.matching import (
+    Matcher,
+    Selection,
+    called_functions,
+    side_by_side,
+)
 from flowyarn.table.runtime.stateful.top_n import Ranking, Ranks
 
 #: Output columns, and the group that each row belongs to.
@@ -141,6 +146,7 @@ class JoinedRows(WindowContents):
         self._kind = kind
         self._condition = condition
         self._zone = zone
+        self.functions = called_functions(condition)
 
     def start(self, inputs: Sequence[Input], layouts: Sequence[Layout]) -> None:
         super().start(inputs, layouts)

@@ -9,8 +9,9 @@ import pytest
 
 from flowyarn.common import Row, Types
 from flowyarn.errors import TypeMismatchError
-from flowyarn.table import StreamTableEnvironment
+from flowyarn.table import FunctionContext, ScalarFunction, StreamTableEnvironment
 from flowyarn.table.runtime.operators.changelog import DELETE
+from flowyarn.table.udf import udf
 from flowyarn.testing import OperatorHarness
 from tests.support.sql.stepwise import StepwiseQuery
 
@@ -53,3 +54,25 @@ def test_key_with_time_zone_is_rejected(key: datetime.datetime | datetime.time) 
         harness.process_elements((None,), (key.replace(tzinfo=None),))
         with pytest.raises(TypeMismatchError, match="has a time zone"):
             harness.process_elements((None,), (key,))
+
+
+class IsSuccessor(ScalarFunction):
+    """A predicate that works only after it has been opened."""
+
+    def open(self, function_context: FunctionContext) -> None:
+        self.step = 1
+
+    def eval(self, first: int, second: int) -> bool:
+        return first + self.step == second
+
+
+def test_join_opens_the_functions_of_its_condition() -> None:
+    tables = unbuffered_environment()
+    tables.create_temporary_function("is_successor", udf(IsSuccessor(), result_type="BOOLEAN"))
+    sql = """
+        SELECT * FROM (VALUES (1), (2)) AS a(x) JOIN (VALUES (1), (2)) AS b(y) ON is_successor(x, y)
+    """
+    with stateful_operator(tables, sql) as harness:
+        harness.process_elements((1,), (2,), input=0)
+        harness.process_elements((1,), (2,), input=1)
+        assert [record.value for record in harness.emitted if record.kind == "record"] == [(1, 2)]

@@ -15,7 +15,7 @@ from flowyarn.table.plan.aggregates import GroupAggregate, WindowAggregate
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.plan.joins import Join
 from flowyarn.table.plan.ordering import ChangelogNormalize, Rank, Sort, Upserts
-from flowyarn.table.plan.relations import ROWTIME, SingleRel
+from flowyarn.table.plan.relations import ROWTIME, Relation, SingleRel
 from flowyarn.table.plan.traits import RequiredTraits
 from flowyarn.table.plan.windows import AssignWindows
 from flowyarn.table.runtime.operators.changelog import ChangelogSpec
@@ -87,6 +87,9 @@ def rank(relation: Rank, translation: Translation, needs: RequiredTraits) -> Dat
     elif relation.by_time and relation.input.times[relation.order[0].column] == ROWTIME:
         function = TimeRank(signature, ranks)
     else:
+        if relation.last == 1:
+            # As in Flink, deduplicated rows keep their timestamps even if they can be updated.
+            signature = replace(signature, time=_event_time(relation.input))
         function = (TopN if relation.is_updating else FirstRows)(signature, ranks)
     return _applied(relation, translation, function)
 
@@ -146,9 +149,13 @@ def _signature(
     relation: SingleRel, translation: Translation, keys: Sequence[int], changes: ChangelogSpec
 ) -> Signature:
     source = Input(relation.input.types, keys, translation.updates(relation.input))
-    times = [column for column, kind in relation.times.items() if kind == ROWTIME]
     merges_changes = translation.settings.merges_changes
-    return Signature([source], relation.types, changes, min(times, default=None), merges_changes)
+    return Signature([source], relation.types, changes, _event_time(relation), merges_changes)
+
+
+def _event_time(relation: Relation) -> int | None:
+    """Return the first column that is an event-time attribute, if there is one."""
+    return min([column for column, kind in relation.times.items() if kind == ROWTIME], default=None)
 
 
 def _applied(relation: SingleRel, translation: Translation, function: BatchFunction) -> DataStream:

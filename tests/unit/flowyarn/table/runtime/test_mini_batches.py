@@ -9,7 +9,7 @@ import pytest
 
 from flowyarn.common import Row, Types
 from flowyarn.errors import TypeMismatchError
-from flowyarn.table import FunctionContext, ScalarFunction, StreamTableEnvironment
+from flowyarn.table import FunctionContext, ScalarFunction, Schema, StreamTableEnvironment
 from flowyarn.table.runtime.operators.changelog import DELETE
 from flowyarn.table.udf import udf
 from flowyarn.testing import OperatorHarness
@@ -76,3 +76,21 @@ def test_join_opens_the_functions_of_its_condition() -> None:
         harness.process_elements((1,), (2,), input=0)
         harness.process_elements((1,), (2,), input=1)
         assert [record.value for record in harness.emitted if record.kind == "record"] == [(1, 2)]
+
+
+def test_deduplication_by_event_time_emits_timestamps() -> None:
+    tables = unbuffered_environment()
+    times = [datetime.datetime(1970, 1, 1, second=second) for second in (1, 2)]
+    row_type = Types.ROW_NAMED(["k", "ts"], [Types.INT(), Types.SQL_TIMESTAMP()])
+    stream = tables._env.from_collection([Row(1, times[0])], row_type)
+    schema = Schema.new_builder().column("k", "INT").column("ts", "TIMESTAMP(3)")
+    table = tables.from_data_stream(stream, schema.watermark("ts", "ts").build())
+    tables.create_temporary_view("t", table)
+    sql = """
+        SELECT k, ts FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY ts DESC) n FROM t)
+        WHERE n = 1
+    """
+    with stateful_operator(tables, sql) as harness:
+        harness.process_elements((1, times[0]), (1, times[1]), timestamps=[1_000, 2_000])
+        records = [element for element in harness.emitted if element.kind == "record"]
+        assert [record.timestamp for record in records] == [1_000, 1_000, 2_000]

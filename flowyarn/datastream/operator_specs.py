@@ -97,7 +97,8 @@ class CalcSpec(OperatorSpec, frozen=True, kw_only=True):
     """The filter and projection of a query.
 
     Attributes:
-        calculation: A `flowyarn.table.runtime.evaluation.calculation.Calculation`.
+        calculation: A `flowyarn.table.runtime.evaluation.calculation.Calculation`, or a
+            `CustomCalculation`.
         time_field: The index of the output column that contains the event time, without a time
             zone. Its value becomes the row's timestamp. If None, rows keep their timestamps.
         reads_row_kinds: Whether the input consists of Rows whose kinds the calculation reads as an

@@ -43,6 +43,7 @@ from flowyarn.io import filesystems as fs
 from flowyarn.io.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.table.functions import time_patterns
+from flowyarn.table.runtime.evaluation.calculation import CustomCalculation
 from flowyarn.table.runtime.operators.windows import Timeline, to_ms
 from flowyarn.table.table_descriptor import TableDescriptor
 
@@ -177,15 +178,13 @@ class PartitionTime:
         )
 
 
-class _Partitions:
+class _Partitions(CustomCalculation):
     """A filter and projection for a `CalcSpec` that maps rows to their partition directories.
 
     Each subtask emits each directory once.
     """
 
-    fields = None
     knows_columns = True
-    row_functions = ()
     output_type = Types.STRING()
 
     def __init__(self, buckets: PartitionBuckets) -> None:
@@ -234,18 +233,15 @@ class _Partitions:
         return batch, pa.array(mask)
 
 
-class _Marked:
+class _Marked(CustomCalculation):
     """A projection for a `CalcSpec` that appends a NULL column to each row.
 
     The column distinguishes data rows from completion markers, in which it names a complete
     partition directory.
     """
 
-    fields = None
     passes = None
-    functions = ()
     knows_columns = True
-    row_functions = ()
 
     def __init__(self, output_type: TypeInformation) -> None:
         self.output_type = output_type

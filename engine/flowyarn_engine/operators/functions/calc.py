@@ -35,12 +35,12 @@ _COLUMN_ROWS_MIN: Final = 128
 class CalcOperator(Operator[CalcSpec]):
     """Filters and projects the rows of a query, vectorized where possible."""
 
-    handles_watermarks = True
-
     def __init__(self, spec: CalcSpec) -> None:
         super().__init__(spec)
         self._calculation = spec.calculation
         self._functions = CalledFunctions()
+        # Otherwise, the positions of embedded watermarks in the output would be unknown.
+        self.handles_watermarks = spec.calculation.is_one_to_one
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
@@ -53,7 +53,7 @@ class CalcOperator(Operator[CalcSpec]):
     def fields_read(self) -> FieldsRead | None:
         if self.spec.reads_row_kinds:
             return None
-        fields: FieldsRead = self._calculation.paths_read(self._used_outputs())
+        fields: FieldsRead | None = self._calculation.paths_read(self._used_outputs())
         return fields
 
     def _used_outputs(self) -> list[FieldPath] | None:

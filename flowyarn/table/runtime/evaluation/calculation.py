@@ -24,6 +24,23 @@ if TYPE_CHECKING:
     from flowyarn.table.runtime.vectorized.calculation import VectorizedCalculation
 
 
+class CustomCalculation:
+    """Base class for hand-written replacements of `Calculation`, which read whole records.
+
+    A subclass defines `output_type`, `knows_columns`, `project` and `of_columns`.
+    """
+
+    rows = None
+    kinds = False
+    functions: Sequence[Any] = ()
+    row_functions: tuple[str, ...] = ()
+    #: Whether each row that passes the filter yields exactly one row.
+    is_one_to_one = False
+
+    def paths_read(self, used: Collection[FieldPath] | None) -> None:
+        """Return None, which stands for all input fields."""
+
+
 @dataclass(frozen=True)
 class Calculation:
     """The filter and projection that a `CalcSpec` executes.
@@ -41,6 +58,8 @@ class Calculation:
     zone: str = "UTC"
     rows: TypeInformation | None = None
     kinds: bool = False
+
+    is_one_to_one = True
 
     def __getstate__(self) -> dict[str, Any]:
         """Return only the dataclass fields, omitting the values that a task has cached."""

@@ -19,6 +19,7 @@ from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.table.functions.temporal import EPOCH, MILLISECOND
 from flowyarn.table.functions.time_zones import time_zone, to_local
 from flowyarn.table.plan.windows import Windows
+from flowyarn.table.runtime.evaluation.calculation import CustomCalculation
 from flowyarn.table.runtime.operators.changelog import (
     Record,
 )
@@ -153,8 +154,8 @@ def slice_end(windows: Windows, time_ms: Any) -> Any:
     return time_ms - (time_ms - windows.offset_ms) % length + length
 
 
-class WindowAssignment:
-    """Emits each row once per window that contains it. Has the interface of `Calculation`.
+class WindowAssignment(CustomCalculation):
+    """Emits each row once per window that contains it.
 
     Args:
         time: The index of the time column. A row in which it is NULL belongs to no window.
@@ -165,10 +166,6 @@ class WindowAssignment:
     """
 
     passes = None
-    #: The input columns that are read. None means all columns, because each one is forwarded.
-    fields = None
-    functions: Sequence[Any] = ()
-    row_functions = ()
 
     def __init__(
         self,

@@ -55,7 +55,7 @@ def strategy_of(time: str, watermark: str = "ts", options: str = CONNECTORS["fil
 @pytest.mark.parametrize("options", CONNECTORS.values(), ids=CONNECTORS)
 def test_watermark_strategy_is_pushed_into_source(options: str) -> None:
     strategy = strategy_of("TO_TIMESTAMP_LTZ(ms, 3)", "ts - INTERVAL '5' SECOND", options)
-    assert strategy.batch_times.fields == {1}
+    assert strategy.batch_times.fields == {(1,)}
     assert strategy.max_out_of_orderness_ms == 4999, "the watermark must lag by exactly 5 s"
 
 

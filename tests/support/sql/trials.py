@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 from typing import Final
 
@@ -19,6 +19,8 @@ _VIEWS: Final = 3
 #: Sources that can be slowed down, so that a failure or savepoint occurs before they end.
 _SLOW: Final = ("stream", "union", "changes")
 _PARALLELISM: Final = (1, 2, 2, 3, 4)
+#: Joins of larger tables can emit millions of changes, which take minutes in tiny batches.
+_SMALL_BATCH_ROWS_MAX: Final = 28
 #: Options that change where the mini-batches of stateful operators end.
 _BATCHING: Final = (
     (),
@@ -101,9 +103,10 @@ class Trial:
             proven=self._is_proven(chance.random() < 0.5),
             merges_small_batches=batching.random() < 0.75,
             vectorizes_small_batches=batching.random() < 0.75,
-            options=batching.choice(_BATCHING),
         )
         self.tables = self._tables(chance)
+        if len(self.tables[0].records) <= _SMALL_BATCH_ROWS_MAX:
+            self.setting = replace(self.setting, options=batching.choice(_BATCHING))
         self.views: dict[str, Rows] = {}
         expected = Expected(self.tables, {})
         for number in range(_VIEWS):

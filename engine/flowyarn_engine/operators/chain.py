@@ -134,10 +134,10 @@ class Chain:
         """The inputs from which the head operator wants no records for now."""
         return self._head.operator.paused_inputs
 
-    @property
-    def stores_columns(self) -> bool:
-        """Whether the head operator only stores columnar batches."""
-        return self._head.operator.stores_columns
+    def takes_whole_batch(self, columnar: bool) -> bool:
+        """Return whether the head operator should receive a batch of that kind without slicing."""
+        head = self._head.operator
+        return head.buffers_input or (columnar and head.stores_columns)
 
     @property
     def completes(self) -> bool:

@@ -267,6 +267,8 @@ class Operator(ABC, Generic[S]):
     #: Whether the operator only stores columnar batches, so that a task need not slice them to keep
     #: its calls short.
     stores_columns: bool = False
+    #: Whether the operator forms its own batches, so that a task need not slice any input.
+    buffers_input: bool = False
     #: Whether the operator decodes dictionary-encoded strings itself, so that a source need not.
     decodes_dictionaries: bool = False
     #: Whether the operator is vectorized for some batches only. If so, the chain tries

@@ -61,6 +61,9 @@ class BatchFunctionOperator(FunctionOperator[BatchFunctionSpec]):
         self.only_reads = True  # functions receive values that are created from columns
         self.calls_functions = bool(self._function.functions)
         self.takes_columns = not self.calls_functions and self.sorted_input is None
+        # On an overloaded machine, the task would shrink its slices to single rows, each of which
+        # would pay the fixed cost of a call.
+        self.buffers_input = self.takes_columns
 
     def sees_order(self) -> bool:
         """Return True, so that batch mode needs the state of only a few keys at a time."""

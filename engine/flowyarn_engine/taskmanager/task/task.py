@@ -335,7 +335,7 @@ class Task:
         single_record = self.single_record_mode and not columnar
         rows = self._fan_out.rows(1 if single_record else self._size.rows(columnar))
         length = len(batch)
-        if columnar and self.chain.stores_columns:
+        if self.chain.takes_whole_batch(columnar):
             rows = length
         if start == 0 and rows >= length:
             piece = batch

@@ -56,7 +56,7 @@ def test_each_optimizer_rule_leaves_random_results_unchanged() -> None:
     assert {name for name, _ in results} >= set(RULES), "every rule must change some plan"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("dimension", "bug"), [(name, bug) for name in DIMENSIONS for bug in DIMENSIONS[name].BUGS]
 )

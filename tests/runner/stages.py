@@ -24,7 +24,7 @@ SUITES = {
     "hadoop": "HDFS and YARN, with and without Kerberos",
     "plugins": "the packages in plugins/",
     "oldest-python": "unit tests on this machine's oldest supported Python",
-    "extended": "Spark, more Hive and Hadoop configurations, chaos trials, performance guards",
+    "extended": "Spark, more Hive and Hadoop setups, chaos trials, planted bugs, speed guards",
     "kubernetes": "real pods; needs root and builds Kubernetes once",
 }
 #: The suites of `--all`.

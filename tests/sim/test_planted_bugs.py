@@ -13,7 +13,7 @@ BUGS = PLANTED_BUGS | CHECKPOINT_BUGS
 
 
 @pytest.mark.parametrize("bug", BUGS)
-@pytest.mark.slow
+@pytest.mark.extended
 def test_simulation_detects_each_deliberately_injected_bug(
     bug: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -23,7 +23,7 @@ def test_records_are_committed_exactly_once_under_random_faults(seed: int) -> No
 
 
 @pytest.mark.parametrize("bug", STREAM_BUGS)
-@pytest.mark.slow
+@pytest.mark.extended
 def test_stream_simulation_detects_each_deliberately_injected_bug(
     bug: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

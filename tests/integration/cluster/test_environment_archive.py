@@ -128,6 +128,7 @@ def test_unchanged_environment_is_not_repacked(shipping: Shipping, container: Pa
 
 @pytest.mark.skipif(not Path("/usr/bin/python3.11").exists(), reason="needs /usr/bin/python3.11")
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="needs Python 3.11 in .venv")
+@pytest.mark.extended
 def test_venv_of_system_python_can_be_shipped(shipping: Shipping, tmp_path: Path) -> None:
     """Debian's Python has different package directories, no shared libpython and no rpath."""
     made = tmp_path / "made"

@@ -41,8 +41,8 @@ pytestmark = [
 VERSIONS = ("2.3.9", "3.1.3", "4.0.1")
 #: Lifetime of a token that is not renewed, in seconds.
 TOKEN_S = 8
-#: Other test modules cover 3.1.3. CI runs each of the other two versions once.
-IN_CI = (("2.3.9", False), ("4.0.1", True))
+#: Other test modules cover 3.1.3. CI also runs the newest version, with Kerberos.
+IN_CI = (("4.0.1", True),)
 SERVERS = [
     pytest.param(
         (version, has_kerberos),

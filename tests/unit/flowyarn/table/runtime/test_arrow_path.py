@@ -19,7 +19,7 @@ def test_random_queries_agree_on_rows_and_columns() -> None:
     assert [text for _, text in arrow_path.differences(1, 4) if text] == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("bug", arrow_path.BUGS)
 def test_random_queries_find_planted_bug(bug: str) -> None:
     assert planted_difference("arrow", bug)

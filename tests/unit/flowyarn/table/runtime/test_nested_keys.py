@@ -111,7 +111,7 @@ def test_random_queries_on_nested_types(seed: int) -> None:
     assert [text for _, text in nested_types.differences(seed, 7) if text] == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("bug", nested_types.BUGS)
 def test_random_queries_find_planted_bug(bug: str) -> None:
     assert planted_difference("nested-types", bug)

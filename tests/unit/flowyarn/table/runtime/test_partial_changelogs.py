@@ -114,7 +114,7 @@ def test_random_queries_on_partial_changelogs() -> None:
     assert [text for _, text in partial_changelogs.differences(1, 7) if text] == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("bug", partial_changelogs.BUGS)
 def test_random_queries_find_planted_bug(bug: str) -> None:
     assert planted_difference("partial-changelogs", bug)

@@ -242,3 +242,5 @@ def test_record_batch_converts_between_rows_and_columns():
 def test_milliseconds_are_rounded_down_before_1970():
     column = pa.array([-1001, -1000, -1, None, 999, 1000], pa.timestamp("us"))
     assert list(milliseconds_of(column)) == [-2, -1, -1, NO_TIMESTAMP, 0, 1]
+    column = pa.array([-1_000_001, -1, None, 999_999], pa.timestamp("ns"))
+    assert list(milliseconds_of(column)) == [-2, -1, NO_TIMESTAMP, 0]

@@ -10,6 +10,7 @@ from typing import Any, Final
 from flowyarn.common.time import Instant
 from flowyarn.common.typeinfo import ListTypeInfo, TypeInformation, Types, _ArrayTypeInfo
 from flowyarn.errors import InputError
+from flowyarn.system import iso8601
 
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _BOOLEANS: Final = {
@@ -126,14 +127,14 @@ def _to_decimal(value: Any) -> Decimal:
 def _to_date(value: Any) -> Any:
     """Convert a timestamp or a string, which SQLite returns for all such columns, to a date."""
     if isinstance(value, str):
-        value = datetime.datetime.fromisoformat(value)
+        value = iso8601.parse_datetime(value)
     return value.date() if isinstance(value, datetime.datetime) else value
 
 
 def _to_time(value: Any) -> Any:
     """Convert a string or a `timedelta`, which MySQL returns for TIME columns, to a time of day."""
     if isinstance(value, str):
-        return datetime.time.fromisoformat(value)
+        return iso8601.parse_time(value)
     if isinstance(value, datetime.timedelta):
         if value.days:
             raise ValueError(f"{value} is not a time of day")
@@ -144,7 +145,7 @@ def _to_time(value: Any) -> Any:
 def _to_timestamp(value: Any) -> Any:
     """Convert a string, a date or an aware `datetime` to a naive `datetime` in UTC."""
     if type(value) is not datetime.datetime and isinstance(value, str | datetime.date):
-        value = datetime.datetime.fromisoformat(str(value))
+        value = iso8601.parse_datetime(str(value))
     if isinstance(value, datetime.datetime) and value.tzinfo is not None:
         return value.astimezone(datetime.UTC).replace(tzinfo=None)
     return value
@@ -153,7 +154,7 @@ def _to_timestamp(value: Any) -> Any:
 def _to_instant(value: Any) -> Any:
     """Convert a string or a `datetime` to an `Instant`. A naive value is interpreted as UTC."""
     if isinstance(value, str):
-        value = datetime.datetime.fromisoformat(value)
+        value = iso8601.parse_datetime(value)
     if isinstance(value, datetime.datetime):
         since = (value if value.tzinfo else value.replace(tzinfo=datetime.UTC)) - _EPOCH
         return Instant(since.days * 86_400 + since.seconds, since.microseconds * 1000)

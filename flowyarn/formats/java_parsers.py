@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from flowyarn.common.typeinfo import TypeInformation, Types
 from flowyarn.formats.value_parsers import Parse, parser_of
+from flowyarn.system import iso8601
 
 #: The characters that Java's `String.trim` removes.
 WHITESPACE: Final = "".join(map(chr, range(33)))
@@ -126,8 +127,6 @@ def temporal_parser(type_info: TypeInformation, standard: str | None, note: str 
     def convert(value: Any) -> Any:
         if type(value) is not str or not matches(value):
             raise ValueError(f"{value!r} does not have the format of {expected}")
-        if not notation.adjusts and value[11:13] == "24":  # which Python 3.14 would accept
-            raise ValueError(f"{value!r} has an hour greater than 23")
         try:
             return parse(value)
         except ValueError:
@@ -138,7 +137,7 @@ def temporal_parser(type_info: TypeInformation, standard: str | None, note: str 
 
 
 def _parse_whole_seconds(text: str) -> datetime.time:
-    return datetime.time.fromisoformat(text).replace(microsecond=0)
+    return iso8601.parse_time(text).replace(microsecond=0)
 
 
 def _adjusted(timestamp: str) -> str:

@@ -23,6 +23,7 @@ from flowyarn.common.typeinfo import (
     _ArrayTypeInfo,
 )
 from flowyarn.common.types import Row
+from flowyarn.system import iso8601
 
 #: Converts a string to a value. An invalid string raises `ValueError`, or `ArithmeticError` for
 #: some types, such as decimals.
@@ -53,7 +54,7 @@ def parser_of(type_info: TypeInformation, separator: str = ";") -> Parse:
     if isinstance(type_info, DateTypeInfo) or local == "LOCAL_DATE":
         return datetime.date.fromisoformat
     if isinstance(type_info, TimeTypeInfo) or local == "LOCAL_TIME":
-        return datetime.time.fromisoformat
+        return iso8601.parse_time
     if isinstance(type_info, TimestampTypeInfo) or local == "LOCAL_DATE_TIME":
         return _parse_timestamp
     if isinstance(type_info, TimeIntervalTypeInfo):
@@ -75,12 +76,12 @@ def _row_parser(type_info: RowTypeInfo, separator: str) -> Parse:
 
 
 def _parse_timestamp(text: str) -> datetime.datetime:
-    value = datetime.datetime.fromisoformat(text)
+    value = iso8601.parse_datetime(text)
     return value if value.tzinfo is None else value.astimezone(datetime.UTC).replace(tzinfo=None)
 
 
 def _parse_instant(text: str) -> Instant:
-    value = datetime.datetime.fromisoformat(text)
+    value = iso8601.parse_datetime(text)
     if value.tzinfo is None:
         value = value.replace(tzinfo=datetime.UTC)
     elapsed = value - _EPOCH

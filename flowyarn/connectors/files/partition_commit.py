@@ -20,7 +20,6 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation, Types
@@ -45,6 +44,7 @@ from flowyarn.hadoop.hdfs import SafeModeError
 from flowyarn.io import filesystems as fs
 from flowyarn.io.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
+from flowyarn.system import iso8601
 from flowyarn.table.functions import time_patterns
 from flowyarn.table.runtime.evaluation.calculation import CustomCalculation
 from flowyarn.table.runtime.operators.windows import Timeline, to_ms
@@ -177,7 +177,7 @@ class PartitionTime:
                 return self._timeline.instants_ms(to_ms(time))[0]
         if self._forms == _FORMS and _TIMESTAMP_VALUE.fullmatch(text):
             with suppress(ValueError):
-                return self._timeline.instants_ms(to_ms(datetime.fromisoformat(text)))[0]
+                return self._timeline.instants_ms(to_ms(iso8601.parse_datetime(text)))[0]
         raise InputError(
             f"cannot extract a time from partition {directory}",
             detail=f"{text!r} does not match the format {' or '.join(self._forms)}",

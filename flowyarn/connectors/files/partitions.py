@@ -31,6 +31,7 @@ from flowyarn.io.file_source import BulkFormat
 from flowyarn.io.source_reader import ConvertingReader, SplitReader
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import DataType, DataTypes, RowField
+from flowyarn.system import iso8601
 from flowyarn.table.connectors.base import ROW_PLACEHOLDER
 from flowyarn.table.formats import base as formats
 from flowyarn.table.functions.operators import numeric_coercion
@@ -75,7 +76,7 @@ def parse_partition_value(text: str, data_type: DataType, default_name: str) -> 
 
 def _timestamp_text(value: datetime.datetime | str) -> str:
     """Format a timestamp like `java.time.LocalDateTime`. Text formats receive it as a string."""
-    time = datetime.datetime.fromisoformat(value) if isinstance(value, str) else value
+    time = iso8601.parse_datetime(value) if isinstance(value, str) else value
     if time.microsecond:
         return time.isoformat(
             timespec="microseconds" if time.microsecond % 1000 else "milliseconds"

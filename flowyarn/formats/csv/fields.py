@@ -32,6 +32,7 @@ from flowyarn.formats.java_parsers import (
 )
 from flowyarn.formats.json.decoder import element_type, is_bytes
 from flowyarn.formats.value_parsers import Parse
+from flowyarn.system import iso8601
 
 #: Strings with more UTF-16 code units are quoted even if they contain no special characters.
 UNQUOTED_CHARS_MAX: Final = 24
@@ -161,10 +162,9 @@ def _parse_date(field: str) -> datetime.date:
 
 def _parse_time(field: str) -> datetime.time:
     """Parse a time in whole seconds, the precision of every TIME column in Flink's DDL."""
-    # Python 3.14 accepts the hour 24, but Flink does not.
-    if not _TIME.fullmatch(field) or field.startswith("24"):
+    if not _TIME.fullmatch(field):
         raise ValueError(f"{field!r} is not a time such as '09:30:00'")
-    return datetime.time.fromisoformat(field[:8])
+    return iso8601.parse_time(field[:8])
 
 
 @dataclass(frozen=True)

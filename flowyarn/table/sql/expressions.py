@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from flowyarn.records.data_types import DataType, DataTypes
+from flowyarn.system import iso8601
 from flowyarn.table.sql.balanced_trees import chained
 from flowyarn.table.sql.json_calls import JSON_CALLS, json_aggregate, json_call, json_part
 from flowyarn.table.sql.nodes import (
@@ -72,7 +73,6 @@ _SECONDS: Final = {"SECOND": 1, "MINUTE": 60, "HOUR": 3600, "DAY": 86400, "WEEK"
 _MONTHS: Final = {"MONTH": 1, "QUARTER": 3, "YEAR": 12}
 _SINGLE_DIGIT: Final = re.compile(r"(?<![\d.])\d(?!\d)")
 _ZONE_SUFFIX: Final = re.compile(r"[:T ].*[Z+-]")
-_HOUR_24: Final = re.compile(r"(?:^|[T ])24(?!\d\d-)")
 #: The units that are reserved words, and therefore cannot be an alias after `(a - b)`.
 _INTERVAL_FIELDS: Final = ("YEAR", "MONTH", "DAY", "HOUR", "MINUTE", "SECOND")
 #: The keywords that can follow a parenthesized query within a larger query.
@@ -338,16 +338,14 @@ class ExpressionParser(TokenReader):
         try:
             if _ZONE_SUFFIX.search(text):
                 raise ValueError("a literal has no time zone")
-            if _HOUR_24.search(padded):
-                raise ValueError("Python 3.14 accepts the hour 24, but Flink does not")
             if type_name == "DATE":
                 return Literal(
                     datetime.date.fromisoformat(padded), DataTypes.DATE(False), position=position
                 )
             if type_name == "TIME":
-                time = datetime.time.fromisoformat(padded)
+                time = iso8601.parse_time(padded)
                 return Literal(time, DataTypes.TIME(len(fraction), False), position=position)
-            moment = datetime.datetime.fromisoformat(padded)
+            moment = iso8601.parse_datetime(padded)
             return Literal(moment, DataTypes.TIMESTAMP(len(fraction), False), position=position)
         except ValueError:
             form = {"DATE": "2026-01-31", "TIME": "23:59:59"}.get(

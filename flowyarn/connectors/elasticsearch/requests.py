@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import base64
 import datetime
-import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from decimal import Decimal
 from typing import Any, Final
 
 from flowyarn.common.time import Instant
 from flowyarn.common.types import Row
 from flowyarn.errors import OutputError
+from flowyarn.formats.json.exact import exact_encoder
 from flowyarn.io.base import WriteContext
 
 Document = Mapping[str, Any]
@@ -238,8 +237,6 @@ def _plain(value: Any) -> Any:
     """Convert a value that the JSON encoder does not support to a serializable value."""
     if isinstance(value, Row):
         return value.as_dict()
-    if isinstance(value, Decimal):
-        return int(value) if value == value.to_integral_value() else float(value)
     if isinstance(value, datetime.datetime | datetime.date | datetime.time):
         return value.isoformat()
     if isinstance(value, Instant):
@@ -252,6 +249,4 @@ def _plain(value: Any) -> Any:
     raise TypeError(f"{value!r:.100} is not JSON serializable")
 
 
-_encode: Final = json.JSONEncoder(
-    separators=(",", ":"), ensure_ascii=False, check_circular=False, default=_plain
-).encode
+_encode: Final = exact_encoder(_plain)

@@ -19,6 +19,7 @@ from flowyarn.connectors.elasticsearch.requests import (
     encoded,
 )
 from flowyarn.errors import FlowyarnError, OutputError
+from flowyarn.formats.json.exact import exact_number
 from flowyarn.io.base import SinkWriter, SinkWriterContext, WriteContext
 from flowyarn.system.pause_detector import before_writing
 
@@ -41,7 +42,8 @@ class FailedRequest:
         action: "index", "create", "update" or "delete".
         index: The name of the index.
         id: The document ID, or None if the server was to generate the ID.
-        document: The document, or the fields of an update. None for a delete request.
+        document: The document, or the fields of an update. None for a delete request. A number
+            with more digits than a float can store is a `Decimal`.
         status: The HTTP status code, such as 400 for a mapping error or 409 for a conflict.
         reason: The server's error message.
     """
@@ -149,10 +151,11 @@ class ElasticsearchWriter(SinkWriter):
         if self._writing.failure_handler is not None:
             return self._writing.failure_handler(failed)
         which = "a document" if failed.id is None else f"document {failed.id}"
+        document = json.dumps(failed.document, default=str)
         raise OutputError(
             f"{self._client.product} rejected the request to {failed.action} {which} in "
             f"{failed.index}",
-            detail=f"{failed.status} {failed.reason}\ndocument: {json.dumps(failed.document):.500}",
+            detail=f"{failed.status} {failed.reason}\ndocument: {document:.500}",
             hint="use set_failure_handler() to handle rejected documents",
         )
 
@@ -218,7 +221,7 @@ class ElasticsearchWriter(SinkWriter):
 
 
 def _failed(failure: PermanentFailure) -> FailedRequest:
-    lines = [json.loads(line) for line in failure.operation.splitlines()]
+    lines = [json.loads(line, parse_float=exact_number) for line in failure.operation.splitlines()]
     ((action, parameters),) = lines[0].items()
     return FailedRequest(
         action=action,

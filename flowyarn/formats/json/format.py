@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import datetime
 import json
-import re
 from collections.abc import Sequence
-from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.serialization import (
@@ -31,6 +29,7 @@ from flowyarn.formats.json.decoder import (
     MissingLiteralError,
 )
 from flowyarn.formats.json.encoder import Encode, JsonEncoding, jackson_bytes, objects_of
+from flowyarn.formats.json.exact import exact_encoder
 from flowyarn.io.base import SourceReaderContext
 from flowyarn.io.file_format import FileSplit
 from flowyarn.io.file_source import StreamFormat
@@ -391,32 +390,14 @@ class JsonRowSerializationSchema(SerializationSchema):
             return JsonRowSerializationSchema(self._type)
 
 
-#: Delimits the digits of a decimal that no float can represent, because `json` can only write
-#: integers and floats as numbers. The marker is a lone surrogate, which no encodable string
-#: contains.
-_DIGITS: Final = "\ud800"
-_EXACT: Final = re.compile(f'"{_DIGITS}([^"{_DIGITS}]*){_DIGITS}"')
-
-
 def _plain(value: Any) -> Any:
-    if isinstance(value, Decimal):
-        if value == value.to_integral_value():
-            return int(value)
-        number = float(value)
-        is_exact = not value.is_finite() or Decimal(repr(number)) == value
-        return number if is_exact else f"{_DIGITS}{value}{_DIGITS}"
     if isinstance(value, datetime.timedelta):
         return TimeIntervalTypeInfo().to_internal_type(value)
     raise TypeError(f"{value!r} cannot be represented in JSON")
 
 
-_encoder = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, default=_plain)
-
-
-def encode(value: Any) -> str:
-    """Encode a value as compact JSON, preserving all digits of decimals."""
-    text = _encoder.encode(value)
-    return _EXACT.sub(r"\1", text) if _DIGITS in text else text
+#: Encodes a value as compact JSON, preserving all digits of decimals.
+encode: Final = exact_encoder(_plain)
 
 
 def type_of_json_schema(text: str) -> RowTypeInfo:

@@ -126,7 +126,7 @@ class BulkClient:
     def bulk(self, operations: Sequence[bytes]) -> list[PermanentFailure]:
         """Send operations in a bulk request, and resend those that fail transiently.
 
-        A resent operation may be executed after later operations of the same request.
+        All later operations on the same document are also resent, which preserves their order.
 
         Returns:
             The operations that the server rejected permanently.
@@ -154,21 +154,25 @@ class BulkClient:
     ) -> tuple[list[bytes], str]:
         """Sort the failures in a bulk response into retryable and permanent ones.
 
-        Return the operations to retry, and the error text of the last of them. Append the permanent
-        failures to `rejected`.
+        Return the operations to retry, and the error text of the last retryable failure. Append the
+        permanent failures to `rejected`.
         """
         retryable: list[bytes] = []
         cause = ""
         if not response["errors"]:
             return retryable, cause
+        retried_documents: set[tuple[str, str]] = set()
         for operation, item in zip(operations, response["items"], strict=True):
             (result,) = item.values()
-            if "error" not in result:
-                continue
-            if result["status"] in _RETRYABLE_STATUSES:
+            if "error" in result and result["status"] in _RETRYABLE_STATUSES:
                 retryable.append(operation)
                 cause = reason_of(result["error"])
-            else:
+                if (document := _document_of(operation)) is not None:
+                    retried_documents.add(document)
+            elif retried_documents and _document_of(operation) in retried_documents:
+                # The operation was executed out of order, so its result does not count.
+                retryable.append(operation)
+            elif "error" in result:
                 rejected.append(PermanentFailure(operation, result["status"], result["error"]))
         return retryable, cause
 
@@ -310,6 +314,13 @@ class BulkClient:
     def close(self) -> None:
         """Close the connection. No request may be in flight."""
         self._disconnect()
+
+
+def _document_of(operation: bytes) -> tuple[str, str] | None:
+    """Return the index and ID of an operation's document, or None for a generated ID."""
+    (parameters,) = json.loads(operation.partition(b"\n")[0]).values()
+    document_id = parameters.get("_id")
+    return None if document_id is None else (parameters["_index"], str(document_id))
 
 
 def reason_of(error: Any) -> str:

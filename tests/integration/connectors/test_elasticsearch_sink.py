@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Iterable
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
+from urllib.request import urlopen
 
 import pytest
 from deadline import DEADLINE_S
@@ -14,6 +17,7 @@ from processes import await_condition
 from services import SearchServer
 
 from flowyarn.common import RestartStrategies, Types, WatermarkStrategy
+from flowyarn.connectors.elasticsearch.client import BulkClient
 from flowyarn.connectors.elasticsearch.requests import Request
 from flowyarn.datastream import DataStream, StreamExecutionEnvironment
 from flowyarn.datastream.connectors.base import WriteContext
@@ -30,6 +34,7 @@ from flowyarn.datastream.connectors.elasticsearch import (
 from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
 from flowyarn.datastream.connectors.opensearch import OpensearchSinkBuilder
 from flowyarn.errors import JobFailedError
+from flowyarn.table import TableEnvironment
 
 pytestmark = pytest.mark.integration
 
@@ -135,6 +140,80 @@ def test_elasticsearch_applies_index_update_upsert_and_delete(elasticsearch: Sea
 def test_opensearch_applies_index_update_upsert_and_delete(opensearch: SearchServer) -> None:
     wanted = {"1": {"id": 1, "b": 2}, "2": {"id": 2, "a": 3, "b": 2}}
     assert change(opensearch, OpensearchSinkBuilder) == wanted
+
+
+def test_retry_preserves_the_order_of_changes_to_a_document(
+    elasticsearch: SearchServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    index, full = elasticsearch.new_index(id="integer"), elasticsearch.new_index()
+    elasticsearch.ask("PUT", f"{full}/_settings", {"index.blocks.read_only_allow_delete": True})
+    exchange = BulkClient._exchange
+    bodies: list[bytes] = []
+
+    def reject_first_changes(client: BulkClient, method: str, path: str, body: bytes) -> Any:
+        """Redirect the first 3 operations to the blocked index, which responds with 429."""
+        if body:
+            bodies.append(body)
+            body = body.replace(index.encode(), full.encode(), 3 if len(bodies) == 1 else 0)
+        return exchange(client, method, path, body)
+
+    monkeypatch.setattr(BulkClient, "_exchange", reject_first_changes)
+    changes = [
+        *[("index", {"id": key, "a": 1}) for key in (1, 2, 3, 4)],
+        ("index", {"id": 1, "a": 2}),
+        ("delete", {"id": 2}),
+        ("update", {"id": 3, "a": 2}),  # fails with 404 in the first attempt
+        ("update", {"id": 4, "a": 2}),
+    ]
+    env = StreamExecutionEnvironment.get_execution_environment()
+    env.set_parallelism(1)  # the job runs in this process
+    builder = sink(elasticsearch, Changes(index)).set_bulk_flush_interval(-1)
+    env.from_collection(changes).sink_to(builder.set_failure_handler(lambda _: None).build())
+    env.execute()
+    assert elasticsearch.documents(index) == {str(key): {"id": key, "a": 2} for key in (1, 3, 4)}
+    assert [body.count(b'"_id":"4"') for body in bodies] == [2, 0]
+
+
+def test_decimals_are_written_with_all_digits(elasticsearch: SearchServer) -> None:
+    amount = Decimal("12345678901234567890.123456789012345678")
+    index, strict = elasticsearch.new_index(), elasticsearch.new_index(amount="boolean")
+    tables = TableEnvironment.create()
+    tables.execute_sql(f"""
+        CREATE TABLE amounts (id STRING PRIMARY KEY NOT ENFORCED, amount DECIMAL(38, 18)) WITH (
+            'connector' = 'elasticsearch-7', 'hosts' = '{elasticsearch.address}',
+            'index' = '{index}')""")
+    tables.execute_sql(f"INSERT INTO amounts VALUES ('sql', {amount})").wait()
+
+    def redirect(failed: FailedRequest) -> list[Request]:
+        assert failed.document is not None
+        return [IndexRequest(index, failed.document, "handler")]
+
+    builder = sink(elasticsearch, ElasticsearchEmitter.static_index(strict))
+    env = StreamExecutionEnvironment.get_execution_environment()
+    env.from_collection([{"amount": amount}]).sink_to(builder.set_failure_handler(redirect).build())
+    env.execute()
+    for key in ("sql", "handler"):
+        with urlopen(f"http://{elasticsearch.address}/{index}/_source/{key}") as response:
+            assert json.load(response, parse_float=Decimal)["amount"] == amount
+
+
+@pytest.mark.parametrize(("key", "old_documents"), [("k", ["1"]), ("k, n", [])])
+def test_dynamic_index_deletes_a_moved_document_only_if_its_primary_key_changes(
+    elasticsearch: SearchServer, key: str, old_documents: list[str]
+) -> None:
+    prefix = elasticsearch.new_index()
+    for suffix in (1, 2):
+        elasticsearch.ask("PUT", f"{prefix}-{suffix}", {"settings": {"number_of_replicas": 0}})
+    tables = TableEnvironment.create()
+    tables.get_config().set("table.exec.mini-batch.enabled", "false")  # emit every change
+    tables.execute_sql(f"""
+        CREATE TABLE counts (k INT, n BIGINT, PRIMARY KEY ({key}) NOT ENFORCED) WITH (
+            'connector' = 'elasticsearch-7', 'hosts' = '{elasticsearch.address}',
+            'index' = '{prefix}-{{n}}')""")
+    query = "SELECT k, COUNT(*) FROM (VALUES (1), (1)) AS t (k) GROUP BY k"
+    tables.execute_sql(f"INSERT INTO counts {query}").wait()
+    assert list(elasticsearch.documents(f"{prefix}-2").values()) == [{"k": 1, "n": 2}]
+    assert list(elasticsearch.documents(f"{prefix}-1")) == old_documents
 
 
 def test_mapping_error_fails_job_or_calls_failure_handler(elasticsearch: SearchServer) -> None:

@@ -1,4 +1,4 @@
-"""A source that reads a ClickHouse table, with one split per partition."""
+"""A source that reads a ClickHouse table, with one split per partition unless it uses FINAL."""
 
 from __future__ import annotations
 
@@ -40,7 +40,10 @@ _TYPES: Final = {
 
 @dataclass(frozen=True)
 class Partition(PositionedSplit):
-    """A table partition; `position` is the number of rows read when sorted by `order`."""
+    """A table partition, or the whole table if the split ID is empty.
+
+    `position` is the number of rows read when sorted by `order`.
+    """
 
     order: str = ""
 
@@ -57,7 +60,7 @@ class ClickHouseSource(Source):
         table: The table name, optionally qualified with the database.
         row_type: The columns to read, such as `DataTypes.ROW([DataTypes.FIELD("id", ...), ...])`.
         final: Whether to read with `FINAL`, which returns only the latest row per sorting key of a
-            ReplacingMergeTree.
+            ReplacingMergeTree. One subtask then reads the whole table.
 
     Raises:
         ConfigurationError: If a column type has no ClickHouse equivalent.
@@ -81,7 +84,7 @@ class ClickHouseSource(Source):
     def create_enumerator(
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> FixedSplitEnumerator:
-        """Create an enumerator with one split per partition."""
+        """Create an enumerator with one split per partition, or a single split with `final`."""
         return FixedSplitEnumerator(context, self._splits, restored)
 
     def _splits(self) -> list[Partition]:
@@ -92,6 +95,8 @@ class ClickHouseSource(Source):
             f"{literal(name)}"
         )
         order = ", ".join([*filter(None, keys), *map(quoted, self.names)])
+        if self.final:  # the versions of a row can be in different partitions
+            return [Partition("", order=order)]
         partition_ids = self.server.lines(
             "SELECT DISTINCT partition_id FROM system.parts "
             f"WHERE active AND {database_filter} AND table = {literal(name)} ORDER BY 1"
@@ -175,6 +180,7 @@ class _PartitionReader(SplitReader[Partition]):
                     self._query(),
                     output_format_arrow_string_as_string=1,
                     output_format_arrow_compression_method="none",
+                    do_not_merge_across_partitions_select_final=0,
                 )
                 self._batches = pa.ipc.open_stream(self._response)
             return next(self._batches, None)

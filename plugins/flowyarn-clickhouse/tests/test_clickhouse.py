@@ -102,6 +102,20 @@ def test_sql_group_by_results_are_upserted_by_primary_key(
         assert sorted(map(tuple, rows)) == [("a", 2), ("b", 1)]
 
 
+def test_source_with_primary_key_returns_latest_row_across_partitions(
+    server: Server, tables: TableEnvironment
+) -> None:
+    engine = "ReplacingMergeTree(version) PARTITION BY city ORDER BY id"
+    table = server.new_table("id Int64, city String, version UInt32", engine)
+    server.execute(f"INSERT INTO {table} VALUES (1, 'Oslo', 1), (2, 'Rome', 1), (3, 'Rome', 1)")
+    server.execute(f"INSERT INTO {table} VALUES (1, 'Rome', 2), (2, 'Oslo', 2)")
+    # A user's settings profile can enable this setting.
+    server.execute("SET do_not_merge_across_partitions_select_final = 1")
+    tables.execute_sql(declared(server, table, "id BIGINT PRIMARY KEY NOT ENFORCED, city STRING"))
+    with tables.execute_sql(f"SELECT * FROM {table}").collect() as rows:
+        assert sorted(map(tuple, rows)) == [(1, "Rome"), (2, "Oslo"), (3, "Rome")]
+
+
 def test_server_error_and_invalid_url_are_reported(
     server: Server, tables: TableEnvironment
 ) -> None:

@@ -35,6 +35,9 @@ PIPELINE_COMMANDS_MAX: Final = 1_000
 #: A Redis command name followed by its arguments.
 Command = tuple[str | bytes, ...]
 
+#: Commands that have an additional effect when they are repeated.
+_NON_IDEMPOTENT: Final = frozenset({"LPUSH", "RPUSH", "PUBLISH"})
+
 
 class RedisWriter(SinkWriter):
     """Sink writer that sends each batch in Redis pipelines and waits for the replies.
@@ -114,18 +117,28 @@ class RedisWriter(SinkWriter):
     def _try(self, commands: Sequence[Command]) -> tuple[int, exceptions.RedisError | None]:
         """Send the commands in one Redis pipeline.
 
+        Redis continues a pipeline after a rejected command, so a retry repeats the later commands.
+        Non-idempotent commands therefore use a transaction, which a transient error aborts as a
+        whole.
+
         Returns:
             The number of commands that succeeded before the first error, and that error. The error
             is None if all commands succeeded.
         """
         # Typed as Any because the client's methods have no type annotations.
         pipeline: Any = self._client.pipeline(transaction=False)
-        for command in commands:
+        # redis-py's own transactions prefix error messages, which `_is_transient` inspects.
+        is_atomic = commands[0][0] in _NON_IDEMPOTENT
+        for command in [("MULTI",), *commands, ("EXEC",)] if is_atomic else commands:
             pipeline.execute_command(*command)
         try:
             replies = pipeline.execute(raise_on_error=False)
         except exceptions.RedisError as error:
             return 0, error
+        if is_atomic:
+            if isinstance(replies[-1], exceptions.RedisError):
+                return 0, next(r for r in replies if isinstance(r, exceptions.RedisError))
+            replies = replies[-1]
         for index, reply in enumerate(replies):
             if isinstance(reply, exceptions.RedisError):
                 return index, reply
@@ -193,6 +206,7 @@ _TRANSIENT_ERRORS: Final = (
     exceptions.OutOfMemoryError,
     exceptions.ReadOnlyError,
     exceptions.MasterDownError,
+    exceptions.ExecAbortError,  # the server's state changed after it had queued the commands
 )
 #: Message prefixes of transient errors for which the client has no exception class.
 _TRANSIENT_ERROR_PREFIXES: Final = ("MISCONF ", "NOREPLICAS ", "BUSY ")

@@ -152,6 +152,26 @@ def test_sink_retries_while_server_is_out_of_memory(redis: Service, client: Redi
     assert client.get("a") == "1"
 
 
+def test_retry_does_not_repeat_commands_that_follow_a_rejected_command(
+    redis: Service, client: Redis
+) -> None:
+    # Redis needs 16 MiB while it processes the large value, and 8 MiB for its input buffer later.
+    values = ["first", "x" * (8 << 20), "last"]
+    env = StreamExecutionEnvironment.get_execution_environment()
+    env.set_parallelism(1)
+    records = env.from_collection([0]).flat_map(lambda _: [("list", value) for value in values])
+    records.sink_to(RedisSink(config(redis).build(), Pairs(RedisCommand.RPUSH)))
+    client.config_resetstat()
+    client.config_set("maxmemory", client.info("memory")["used_memory"] + (12 << 20))
+    try:
+        job = env.execute_async()
+        await_condition(lambda: client.info("errorstats").get("errorstat_OOM"))
+    finally:
+        client.config_set("maxmemory", 0)
+    job.get_job_execution_result().result(DEADLINE_S)
+    assert [value[:5] for value in client.lrange("list", 0, -1)] == ["first", "xxxxx", "last"]
+
+
 def test_sink_connects_with_tls_and_password(redis: Service, client: Redis) -> None:
     made = config(redis).set_port(redis.port + 1).set_ssl(str(redis.directory / "data" / "ca.pem"))
     made.set_username("flow").set_database(1)
@@ -170,6 +190,9 @@ def test_sink_reports_rejected_commands_invalid_values_and_connection_errors(
     with pytest.raises(JobFailedError, match="rejected the command SADD list 5") as raised:
         write(Pairs(RedisCommand.SADD), config(redis), ("list", 5))
     assert "wrong kind of value" in str(raised.value)
+    client.set("string", 1)
+    with pytest.raises(JobFailedError, match="rejected the command RPUSH string 6"):
+        write(Pairs(RedisCommand.RPUSH), config(redis), ("list", 5), ("string", 6))
     with pytest.raises(JobFailedError, match="Redis value must be .* got {'b': 1}"):
         write(Pairs(RedisCommand.SET), config(redis), ("a", {"b": 1}))
     monkeypatch.setattr(redis_writer, "START_RETRY_TIMEOUT_S", 0.2)

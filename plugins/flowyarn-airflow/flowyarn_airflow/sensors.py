@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
+from datetime import timedelta
 from typing import Any
 
 from airflow.exceptions import AirflowException
@@ -49,7 +50,8 @@ class FlowJobSensor(BaseSensorOperator):
             return super().execute(context)
         job = {**asdict(self._job()), "cluster": self.cluster}
         trigger = JobTrigger(job, self.poke_interval, self.states)
-        return self.defer(trigger=trigger, method_name="execute_complete")
+        timeout = timedelta(seconds=self.timeout)
+        return self.defer(trigger=trigger, method_name="execute_complete", timeout=timeout)
 
     def poke(self, context: Any) -> bool:
         """Return whether the job is in one of `states`, or raise if it ended in another state."""

@@ -31,6 +31,7 @@ with DAG("shop", schedule=None, start_date=datetime.datetime(2026, 1, 1)) as dag
         cluster=cluster,
         flow=flow,
         poke_interval=0.5,
+        timeout=3600,
     )
     applied = FlowApplyOperator(task_id="applied", directory=f"{directory}/jobs", **common)
     bad = FlowRunOperator(
@@ -41,3 +42,6 @@ with DAG("shop", schedule=None, start_date=datetime.datetime(2026, 1, 1)) as dag
 if __name__ == "__main__":
     for task in dag.test().get_task_instances():
         print(f"task {task.task_id}: {task.state}")
+        if task.trigger_timeout:  # the deadline that Airflow's scheduler enforces
+            hours = (task.trigger_timeout - task.end_date) / datetime.timedelta(hours=1)
+            print(f"deadline of {task.task_id}: {hours:.0f} h")

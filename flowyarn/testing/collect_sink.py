@@ -23,6 +23,9 @@ class CollectSink(Sink):
     A job can have several of these sinks. To iterate over the records of a single stream as they
     are produced, use `execute_and_collect` instead.
 
+    To restore a savepoint with a different parallelism, use a new `CollectSink` for the second job.
+    A reused sink can lose or duplicate records in that case.
+
     Example:
         >>> from flowyarn.testing import CollectSink
         >>> sink = CollectSink()

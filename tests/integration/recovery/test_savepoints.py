@@ -207,6 +207,36 @@ def test_running_job_is_rescaled(
     job.check()
 
 
+@pytest.mark.parametrize("interval_ms", [0, 100])
+@pytest.mark.extended
+def test_collected_results_are_exactly_once_across_rescaling(
+    start_cluster: Callable[..., Any], tmp_path: Path, interval_ms: int
+) -> None:
+    cluster, go = start_cluster(task_managers=1, slots=3), tmp_path / "go"
+
+    def slowly(value: int) -> int:
+        if not go.exists():
+            time.sleep(0.02)
+        return value
+
+    env = cluster.environment(1)
+    if interval_ms:
+        env.enable_checkpointing(interval_ms)
+    numbers = env.from_source(
+        NumberSequenceSource(1, 9_000), WatermarkStrategy.no_watermarks(), "N"
+    )
+    with numbers.map(slowly).rebalance().execute_and_collect() as results:
+        client = results.get_job_client()
+        assert client is not None
+        where = ["-m", f"localhost:{cluster.rest_port}", str(client.get_job_id())]
+        received = []
+        for parallelism in ("3", "2"):
+            received += [next(results) for _ in range(20)]
+            assert flow(["rescale", *where, "-p", parallelism]) == 0
+        go.touch()
+        assert sorted([*received, *results]) == list(range(1, 9_001))
+
+
 @pytest.mark.parametrize("source", [NumberSequenceSource, EndlessNumbers])
 @pytest.mark.slow
 def test_job_without_checkpoint_interval_is_restored_and_rescaled(

@@ -175,6 +175,7 @@ class JobMaster:
         self._restarts_regions = restarts_regions
         #: The subtasks that restart while the job is RESTARTING; None if all of them do.
         self._region: list[ExecutionVertex] | None = None
+        #: Whether the client has been sent results that a restart would send again.
         self._collected = False
         self._bind_executions(self.executions)
         self._rescaling = Rescaling(graph)
@@ -372,8 +373,11 @@ class JobMaster:
             self._cancel(record.at_ms, JobStatus.SUSPENDED)
 
     def _fail(self, record: FailureRecord) -> None:
+        is_rescaling = self._rescaling.former is not None and self.status is JobStatus.RUNNING
+        if is_rescaling and self._collected:  # a rollback would send duplicate results
+            record.failure.hint = record.failure.hint or NO_RESTART_HINT
         self.failures.add(record, self.status)
-        if self._rescaling.former is not None and self.status is JobStatus.RUNNING:
+        if is_rescaling and not self._collected:
             self._revert_rescaling(record)
             return
         if self.status in _ENDING:
@@ -678,6 +682,7 @@ class JobMaster:
                 case EndJob(savepoint=savepoint) if (
                     savepoint and savepoint is self._rescaling.pending_request
                 ):
+                    self._collected = False  # the checkpoint covers all results sent so far
                     self._rescaling.change(savepoint.parallelism)
                     self._change_parallelism(savepoint, at_ms)
                 case EndJob(savepoint=savepoint) if savepoint is not None and savepoint.cancel:

@@ -29,6 +29,7 @@ _SKIPPED_DIRECTORIES: Final = {
     "style",
     "__pycache__",
     "build",
+    "connector_savepoints",
     "savepoints",
     "sql_savepoints",
     "state_savepoints",

@@ -76,22 +76,24 @@ class KafkaServer(Service):
 
         return AdminClient({"bootstrap.servers": self.address, "log_level": 0})
 
-    def new_topic(self, partitions: int = 1, **config: str) -> str:
-        """Create an empty topic and return its unique name."""
+    def new_topic(self, partitions: int = 1, *, name: str = "", **config: str) -> str:
+        """Create an empty topic and return its name, which is random by default."""
         from confluent_kafka import KafkaError, KafkaException
         from confluent_kafka.admin import NewTopic
 
-        name = f"t{uuid4().hex[:12]}"
+        topic = name or f"t{uuid4().hex[:12]}"
         # Some tests write records that are decades old.
-        wanted = NewTopic(name, partitions, self._replicas, config={"retention.ms": "-1", **config})
+        wanted = NewTopic(
+            topic, partitions, self._replicas, config={"retention.ms": "-1", **config}
+        )
         try:
-            self.admin.create_topics([wanted])[name].result(DEADLINE_S)
+            self.admin.create_topics([wanted])[topic].result(DEADLINE_S)
         except KafkaException as error:
             # The client drops its bootstrap connection once it discovers the other brokers.
             if error.args[0].code() != KafkaError._DESTROY_BROKER:
                 raise
-            return self.new_topic(partitions, **config)
-        return name
+            return self.new_topic(partitions, name=name, **config)
+        return topic
 
     def write(self, topic: str, values: Iterable[str | None], **fields: Any) -> None:
         """Produce messages in order, passing `fields` to `Producer.produce`."""

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from deadline import DEADLINE_S
+from old_savepoints import HERE, stop_with_savepoint
 from processes import await_condition
 
 from flowyarn.cep import CEP, Pattern
@@ -53,8 +53,6 @@ from flowyarn.state import SavepointReader
 
 STORED = sorted((Path(__file__).parents[2] / "state_savepoints").glob("*"))
 NUMBERS, KEYS = 120, 3
-#: The file source and sink store absolute paths. This one is valid in every working directory.
-HERE = "/proc/self/cwd"
 YEAR_2200_MS = 7_258_118_400_000
 SQUARES = MapStateDescriptor("squares", Types.LONG(), Types.LONG())
 
@@ -210,7 +208,7 @@ def make(target: Path) -> None:
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
         client = build(2, {"state.backend.type": "rocksdb"}, pause_s=0.2).execute_async()
         await_condition(Path("under-way").exists)
-        savepoint = client.stop_with_savepoint(False, directory).result(DEADLINE_S)
+        savepoint = stop_with_savepoint(client, directory)
         shutil.copytree(savepoint, target / "savepoint")
         shutil.copytree("output", target / "output")
 

@@ -1,0 +1,29 @@
+"""Helpers for the tests that store and restore the savepoints of each release."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from deadline import DEADLINE_S
+from processes import await_condition
+
+from flowyarn.errors import ClusterError
+
+#: Connectors store absolute paths. This one is valid in every working directory.
+HERE = "/proc/self/cwd"
+
+
+def stop_with_savepoint(client: Any, directory: str) -> str:
+    """Stop a job as soon as all of its tasks are running, and return the savepoint's path."""
+    paths: list[str] = []
+
+    def try_to_stop() -> bool:
+        try:
+            paths.append(client.stop_with_savepoint(False, directory).result(DEADLINE_S))
+        except ClusterError as error:
+            if "not all tasks are running" not in str(error):
+                raise
+        return bool(paths)
+
+    await_condition(try_to_stop, pause_s=0.1)
+    return paths[0]

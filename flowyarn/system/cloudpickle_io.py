@@ -20,7 +20,7 @@ from contextlib import suppress
 from typing import Any
 
 from flowyarn.errors import SerializationError
-from flowyarn.system.moved_modules import home_of
+from flowyarn.system.moved_modules import current_name
 
 #: The pickle protocol for user objects and state. It supports out-of-band buffers and requires
 #: Python 3.8 or later.
@@ -102,10 +102,10 @@ def loads(data: bytes | memoryview) -> Any:
 
 
 class _OldNames(pickle.Unpickler):
-    """An unpickler that also resolves classes in moved modules. Slower than `pickle.loads`."""
+    """An unpickler that also resolves renamed and moved classes. Slower than `pickle.loads`."""
 
     def find_class(self, module: str, name: str) -> Any:
-        return super().find_class(home_of(module), name)
+        return super().find_class(*current_name(module, name))
 
 
 def _pickled(obj: Any, pickler: Callable[..., Any] | None = None) -> bytes:

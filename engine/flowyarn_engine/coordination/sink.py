@@ -61,7 +61,7 @@ class SinkCoordinator(OperatorCoordinator):
         assert isinstance(self.blob.spec, SinkSpec)
         self._sink: Sink = self.blob.spec.sink
         self._spec = self.blob.spec
-        state = pickle.loads(restored) if restored else []
+        state = pickling.loads(restored) if restored else []
         #: Pending committables, in order. Accessed only by the coordinator's thread.
         self._open: list[bytes] = [] if isinstance(state, PendingCopy) else state
         #: The unfinished re-snapshot, if any. Nothing is committed while it exists.

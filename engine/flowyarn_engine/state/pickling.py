@@ -23,13 +23,7 @@ from typing import Any, Final
 
 from flowyarn.errors import StateError
 from flowyarn.system import cloudpickle_io
-from flowyarn.system.moved_modules import home_of
-
-#: Maps the old (module, name) of a flowyarn class to its new one, so that older savepoints remain
-#: readable. Add a class here when it is renamed or moved to another module. If a whole module
-#: moves, add it to `system/moved_modules.py` instead. `test_pickling.py` tracks the class names
-#: that occur in savepoints.
-MOVED: Final[dict[tuple[str, str], tuple[str, str]]] = {}
+from flowyarn.system.moved_modules import current_name
 
 #: The standard library classes that may be instantiated when a stream record is rebuilt from text,
 #: such as a replayed dead letter. `find_class_of_data` enforces this allowlist.
@@ -70,7 +64,7 @@ def find_class(module: str, name: str) -> Any:
     Raises:
         StateError: If the program does not define it.
     """
-    module, name = MOVED.get((module, name), (home_of(module), name))
+    module, name = current_name(module, name)
     resolved = _by_value(module, name)
     blob = _index.get(f"{module}:{name}")
     if resolved is None and blob is not None and blob not in _loaded:

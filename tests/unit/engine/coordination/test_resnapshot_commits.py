@@ -23,6 +23,7 @@ from flowyarn.datastream.operator_specs import OperatorBlob, SinkSpec
 from flowyarn.errors import OutputTargetError
 from flowyarn.io.resnapshot import ReplaceableSink
 from flowyarn.records.batch import RecordBatch
+from flowyarn.system.moved_modules import MOVED_MODULES
 from flowyarn.table import DataTypes
 from flowyarn_engine.coordination.resnapshot import snapshot_enumerators
 from flowyarn_engine.coordination.sink import SinkCoordinator
@@ -137,6 +138,20 @@ def table(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Table]:
     yield table
     for coordinator in table.coordinators:
         coordinator.close()
+
+
+def test_resnapshot_state_is_restored_after_its_module_has_moved(
+    table: Table, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    state, committables = Attempt(table, "first").checkpoint(1, upserts("a", 1))
+    assert state is not None and b"coordination.resnapshot" in state
+    state = state.replace(b"coordination.resnapshot", b"coordination.formername")
+    package = "flowyarn_engine.coordination"
+    monkeypatch.setitem(MOVED_MODULES, f"{package}.formername", f"{package}.resnapshot")
+    second = Attempt(table, "second", (state, committables), replaces=False)
+    second.has_backlog = False
+    second.checkpoint(2, upserts("b", 2))
+    assert table.rows() == [(1, "a"), (2, "b")]
 
 
 def test_resnapshot_replaces_table_once_across_restores(table: Table) -> None:

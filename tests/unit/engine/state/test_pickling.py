@@ -15,7 +15,7 @@ from flowyarn.errors import StateError
 from flowyarn.system import cloudpickle_io
 from flowyarn_engine.state import pickling
 
-#: Names of flowyarn classes in state files. If you move such a class, see `pickling.MOVED`.
+#: Names of flowyarn classes in state files. If you move such a class, see `MOVED_CLASSES`.
 LASTING = [
     "flowyarn.cep.nfa Run",
     "flowyarn.cep.nfa State",

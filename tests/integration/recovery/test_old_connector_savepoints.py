@@ -31,6 +31,7 @@ from typing import Any
 from unittest import mock
 
 import pyarrow as pa
+import pymysql
 import pytest
 from connector_state import connector_state, differences, rewrite_committables
 from database_job import PAIR, inserting, written
@@ -291,14 +292,23 @@ def start_cdc(env: StreamExecutionEnvironment, server: DatabaseServer, name: str
 
 def become_replica(mysql: DatabaseServer, gtids: str) -> None:
     """Replace the server's history with `gtids`, as loading another server's dump does."""
-    import pymysql
-
     login = {"user": "binlog_admin", "password": mysql.password}
     with pymysql.connect(host="127.0.0.1", port=mysql.port, **login) as connection:
         connection.cursor().execute("RESET BINARY LOGS AND GTIDS")
     mysql.query(f"SET GLOBAL gtid_purged = '{gtids}'")
 
 
+@pytest.fixture
+def no_binlog_readers_left(mysql: DatabaseServer) -> Iterator[None]:
+    """End the binlog sessions after a test, because they delay the server's shutdown."""
+    yield
+    for session, _, _, _, command, *_ in mysql.query("SHOW PROCESSLIST"):
+        if command.startswith("Binlog Dump"):
+            with contextlib.suppress(pymysql.OperationalError):  # the session has just ended
+                mysql.query(f"KILL {session}")
+
+
+@pytest.mark.usefixtures("no_binlog_readers_left")
 @each_release
 def test_mysql_cdc_resumes_at_its_gtids_on_a_replica(mysql: DatabaseServer, release: str) -> None:
     """The stored binlog file and offset apply only to the original server, and are not used."""
@@ -311,6 +321,7 @@ def test_mysql_cdc_resumes_at_its_gtids_on_a_replica(mysql: DatabaseServer, rele
     assert seen() == stored.unseen()
 
 
+@pytest.mark.usefixtures("no_binlog_readers_left")
 @each_release
 def test_mysql_cdc_reads_the_rest_of_its_snapshot(mysql: DatabaseServer, release: str) -> None:
     """The job then fails, because binlog offsets of two servers cannot be compared."""

@@ -227,7 +227,7 @@ def capture(
         last_card: The selector of the element below which the image is cropped.
         directory: The temporary directory, whose path must not be visible.
         first_card: The selector of the element above which the image is cropped, if any.
-        text: A string that the image must show. A diagnosis can disappear for a while.
+        text: A string that the image must show.
     """
 
     def screenshot() -> bytes | None:

@@ -34,6 +34,12 @@ WAITS_MS: Final = 5 * _MINUTE
 #: last minute. It counts as busy if it was busy for the fraction BUSY of that minute.
 BACKPRESSURED: Final = 0.5
 BUSY: Final = 0.7
+#: Backpressure ends, and a reported bottleneck is cleared, only when the ratio falls this far below
+#: its threshold. Otherwise, a ratio near the threshold would make the finding flicker.
+HYSTERESIS: Final = 0.1
+#: A backpressured subtask is catching up once it has gained this many seconds on its input. Smaller
+#: gains are noise, because watermarks advance in steps and metrics are reported with a delay.
+CATCH_UP_S: Final = 30
 #: Data counts as skewed if one subtask receives this multiple of the average number of records.
 SKEWED: Final = 1.5
 #: A recurring error is reported once it has caused ERRORS_MIN restarts. The report is cleared
@@ -165,16 +171,16 @@ class SubtaskStats(Struct, frozen=True):
     Attributes:
         busy: The fraction of the last minute in which the subtask was busy.
         pressed: The fraction of the last minute in which the subtask was backpressured.
-        pressed_since_ms: The time at which `pressed` reached BACKPRESSURED, or None if it is below
-            that threshold.
+        pressed_since_ms: The time at which `pressed` reached BACKPRESSURED, or None if the
+            backpressure has ended.
         records: The input records per second over the last minute.
         records_since_ms: The time at which the subtask last emitted a record, or its start time.
         watermark: The last emitted watermark, or None if there has been none.
         watermark_since_ms: The time at which the watermark last changed.
         idle: Whether the subtask has marked itself as idle.
         awaits_event_time: Whether the subtask has pending event-time timers or windows.
-        catches_up: Whether the backlog has shrunk since the backpressure began. If no backlog is
-            reported, whether the watermark has advanced faster than the wall clock.
+        catches_up: Whether the subtask has gained CATCH_UP_S on its input since the backpressure
+            began.
         pending: The number of records that a source has not read yet, or None if unknown.
         least_pending: The minimum of `pending` since the subtask started.
         least_pending_ms: The time at which that minimum was last observed.
@@ -275,6 +281,7 @@ class JobStats(Struct, frozen=True):
         blocked: The function calls in which tasks are stuck.
         storage: The checkpoint storage access that the job is waiting for, or None if no request is
             outstanding.
+        had_bottleneck: Whether the previous diagnosis reported a bottleneck.
     """
 
     now_ms: int
@@ -287,6 +294,7 @@ class JobStats(Struct, frozen=True):
     dead_letter: int = 0
     blocked: tuple[BlockedStats, ...] = ()
     storage: StorageStats | None = None
+    had_bottleneck: bool = False
 
 
 def diagnose(job: JobStats) -> tuple[Finding, ...]:
@@ -592,13 +600,14 @@ def _bottleneck(job: JobStats) -> Iterator[Finding]:
             ]
         )
     }
+    busy_min = BUSY - HYSTERESIS if job.had_bottleneck else BUSY
     for vertex in job.vertices:
         waiting = [pressed[edge.source] for edge in vertex.inputs if edge.source in pressed]
         if not waiting or vertex.id in pressed:
             continue
         since_ms = min(waiting)
         busiest = max(vertex.subtasks, key=lambda subtask: subtask.busy)
-        if busiest.busy < BUSY or job.now_ms - since_ms < WAITS_MS:
+        if busiest.busy < busy_min or job.now_ms - since_ms < WAITS_MS:
             continue
         share, advice = _skew(vertex, busiest)
         sentence = f"{vertex.name} has been causing backpressure for {_span(job.now_ms - since_ms)}"

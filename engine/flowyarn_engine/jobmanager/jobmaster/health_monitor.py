@@ -90,6 +90,7 @@ class JobHealthMonitor:
                     self._job_stats(master, before, now_ms),
                     blocked=tuple(_blocked(master)),
                     storage=self._storage(master, waits.get(master.job_id), now_ms),
+                    had_bottleneck=any(finding.rule == "bottleneck" for finding in master.findings),
                 )
                 master.findings = diagnosis.diagnose(stats)
                 checkpoints = master.checkpoints.history.checkpoints if master.checkpoints else ()
@@ -165,9 +166,9 @@ class JobHealthMonitor:
         if pending is not None and pending <= past.least_pending:
             past.least_pending, past.least_pending_ms = pending, now_ms
         backpressure = values.get("backPressuredTimeMsPerSecond", 0) / 1000
-        if backpressure < diagnosis.BACKPRESSURED:
+        if backpressure < diagnosis.BACKPRESSURED - diagnosis.HYSTERESIS:
             past.pressed_since_ms = None
-        elif past.pressed_since_ms is None:
+        elif backpressure >= diagnosis.BACKPRESSURED and past.pressed_since_ms is None:
             past.pressed_since_ms, past.pending, past.from_watermark = now_ms, pending, watermark
         dropped = execution.late_records()
         past.late = _late(
@@ -177,17 +178,18 @@ class JobHealthMonitor:
         past.memory = _memory(past.memory, values, now_ms)
         if used := int(values.get("slotMemoryUsed", 0)):
             past.memory_samples = _last_minute((*past.memory_samples, (now_ms, used)))
+        records_per_s = values.get("numRecordsInPerSecond", 0)
         return SubtaskStats(
             busy=min(values.get("busyTimeMsPerSecond", 0) / 1000, 1.0),
             pressed=backpressure,
             pressed_since_ms=past.pressed_since_ms,
-            records=values.get("numRecordsInPerSecond", 0),
+            records=records_per_s,
             records_since_ms=past.records_since_ms,
             watermark=watermark,
             watermark_since_ms=past.watermark_since_ms,
             idle=io.output_idle,
             awaits_event_time=io.awaits_event_time,
-            catches_up=_catches_up(past, pending, now_ms),
+            catches_up=_catches_up(past, pending, records_per_s, now_ms),
             pending=pending,
             least_pending=past.least_pending,
             least_pending_ms=past.least_pending_ms,
@@ -245,19 +247,23 @@ def _memory(
     return MemoryStats(int(used), int(limit), before.since_ms if before else now_ms)
 
 
-def _catches_up(past: _AttemptHistory, pending: float | None, now_ms: int) -> bool:
+def _catches_up(
+    past: _AttemptHistory, pending: float | None, records_per_s: float, now_ms: int
+) -> bool:
     """Return whether a backpressured task is catching up with its input.
 
-    The task is catching up if its backlog has shrunk since backpressure began. A task that reports
-    no backlog is catching up if its watermark advances faster than the wall clock.
+    The task is catching up if its backlog has shrunk by `CATCH_UP_S` seconds' worth of records
+    since backpressure began. If it reports no backlog, its watermark lag must have shrunk by that
+    time.
     """
     if past.pressed_since_ms is None:
         return False
     if pending is not None and past.pending is not None:
-        return pending < past.pending
+        return past.pending - pending > diagnosis.CATCH_UP_S * records_per_s
     if past.watermark is None or past.from_watermark is None:
         return False
-    return past.watermark - past.from_watermark > now_ms - past.pressed_since_ms
+    gain_ms = (past.watermark - past.from_watermark) - (now_ms - past.pressed_since_ms)
+    return gain_ms > diagnosis.CATCH_UP_S * 1000
 
 
 def _is_rescaling(record: FailureRecord) -> bool:

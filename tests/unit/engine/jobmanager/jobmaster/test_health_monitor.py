@@ -165,6 +165,27 @@ def test_source_without_a_backlog_metric_counts_as_catching_up_if_its_watermark_
     assert (found == []) is catches_up
 
 
+@pytest.mark.parametrize("metric", ["watermark", "backlog", "backpressure", "busy time"])
+def test_steady_bottleneck_stays_reported_while_a_metric_fluctuates(metric: str) -> None:
+    job = Watched()
+    is_reported = []
+    for minute in range(12):
+        noise = (0, 1, -1)[minute % 3]
+        source, work, io = {**WAITS, "numRecordsInPerSecond": 50.0}, dict(WORKS), {}
+        if metric == "watermark":
+            io["output_watermark"] = minute * MINUTE + 10_000 * noise
+        elif metric == "backlog":
+            source["Source__clicks.pendingRecords"] = 9000 + 500 * noise
+        elif metric == "backpressure":
+            source["backPressuredTimeMsPerSecond"] = 510 + 40 * noise
+        else:
+            work["busyTimeMsPerSecond"] = 710 - 40 * noise
+        job.report("clicks/0", source, **io)
+        job.report("count/0", work)
+        is_reported.append(bool(job.look()))
+    assert is_reported == [False] * 5 + [True] * 7
+
+
 def test_finished_subtasks_cause_no_health_warnings() -> None:
     job = Watched("clicks*2 -HASH-> count*2")
     job.report("clicks/0", output_watermark=5)

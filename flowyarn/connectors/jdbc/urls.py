@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
+from flowyarn.config.check import without_secrets
 from flowyarn.errors import ConfigurationError
 
 logger = logging.getLogger(__name__)
@@ -202,7 +203,7 @@ def parse_url(url: str) -> DatabaseUrl:
         drivername, separator, _ = url.partition("://")
         if not separator:
             raise ConfigurationError(
-                f"{url!r} is not a database URL",
+                f"{without_secrets(url)!r} is not a database URL",
                 hint="use jdbc:mysql://host:3306/name, jdbc:postgresql://host:5432/name, "
                 "jdbc:sqlite:file.db, or a SQLAlchemy URL",
             )
@@ -221,7 +222,7 @@ def parse_url(url: str) -> DatabaseUrl:
     if server is None:
         raise ConfigurationError(
             f"database URL must have the form jdbc:{kind}://host:port/name",
-            detail=f"got jdbc:{kind}:{match['rest']}",
+            detail=without_secrets(f"got jdbc:{kind}:{match['rest']}"),
             hint="use a SQLAlchemy URL to specify multiple hosts" if "," in url else None,
         )
     parts = {

@@ -79,6 +79,20 @@ def test_parse_url_rejects_unsupported_urls(url: str, message: str) -> None:
         parse_url(url)
 
 
+@pytest.mark.parametrize(
+    "url",
+    [
+        "jdbc:postgresql://me:hush@db:5432/shop",
+        "jdbc:mysql://one,two/shop;password=hush",
+        "db:3306/shop?password=hush",
+    ],
+)
+def test_error_for_an_invalid_url_omits_password(url: str) -> None:
+    with pytest.raises(ConfigurationError) as raised:
+        parse_url(url)
+    assert "hush" not in f"{raised.value.message} {raised.value.detail}"
+
+
 def test_database_address_omits_password() -> None:
     options = JdbcConnectionOptions("mysql://me:secret@db:3306/shop")
     assert Database(options, OutputError).address == "mysql database db:3306/shop"

@@ -6,18 +6,39 @@ Used when `execution.target` is `remote` or `kubernetes-session`.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from flowyarn.client.connect import connect
 from flowyarn.client.job import build_job, ends_with_client, heartbeat_interval_s
 from flowyarn.client.listener import job_listener
+from flowyarn.common.completable_future import run_async
+from flowyarn.errors import FlowyarnError
 from flowyarn.system.uncaught import install_excepthook
 from flowyarn_engine.graph import build_stream_graph
 
 if TYPE_CHECKING:
     from flowyarn.client.packaging.file_store import FileStore
+    from flowyarn.client.rest_client import RestClient
     from flowyarn.common.job_client import JobClient
     from flowyarn.datastream.executor import Pipeline
+    from flowyarn_engine.graph.job_graph import BuiltJob
+
+
+def submit_job(rest: RestClient, built: BuiltJob) -> str:
+    """Submit a job and return its REST path. Cancel the job if the submission is interrupted.
+
+    The cluster may accept the job even if the request is aborted. The request therefore runs on
+    another thread, and only a second interrupt stops waiting for the response.
+    """
+    submission = run_async(partial(rest.submit, built.graph.SerializeToString(), built.blobs))
+    try:
+        return submission.result()
+    except KeyboardInterrupt:
+        with suppress(FlowyarnError):
+            rest.patch(f"{submission.result()}?mode=cancel")
+        raise
 
 
 class RemoteExecutor:
@@ -33,7 +54,7 @@ class RemoteExecutor:
         built = build_job(pipeline, embedded=False, store=self.file_store(pipeline.configuration))
         built.graph.cancel_on_client_exit = ends_with_client(built.graph, attached=attached)
         rest = connect(pipeline.configuration)
-        path = rest.submit(built.graph.SerializeToString(), built.blobs)
+        path = submit_job(rest, built)
         client = RestJobClient(rest, path.rsplit("/", 1)[-1])
         if built.graph.cancel_on_client_exit:
             client.start_heartbeats(heartbeat_interval_s(pipeline))

@@ -12,6 +12,7 @@ from flowyarn.client.listener import job_listener
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.archive_store import ArchiveStore
+from flowyarn.deployment.remote import submit_job
 from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.preparation import prepared
 from flowyarn.deployment.yarn.yarn_job_client import YarnJobClient
@@ -49,7 +50,7 @@ class YarnSessionExecutor:
         if options.LOST_JOB.key in pipeline.configuration:
             _resume_lost_job(built, cluster.base, cluster.resource_manager)
         built.graph.cancel_on_client_exit = ends_with_client(built.graph, attached=attached)
-        rest.submit(built.graph.SerializeToString(), built.blobs)
+        submit_job(rest, built)
         client = YarnJobClient(cluster, rest, built.graph.job_id)
         if built.graph.cancel_on_client_exit:
             client.start_heartbeats(heartbeat_interval_s(pipeline))

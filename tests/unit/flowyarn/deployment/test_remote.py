@@ -1,4 +1,6 @@
 import json
+import signal
+import threading
 
 import pytest
 from rest_server import FakeCluster
@@ -52,6 +54,17 @@ def listener():
     set_listener(found)
     yield found
     set_listener(None)
+
+
+def test_job_is_canceled_if_its_submission_is_interrupted(server):
+    def interrupt(body):
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+        return 202, {"jobUrl": f"/jobs/{JOB}"}
+
+    server.answers["POST", "/v1/jobs"] = interrupt
+    with pytest.raises(KeyboardInterrupt):
+        RemoteExecutor().submit(pipeline(**{"rest.address": server.address}), attached=True)
+    assert server.requests[-1][:2] == ("PATCH", f"/v1/jobs/{JOB}?mode=cancel")
 
 
 def test_remote_executor_uploads_the_job_graph_and_notifies_the_job_listener(server, listener):

@@ -6,6 +6,7 @@ import datetime
 
 from flowyarn.client.operations import run_operation
 from flowyarn.client.rest_client import RestClient
+from flowyarn.common.job_id import JobID
 from flowyarn.table import TableResult
 from flowyarn.table.sql.nodes import StopJob
 
@@ -30,7 +31,7 @@ def stop_job(cluster: RestClient, node: StopJob, directory: str | None) -> Table
         node: The parsed statement.
         directory: The target directory for the savepoint. None uses the job's configured directory.
     """
-    path = f"/jobs/{node.job_id}"
+    path = f"/jobs/{JobID(node.job_id)}"
     if not node.with_savepoint:
         cluster.patch(f"{path}?mode=cancel")
         return TableResult()

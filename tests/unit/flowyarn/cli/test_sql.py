@@ -2,12 +2,13 @@ from __future__ import annotations
 
 import json
 from decimal import Decimal
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from flowyarn.client.rest_client import RestClient
-from flowyarn.errors import ConfigurationError, JobFailedError, SqlError
+from flowyarn.errors import ConfigurationError, JobFailedError, SqlError, UsageError
 from flowyarn.table import TableEnvironment
 from flowyarn.table.session.session import _row_limit
 from flowyarn.tools.sql.shell import Shell
@@ -64,6 +65,13 @@ def test_error_of_a_failed_query_mentions_that_an_insert_was_still_running(tmp_p
             SELECT * FROM t;
         """)
     assert "an INSERT was still running" in (raised.value.hint or "")
+
+
+def test_stop_job_rejects_an_invalid_job_id() -> None:
+    cluster = partial(RestClient, "http://127.0.0.1:1")
+    remote = Shell(is_embedded=False, as_json=True, verbose=False, cluster=cluster)
+    with pytest.raises(UsageError, match="Cannot parse JobID"):
+        remote.run("STOP JOB '../cluster?'")
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ import math
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from decimal import Decimal
 from functools import partial
 from pathlib import Path
@@ -16,11 +17,12 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from flowyarn.client.listener import DefaultListener
+from flowyarn.common.completable_future import run_async
 from flowyarn.common.job_client import JobClient
 from flowyarn.common.job_status import JobStatus
 from flowyarn.common.types import Row
 from flowyarn.config import options
-from flowyarn.errors import FlowyarnError, JobNotFoundError, SqlError
+from flowyarn.errors import ClusterError, FlowyarnError, JobNotFoundError, SqlError
 from flowyarn.formats.json.format import encode
 from flowyarn.records.data_types import DataType, DataTypes, RowType
 from flowyarn.system.error_text import describe
@@ -33,12 +35,14 @@ from flowyarn.table.sql.nodes import Insert, Node, Query, Show, StatementSet, St
 from flowyarn.table.sql.statements import parse_statements
 from flowyarn.table.sql.tokens import SqlText
 from flowyarn.tools.sql.job_statements import JOB_COLUMNS, show_jobs, stop_job
-from flowyarn.tools.sql.queries import query_rows
+from flowyarn.tools.sql.queries import cancel_query, query_rows
 from flowyarn.tools.sql.splitting import command_of, read_statements
 
 if TYPE_CHECKING:
     from flowyarn.client.rest_client import RestClient
 
+#: The time in seconds for which an interrupted shell waits for the cluster to cancel a query.
+_CANCEL_WAIT_S: Final = 2.0
 _HELP: Final = """\
 End statements with a semicolon:
   SELECT ...; EXPLAIN SELECT ...; INSERT INTO ...;
@@ -57,15 +61,21 @@ Keys:
   Ctrl-D     Exit"""
 
 
-class _ResumeHints(DefaultListener):
-    """A job listener that explains how to resume a suspended INSERT job.
+class _ShellListener(DefaultListener):
+    """A job listener that records the latest job and explains how to resume a suspended INSERT.
 
     Attributes:
         queries: The IDs of the jobs that run queries, which are not resumed.
+        latest: The job that the current statement has submitted, if any.
     """
 
     def __init__(self) -> None:
         self.queries: set[str] = set()
+        self.latest: JobClient | None = None
+
+    def follow(self, client: JobClient, *, attached: bool, embedded: bool) -> JobClient:
+        self.latest = client
+        return client
 
     def suspended(self, job_id: str, directory: str) -> None:
         # A command-line option would apply to every job of a script, so suggest a statement.
@@ -111,7 +121,7 @@ class Shell:
         self._configuration = self._environment.get_config().get_configuration()
         #: Displays a result in the terminal of the interactive shell. None prints plain tables.
         self._display: Callable[[TableResult, float | None], None] | None = None
-        self.listener = _ResumeHints()
+        self.listener = _ShellListener()
 
     # ------------------------------------------------------------------------------ statements
 
@@ -134,16 +144,29 @@ class Shell:
         source = SqlText(text)
         for node in parse_statements(text):
             inserting = isinstance(node, Query) and bool(self._running_jobs())
+            self.listener.latest = None
             try:
                 self._run_one(node, source)
+            except KeyboardInterrupt:
+                if isinstance(node, Query):
+                    self._cancel_latest_job()
+                raise
             except FlowyarnError as error:
-                if inserting:
+                if inserting and not isinstance(error, ClusterError | SqlError):
                     hint = (
                         "an INSERT was still running; use SET 'table.dml-sync' = 'true' to "
                         "wait for each INSERT"
                     )
                     error.hint = "; ".join(filter(None, [error.hint, hint]))
                 raise
+
+    def _cancel_latest_job(self) -> None:
+        """Cancel a query that was interrupted before it was displayed, or during its cancellation.
+
+        The request runs on another thread, so that a further Ctrl-C does not abort it.
+        """
+        with suppress(FlowyarnError, TimeoutError):
+            run_async(partial(cancel_query, self.listener.latest)).result(_CANCEL_WAIT_S)
 
     def _run_one(self, node: Node, source: SqlText) -> None:
         started_s = time.monotonic()

@@ -14,7 +14,13 @@ from pathlib import Path
 import pytest
 from deadline import DEADLINE_S
 from processes import await_condition
+from standalone import StandaloneCluster
 from terminal import Terminal
+
+from flowyarn.client.connect import connect
+from flowyarn.client.listener import set_listener
+from flowyarn.datastream.context import ContextEnvironment, set_context
+from flowyarn.tools.sql.shell import Shell
 
 pytestmark = pytest.mark.integration
 
@@ -54,6 +60,25 @@ def start(tmp_path: Path) -> Iterator[Start]:
             return terminal
 
         yield start_shell
+
+
+@pytest.fixture
+def cluster(start_cluster: Callable[..., StandaloneCluster]) -> StandaloneCluster:
+    return start_cluster(task_managers=1, slots=2)
+
+
+@pytest.fixture
+def remote(cluster: StandaloneCluster, tmp_path: Path) -> Iterator[Terminal]:
+    """A shell that is connected to `cluster`."""
+    command = [*FLOW_SQL[:2], "-m", f"localhost:{cluster.rest_port}", "-i", "tables.sql"]
+    (tmp_path / "tables.sql").write_text(TABLES)
+    with closing(Terminal(command, tmp_path, {"HOME": str(tmp_path)})) as terminal:
+        terminal.expect(PROMPT)
+        yield terminal
+
+
+def job_states(cluster: StandaloneCluster) -> list[str]:
+    return [job["state"] for job in connect(cluster.client_options).get("/jobs/overview")["jobs"]]
 
 
 def add_words(directory: Path, name: str, *words: str) -> None:
@@ -240,3 +265,68 @@ def test_sigterm_prints_a_statement_that_resumes_each_job(
     resumed = start()
     run(resumed, first + insert, "Job ID")
     assert "error" not in resumed.text
+
+
+@pytest.mark.extended
+def test_limit_q_and_ctrl_c_end_the_job_on_a_cluster(
+    cluster: StandaloneCluster, remote: Terminal
+) -> None:
+    run(remote, "SELECT * FROM endless LIMIT 2;", "2 rows in set")
+    for key in ("q", CTRL_C):
+        run(remote, "SELECT * FROM endless;")
+        remote.expect("q quit")
+        remote.type(key)
+        remote.expect(rf"query canceled(?s:.*){PROMPT}")
+    await_condition(lambda: job_states(cluster) == ["CANCELED"] * 3)
+
+
+@pytest.mark.extended
+def test_ctrl_c_before_the_result_is_displayed_cancels_the_query(
+    cluster: StandaloneCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    set_context(ContextEnvironment(target="remote", configuration=cluster.client_options))
+    try:
+        shell = Shell(
+            is_embedded=False,
+            as_json=False,
+            verbose=False,
+            cluster=lambda: connect(cluster.client_options),
+        )
+        set_listener(shell.listener)
+        monkeypatch.setattr(
+            shell.listener, "submitted", lambda *_: signal.raise_signal(signal.SIGINT)
+        )
+        with pytest.raises(KeyboardInterrupt):
+            shell.run(f"{TABLES}SELECT * FROM endless")
+    finally:
+        set_listener(None)
+        set_context(None)
+    await_condition(lambda: job_states(cluster) == ["CANCELED"])
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("mode", "key", "error"),
+    [
+        ("table", "", "lost the connection to the JobManager"),
+        ("tableau", "", "lost the connection to the JobManager"),
+        ("table", "q", "cannot cancel the query"),
+    ],
+)
+def test_loss_of_the_cluster_during_a_query_is_reported_below_its_rows(
+    cluster: StandaloneCluster, remote: Terminal, mode: str, key: str, error: str
+) -> None:
+    run(remote, f"SET 'sql-client.execution.result-mode' = '{mode}'; SELECT 7 FROM endless;")
+    remote.expect(r" 7 \|$")
+    cluster.job_manager.kill()
+    cluster.job_manager.wait()
+    remote.type(key)
+    remote.expect(rf" 7 \|$(?s:.*)^error: {error}(?s:.*)may still be running(?s:.*){PROMPT}")
+    run(remote, "SELECT 1;", "1 row in set")
+
+
+@pytest.mark.extended
+def test_error_in_a_query_is_not_attributed_to_a_running_insert(start: Start) -> None:
+    shell = start()
+    run(shell, "INSERT INTO nowhere SELECT * FROM endless; SELECT x FROM words;", "no column 'x'")
+    assert "still running" not in shell.text

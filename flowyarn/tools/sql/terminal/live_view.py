@@ -86,9 +86,20 @@ class LiveView:
             self._application.renderer.erase()  # a signal during a redraw leaves the cursor hidden
             raise
         finally:
-            self._closed.set()
-            if self._reader.is_alive() and not self.is_complete:
-                cancel_query(self._result)
+            self._close()
+
+    def _close(self) -> None:
+        self._closed.set()
+        try:
+            if self._reader.is_alive() and not self.is_complete and self.error is None:
+                cancel_query(self._result.get_job_client())
+        except FlowyarnError as error:
+            self.error = FlowyarnError(
+                "cannot cancel the query",
+                detail=error.message,
+                hint="the job may still be running; check with SHOW JOBS",
+            )
+        else:
             self._reader.join()
 
     def final_lines(self) -> list[str]:

@@ -6,6 +6,7 @@ Metrics that tools rely on keep Flink's names, even if the name refers to the JV
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -90,13 +91,13 @@ def aggregated_metrics(
     """Aggregate each requested metric over several subtasks, jobs or TaskManagers.
 
     `parts` has one dict of metrics for each of them. If `names` is None, only the metric names are
-    returned.
+    returned. NaN and infinite values are skipped, because JSON cannot represent them.
     """
     if names is None:
         return [{"id": name} for name in dict.fromkeys(name for part in parts for name in part)]
     responses = []
     for name in names:
-        values = [part[name] for part in parts if name in part]
+        values = [part[name] for part in parts if name in part and math.isfinite(part[name])]
         if values:
             chosen = aggregations or list(AGGREGATIONS)
             combined = {

@@ -22,6 +22,11 @@ def test_aggregation_skips_subtasks_that_do_not_report_the_metric() -> None:
     assert metrics.aggregated_metrics(PARTS, ["a"], ["max"]) == [{"id": "a", "max": 3.0}]
 
 
+def test_aggregation_skips_values_that_json_cannot_represent() -> None:
+    parts = [{"a": float("nan"), "b": float("inf")}, {"a": 2.0}]
+    assert metrics.aggregated_metrics(parts, ["a", "b"], ["sum"]) == [{"id": "a", "sum": 2.0}]
+
+
 def test_metric_values_are_strings_as_in_flink() -> None:
     values = {"whole": 3.0, "broken": 0.5}
     assert metrics.metric_values(values, ["broken", "whole", "none"]) == [

@@ -5,6 +5,8 @@ A chain is a tree of operators that call each other directly. Its head receives 
 
 from __future__ import annotations
 
+import html
+
 from msgspec import Struct, field
 
 from flowyarn.datastream.transformations import ChainingStrategy, PartitionerKind
@@ -69,7 +71,8 @@ class Chain(Struct, eq=False):
             index, depth = stack.pop()
             node = self.operators[index].node
             lead = "   " * (depth - 1) + "+- " if depth else ""
-            lines.append(f"{lead}{node.transformation.description or node.name}<br/>")
+            text = html.escape(node.transformation.description or node.name, quote=False)
+            lines.append(f"{lead}{text}<br/>")
             stack.extend((child, depth + 1) for child in reversed(below[index]))
         return "".join(lines)
 

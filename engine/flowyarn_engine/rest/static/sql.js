@@ -3,10 +3,12 @@
 import { h } from "./dom.js";
 import { truncate } from "./format.js";
 
+const ENTITIES = { lt: "<", gt: ">", amp: "&" };
+
 /** Return the description of each operator in a vertex, from the plan's `a<br/>+- b<br/>` format. */
 export function descriptions(job, vertexId) {
   const tree = job.plan.nodes.find((node) => node.id === vertexId)?.description ?? "";
-  return tree.split("<br/>").filter(Boolean).map((line) => line.replace(/^ *\+- /, ""));
+  return tree.split("<br/>").filter(Boolean).map((line) => line.replace(/^ *\+- /, "").replace(/&(lt|gt|amp);/g, (_, name) => ENTITIES[name]));
 }
 
 /** Render a vertex's operators, or nothing if their descriptions only repeat the vertex name. */

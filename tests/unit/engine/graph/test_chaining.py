@@ -13,6 +13,11 @@ def test_chainable_operators_form_one_chain(g):
     assert names(graph) == ["Source: in -> a -> b -> Sink: out"]
 
 
+def test_chain_description_escapes_html(g):
+    (chain,) = build_chains(g.graph(g.sink("<br/>&", g.source("in"))))
+    assert chain.description == "Source: in<br/>+- Sink: &lt;br/&gt;&amp;<br/>"
+
+
 def test_chain_can_branch(g):
     a = g.step("a", g.source("in"))
     graph = g.graph(g.sink("one", g.step("b", a)), g.sink("two", a))

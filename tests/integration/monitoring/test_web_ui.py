@@ -168,6 +168,52 @@ def test_busy_vertex_is_marked_as_the_bottleneck(
     assert re.search(r"\d%", browser.find("[aria-label=Vertices] tr", "BOTTLENECK").text)
 
 
+def test_subtask_rate_is_not_computed_from_the_previously_selected_vertex(
+    browser: Browser, site: Site, endless: str
+) -> None:
+    browser.open(f"{site.url}/#/jobs/{endless}")
+    browser.click("[aria-label=Vertices] a", "join")
+    browser.find("h2", "join")
+    browser.run("""
+        new MutationObserver(() => {
+          window.firstRow ??= document.querySelector("[aria-label*='Subtasks of Source'] tbody tr")
+            ?.textContent;
+        }).observe(document.body, { childList: true, subtree: true });""")
+    browser.click("[aria-label=Vertices] a", "parse")
+    first_row = browser.wait(lambda: browser.run("return window.firstRow"), "the subtasks")
+    assert "/s" not in str(first_row), "a rate needs two samples of the same vertex"
+
+
+def test_result_of_an_action_is_not_shown_on_another_job(
+    browser: Browser, site: Site, endless: str, failed: str
+) -> None:
+    browser.open(f"{site.url}/#/jobs/{endless}")
+    browser.click("button", "Savepoint")
+    browser.run("""
+        const realFetch = fetch;
+        window.fetch = (path, options) => options.method !== "PUT" ? realFetch(path, options)
+          : new Promise((resolve) => { window.respond = resolve; });""")
+    browser.click("dialog button", "Take savepoint")
+    browser.run(f"location.hash = '#/jobs/{failed}'")
+    browser.find("h1", "prices")
+    browser.run("""
+        respond(new Response('{"errors": ["the disk is full"]}', { status: 500 }));
+        document.title = "";""")
+    browser.wait(lambda: browser.driver.title, "a redraw")
+    browser.run('document.title = ""')
+    browser.wait(lambda: browser.driver.title, "another redraw")
+    assert "the disk is full" not in browser.text()
+
+
+def test_polling_continues_after_an_invalid_response(browser: Browser, site: Site) -> None:
+    browser.open(site.url)
+    browser.find(".tile", "TaskManagers")
+    browser.run("window.realFetch = fetch; window.fetch = async () => new Response('<html>')")
+    browser.find("#banner", "The response is incomplete or invalid")
+    browser.run("window.fetch = realFetch")
+    browser.wait(lambda: not browser.all("#banner p"), "a successful refresh")
+
+
 def test_sql_tab_shows_statement_and_operators_without_secrets(
     browser: Browser, site: Site
 ) -> None:
@@ -278,10 +324,10 @@ def test_job_with_unusual_name_is_listed_and_displayed(
     browser.find("h1 .badge", "FINISHED")
 
 
-@pytest.mark.parametrize("address", ["jobs/%E0%A4", "constructor", "%"])
+@pytest.mark.parametrize("address", ["jobs/%E0%A4", "constructor", "%", "jobs"])
 def test_malformed_url_shows_fallback_page(browser: Browser, site: Site, address: str) -> None:
     browser.open(f"{site.url}/#/{address}")
-    browser.find("h1", "Not found") if "jobs" in address else browser.find(".tile", "TaskManagers")
+    browser.find("h1", "Not found") if "jobs/" in address else browser.find(".tile", "TaskManagers")
     browser.open("about:blank")  # abort requests whose 400 would arrive after the test
     assert all("400" in one for one in browser.complaints()), "expected only HTTP 400 errors"
 

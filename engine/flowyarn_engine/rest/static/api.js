@@ -37,21 +37,25 @@ async function request(path, options = {}) {
 }
 
 async function errorMessage(response) {
-  const text = await response.text();
   try {
-    return JSON.parse(text).errors.join(" ");
+    return (await response.json()).errors.join(" ");
   } catch {
     return `The server responded with ${response.status} ${response.statusText}`.trim();
   }
 }
 
+/** Await a response body. The connection may break, or a proxy may respond with a login page. */
+const body = (reading) => reading.catch((error) => {
+  throw error.name === "AbortError" ? error : new RequestError(0, "The response is incomplete or invalid.");
+});
+
 export async function get(path, signal) {
-  return (await request(path, { signal })).json();
+  return body((await request(path, { signal })).json());
 }
 
 /** Send a modifying request. YARN's proxies forward only GET and PUT, so every change uses PUT. */
 export async function put(path, fields) {
-  return (await request(path, { method: "PUT", body: fields && JSON.stringify(fields) })).json();
+  return body((await request(path, { method: "PUT", body: fields && JSON.stringify(fields) })).json());
 }
 
 const POLL_INTERVAL_MS = 500;
@@ -74,6 +78,6 @@ export async function readLog(path, start, signal) {
   return {
     start: Number(response.headers.get("x-flow-log-start")),
     size: Number(response.headers.get("x-flow-log-size")),
-    data: new Uint8Array(await response.arrayBuffer()),
+    data: new Uint8Array(await body(response.arrayBuffer())),
   };
 }

@@ -28,6 +28,8 @@ const element = (id) => document.getElementById(id);
 
 function route() {
   const [name, ...args] = location.hash.replace(/^#\/?/, "").split("/").map(decodeSegment);
+  const lacksId = Object.hasOwn(ACTIVE, name) && !args[0];
+  if (lacksId) return { name: ACTIVE[name], args: [] };
   return { name: Object.hasOwn(VIEWS, name) ? name : "", args };
 }
 
@@ -75,6 +77,7 @@ async function refresh() {
     if (controller.signal.aborted || page !== activePage) return;
     delayMs = RETRY_MS;
     if (!(error instanceof RequestError)) throw error;
+    notice("");
     if (error.status === 401) return askForToken();
     if ([400, 404].includes(error.status) && page.args.length) return draw(element("main"), notFound(error.message));
     notice("bad", withCode(error.message), " Retrying …");

@@ -80,7 +80,7 @@ function head(job, tools) {
     job.waiting ? h("p", { class: "notice wait" }, withCode(`Waiting for slots: ${job.waiting}`)) : null,
     job.diagnosis.map((finding) => h("p", { class: "notice wait", key: finding.sentence }, withCode(`${finding.sentence}. `),
       h("span", { class: "quiet" }, withCode(`Hint: ${finding.advice}.`)))),
-    statusNotice());
+    statusNotice(job));
 }
 
 /** Return the vertices by ID, with their operator descriptions and their roles in the plan. */
@@ -116,8 +116,8 @@ function vertexRow(job, vertex, state, chosen) {
     h("td", { class: "num" }, duration(vertex.duration)));
 }
 
-function subtaskRow(job, subtask, parallelism, watermark) {
-  const state = flow(`${subtask.subtask}/${subtask.attempt}/${job.jid}`, subtask.metrics, job.now, subtask.status === "RUNNING");
+function subtaskRow(job, { id, parallelism }, subtask, watermark) {
+  const state = flow(`${id}/${subtask.subtask}/${subtask.attempt}/${job.jid}`, subtask.metrics, job.now, subtask.status === "RUNNING");
   const io = subtask.metrics;
   return h("tr", { key: subtask.subtask },
     // As in Flink, indexes start at 0, and the numbers in task names start at 1.
@@ -152,7 +152,7 @@ function subtasks(job, details, watermarks, utilization) {
     h("div", { class: "row between" }, h("h2", null, details.name), h("a", { href: `#/jobs/${job.jid}`, class: "quiet" }, "Close")),
     operators(job, details),
     job.state === "RUNNING" ? utilizationFacts(utilization) : null,
-    table(`Subtasks of ${details.name}`, columns, details.subtasks.map((subtask) => subtaskRow(job, subtask, details.parallelism, watermarkCell(subtask.subtask)))));
+    table(`Subtasks of ${details.name}`, columns, details.subtasks.map((subtask) => subtaskRow(job, details, subtask, watermarkCell(subtask.subtask)))));
 }
 
 const formatMetric = (value) => (Number.isInteger(value) ? count(value) : value.toPrecision(4));

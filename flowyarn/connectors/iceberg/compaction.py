@@ -483,7 +483,9 @@ class _Compaction:
 
     def _conflict(self, reason: str) -> CompactionConflictError:
         return CompactionConflictError(
-            f"compacting {self._layout.name} conflicts with another writer", detail=reason
+            f"compacting {self._layout.name} conflicts with another writer",
+            detail=reason,
+            hint="the table is unchanged; try again, or stop the jobs that compact the table first",
         )
 
 

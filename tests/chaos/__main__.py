@@ -39,7 +39,8 @@ def main() -> int:
         "--hadoop",
         metavar="HOME",
         default="",
-        help="with --masters, use the HDFS started by `scripts/hadoop start --home HOME` and "
+        help="with --masters, use the HDFS started by `scripts/hadoop start --home HOME` "
+        "(without --ha) and "
         "inject NameNode faults too",
     )
     parser.add_argument(

@@ -256,10 +256,8 @@ class MirrorTrial(Trial):
 
     def _finish_statement(self) -> None:
         if self._statement is not None and self._statement.wait(DEADLINE_S) != 0:
-            lines = _tail(self.directory / "compaction.log")
-            # The job's own compactions can commit first in each of the statement's attempts.
-            if "another compaction has committed" not in map(str.strip, lines):
-                raise _TrialFailedError("the compaction statement failed:", *lines)
+            log = self.directory / "compaction.log"
+            raise _TrialFailedError("the compaction statement failed:", *_tail(log))
         self._statement = None
 
     def _interrupt_log(self) -> None:

@@ -83,11 +83,11 @@ class KafkaServer(Service):
 
         topic = name or f"t{uuid4().hex[:12]}"
         # Some tests write records that are decades old.
-        wanted = NewTopic(
+        request = NewTopic(
             topic, partitions, self._replicas, config={"retention.ms": "-1", **config}
         )
         try:
-            self.admin.create_topics([wanted])[topic].result(DEADLINE_S)
+            self.admin.create_topics([request])[topic].result(DEADLINE_S)
         except KafkaException as error:
             # The client drops its bootstrap connection once it discovers the other brokers.
             if error.args[0].code() != KafkaError._DESTROY_BROKER:

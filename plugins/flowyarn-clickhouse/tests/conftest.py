@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import importlib.util
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -11,6 +10,7 @@ from pathlib import Path
 from uuid import uuid4
 
 import pytest
+from ports import free_port
 
 from flowyarn_clickhouse import ClickHouse
 
@@ -33,8 +33,7 @@ class Server(ClickHouse):
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     if importlib.util.find_spec("chdb") is None:
         pytest.skip("needs chDB: pip install -r tests/requirements.txt")
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     program = Path(__file__).with_name("clickhouse_server.py")
     command = [sys.executable, program, str(tmp_path_factory.mktemp("data") / "db"), str(port)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import socket
 import subprocess
 import tempfile
 from collections.abc import Iterable, Iterator
@@ -12,6 +11,7 @@ from typing import Any
 from uuid import uuid4
 
 import pytest
+from ports import free_port
 from pymongo import MongoClient
 
 from flowyarn_mongodb import MongoCollection
@@ -47,8 +47,7 @@ def server() -> Iterator[Server]:
         server.client.drop_database("tests")
         server.client.close()
         return
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     # Avoid `tmp_path`: when root starts the server, it runs as another user.
     with tempfile.TemporaryDirectory(prefix="fy-mongodb-", dir="/tmp") as directory:
         Path(directory).chmod(0o711)

@@ -69,15 +69,12 @@ def read_by_others(path: Path | str) -> Iterator[Row]:
 
 
 def unknown_files(path: Path) -> set[str]:
-    """Return the files that a sink wrote and that no version of the table references.
-
-    The files of a compaction are excluded, because `deltalake` writes them.
-    """
+    """Return the files that no version of the table references."""
     lines = [
         line for log in path.glob("_delta_log/*.json") for line in log.read_text().splitlines()
     ]
     added = {unquote(action["add"]["path"]) for action in map(json.loads, lines) if "add" in action}
-    files = [file for file in path.rglob("*.parquet") if not file.name.startswith("part-")]
+    files = list(path.rglob("*.parquet"))
     return {str(file.relative_to(path)) for file in files if "_delta_log" not in str(file)} - added
 
 

@@ -162,7 +162,7 @@ def test_json_from_columns_matches_json_from_rows() -> None:
         assert schema.serialize_columns(columns[3:]) == list(map(schema.serialize, rows[3:]))
 
 
-@pytest.mark.parametrize("literal", ['"007.5"', '"-00.5"', "-0.50", "1.50e0"])
+@pytest.mark.parametrize("literal", ['"7.5"', "-0.50", "1.50e0"])
 def test_json_columns_write_parsed_decimals_like_rows(literal: str) -> None:
     type_info = Types.ROW_NAMED(["a"], [Types.BIG_DEC()])
     messages = [f'{{"a":{literal}}}'.encode()] * 130
@@ -170,7 +170,15 @@ def test_json_columns_write_parsed_decimals_like_rows(literal: str) -> None:
     writer = JsonRowSerializationSchema(type_info)
     expected = writer.serialize_all(reader.deserialize_all(messages))
     columns = reader.deserialize_columns(messages)
-    assert columns is None or writer.serialize_columns(columns) == expected
+    assert columns is not None
+    assert writer.serialize_columns(columns) == expected
+
+
+@pytest.mark.parametrize("literal", ['"007.5"', '"-00.5"'])
+def test_json_decimals_with_leading_zeros_are_parsed_as_rows(literal: str) -> None:
+    type_info = Types.ROW_NAMED(["a"], [Types.BIG_DEC()])
+    reader = JsonRowDeserializationSchema(type_info, False, False, None)
+    assert reader.deserialize_columns([f'{{"a":{literal}}}'.encode()] * 130) is None
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
 def suite_of(item: pytest.Item) -> str:
     """Return the name of a test's suite."""
-    if item.get_closest_marker("extended"):
+    if _is_marked(item, "extended"):
         return "extended"
     if item.path.is_relative_to(_TESTS / "e2e"):
         return "hadoop"
@@ -32,7 +32,14 @@ def suite_of(item: pytest.Item) -> str:
         return "kafka-gssapi"
     if item.get_closest_marker("external") or servers_of(item):
         return "external"
-    return "slow" if item.get_closest_marker("slow") else "core"
+    return "slow" if _is_marked(item, "slow") else "core"
+
+
+def _is_marked(item: pytest.Item, name: str) -> bool:
+    """Return whether a marker applies. With `after=N`, it skips the first N cases of a test."""
+    callspec = getattr(item, "callspec", None)
+    case_index = max(callspec.indices.values(), default=0) if callspec else 0
+    return any(case_index >= marker.kwargs.get("after", 0) for marker in item.iter_markers(name))
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

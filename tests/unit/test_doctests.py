@@ -20,8 +20,17 @@ MODULES = sorted(
     if b">>> " in path.read_bytes()
 )
 
+# Most of their examples run a job.
+SLOW_MODULES = {"flowyarn.table.expression", "flowyarn.table.table"}
 
-@pytest.mark.parametrize("name", MODULES)
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=pytest.mark.slow if name in SLOW_MODULES else ())
+        for name in MODULES
+    ],
+)
 def test_docstring_examples_match_their_output(name: str) -> None:
     """Each docstring has its own `env` (parallelism 1) and `t_env`."""
     report: list[str] = []

@@ -29,7 +29,13 @@ NONDETERMINISTIC = {
 OPERATORS = {"FIELD", "ITEM", "NEGATE"}
 
 
-@pytest.mark.parametrize("area", areas())
+@pytest.mark.parametrize(
+    "area",
+    [
+        pytest.param(area, marks=pytest.mark.slow if area == "aggregates" else ())
+        for area in areas()
+    ],
+)
 def test_results_match_flink(area: str) -> None:
     reports = problems(area)
     assert not reports, "\n".join(reports)

@@ -15,6 +15,7 @@ from tests.support.sql.trials import Trial, Wanted, judged
 pytestmark = pytest.mark.integration
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
     ("seed", "wanted"),
     [
@@ -37,6 +38,7 @@ def test_results_of_randomly_generated_queries_match_duckdb(seed: int, wanted: W
     assert len(problems["refused"]) < len(verdicts) / 2, problems["refused"][:1]
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize(("relation", "entry"), [(GroupAggregate, "order"), (Rank, "keys")])
 def test_random_queries_detect_a_plan_node_that_declares_wrong_ordering_or_unique_keys(
     relation: type[Relation], entry: str
@@ -44,6 +46,7 @@ def test_random_queries_detect_a_plan_node_that_declares_wrong_ordering_or_uniqu
     assert entry in found(relation, entry, queries=30)
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize(("dimension", "queries"), [("ttl", 10), ("time-zones", 6), ("batch", 24)])
 def test_random_queries_of_a_dimension_match_its_oracle(dimension: str, queries: int) -> None:
     assert [text for _, text in DIMENSIONS[dimension].differences(1, queries) if text] == []

@@ -85,6 +85,7 @@ def test_invalid_timestamp_is_rejected(wrong: Any) -> None:
     assert_job_fails_with(windows.reduce(lambda one, other: one), *parts)
 
 
+@pytest.mark.slow(after=2)
 @pytest.mark.parametrize("begin", [-15, -(2**63), 2**63 - 5])
 @pytest.mark.parametrize("assigner", [TEN_MS, SESSIONS])
 def test_windows_handle_negative_and_extreme_timestamps(begin: int, assigner: Any) -> None:
@@ -96,6 +97,7 @@ def test_windows_handle_negative_and_extreme_timestamps(begin: int, assigner: An
 # --------------------------------------------------------------------------------------- keys
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_unsupported_key_types_are_rejected(parallelism: int) -> None:
     for key, what in (
@@ -107,6 +109,7 @@ def test_unsupported_key_types_are_rejected(parallelism: int) -> None:
         assert_job_fails_with(keyed(key, parallelism), *parts)
 
 
+@pytest.mark.slow(after=2)
 @pytest.mark.parametrize("parallelism", [1, 2])
 @pytest.mark.parametrize("make", [lambda one: [one], lambda one: ("k", [one]), lambda one: None])
 def test_lists_and_none_can_be_keys(parallelism: int, make: Callable[[Any], Any]) -> None:
@@ -182,6 +185,7 @@ OTHERS = {
 }
 
 
+@pytest.mark.slow
 def test_using_keyed_state_or_timers_without_a_current_key_fails_the_job() -> None:
     for in_open, what in ((True, "cannot access keyed state"), (False, "cannot use timers")):
         told = (what, "operator 'Nobody'", "whose input is not keyed", "Hint: ")

@@ -60,6 +60,7 @@ def touches(directory: Path, name: str) -> Callable[[Any], Any]:
     return touch
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_branch_progresses_while_another_branch_blocks(parallelism: int, tmp_path: Path) -> None:
     env = environment(parallelism)
@@ -75,6 +76,7 @@ def test_branch_progresses_while_another_branch_blocks(parallelism: int, tmp_pat
     assert list(got.execute_and_collect()) == [True] * 4
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_branch_progresses_while_branch_of_same_source_blocks(
     parallelism: int, tmp_path: Path
@@ -103,6 +105,7 @@ class Apply(BroadcastProcessFunction):
         (self.directory / f"rule{self.subtask}").touch()
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_broadcast_input_is_processed_while_the_other_input_is_blocked(
     parallelism: int, tmp_path: Path
@@ -132,6 +135,7 @@ class FromDatabase(MapFunction):
         self.connection.close()
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_open_method_runs_on_the_same_thread_as_record_processing(parallelism: int) -> None:
     env = environment(parallelism)
@@ -157,6 +161,7 @@ def test_decimal_context_of_main_program_applies_to_all_task_threads(parallelism
         assert list(together.execute_and_collect()) == ["0.333"] * 3
 
 
+@pytest.mark.slow
 def test_failure_ends_job_while_another_function_blocks(tmp_path: Path) -> None:
     """The job runs in the program's own process, so the blocked function cannot be killed."""
     env = environment(1)

@@ -63,12 +63,14 @@ def covers(name: str):
     return lambda function: function
 
 
+@pytest.mark.slow
 @covers("word_count.py")
 def test_word_count_example_prints_final_counts() -> None:
     counts = collections.Counter(HELLO.lower().split())
     assert sorted(example("word_count.py")) == sorted(f"({w},{n})" for w, n in counts.items())
 
 
+@pytest.mark.slow
 def test_word_count_example_writes_counts_to_a_file(tmp_path: Path) -> None:
     target = tmp_path / "counts.csv"
     assert example("word_count.py", "--output", str(target)) == []
@@ -76,6 +78,7 @@ def test_word_count_example_writes_counts_to_a_file(tmp_path: Path) -> None:
     assert sorted(target.read_text().splitlines()) == sorted(f"{w},{n}" for w, n in counts.items())
 
 
+@pytest.mark.slow
 @covers("batch_word_count.py")
 def test_batch_word_count_example_writes_counts_to_a_file(tmp_path: Path) -> None:
     target = tmp_path / "counts.txt"
@@ -84,6 +87,7 @@ def test_batch_word_count_example_writes_counts_to_a_file(tmp_path: Path) -> Non
     assert sorted(target.read_text().splitlines()) == sorted(f"{w} {n}" for w, n in counts.items())
 
 
+@pytest.mark.slow
 @covers("stream_word_count.py")
 def test_stream_word_count_example_counts_words_from_a_socket() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
@@ -113,6 +117,7 @@ def test_stream_word_count_example_counts_words_from_a_socket() -> None:
     assert len(subtasks) == 3, "a key was emitted by two subtasks"
 
 
+@pytest.mark.slow(after=1)
 @covers("environments.py")
 @pytest.mark.parametrize(("arguments", "parallelism"), [((), 1), (("--mode", "local"), 2)])
 def test_execution_environments_example_uses_the_parallelism_of_the_chosen_mode(
@@ -239,6 +244,7 @@ def test_hybrid_source_example_counts_readings_from_both_sources(kafka: KafkaSer
     assert sorted(lines) == sorted(2 * counts)
 
 
+@pytest.mark.slow
 @covers("connectors/file_sink.py")
 def test_file_sink_example_writes_one_parquet_file_per_sensor(tmp_path: Path) -> None:
     example("connectors/file_sink.py", "--output", str(tmp_path))
@@ -248,11 +254,13 @@ def test_file_sink_example_writes_one_parquet_file_per_sensor(tmp_path: Path) ->
         assert sorted(rows) == sorted(one for one in SENSORS if one[0] == sensor)
 
 
+@pytest.mark.slow
 @covers("sources/sequence_source.py")
 def test_sequence_source_example_prints_square_numbers() -> None:
     assert sorted(map(int, example("sources/sequence_source.py"))) == [n * n for n in range(1, 11)]
 
 
+@pytest.mark.slow
 @covers("sources/text_source.py")
 def test_text_source_example_prints_the_lines_of_its_input_file() -> None:
     text = (EXAMPLES / "data" / "sensor.txt").read_text().splitlines()
@@ -260,6 +268,7 @@ def test_text_source_example_prints_the_lines_of_its_input_file() -> None:
     assert sorted(example("sources/text_source.py")) == sorted(expected)
 
 
+@pytest.mark.slow
 @covers("sources/csv_source.py")
 def test_csv_source_example_prints_running_maximum_per_sensor() -> None:
     lines = example("sources/csv_source.py")
@@ -272,6 +281,7 @@ def test_csv_source_example_prints_running_maximum_per_sensor() -> None:
         assert line == f"+I[{sensor}, {first[sensor]}, {highest[sensor]}]"
 
 
+@pytest.mark.slow
 @covers("sources/custom_source.py")
 def test_custom_source_example_prints_the_records_of_each_source() -> None:
     lines = [line.split("> ")[-1] for line in example("sources/custom_source.py")]
@@ -283,6 +293,7 @@ def test_custom_source_example_prints_the_records_of_each_source() -> None:
     ]
 
 
+@pytest.mark.slow
 @covers("sources/split_source.py")
 def test_split_based_source_example_prints_the_records_of_all_splits() -> None:
     assert sorted(line.split("> ")[-1] for line in example("sources/split_source.py")) == [
@@ -291,6 +302,7 @@ def test_split_based_source_example_prints_the_records_of_all_splits() -> None:
     ]
 
 
+@pytest.mark.slow
 @covers("transforms/basic.py")
 def test_basic_transforms_example_prints_mapped_filtered_and_projected_records() -> None:
     lines = example("transforms/basic.py")
@@ -300,6 +312,7 @@ def test_basic_transforms_example_prints_mapped_filtered_and_projected_records()
     assert tagged(lines, "projected")[0] == "(sensor_1,35.8)"
 
 
+@pytest.mark.slow
 @covers("transforms/rolling_aggregation.py")
 def test_rolling_aggregation_example_prints_running_maximum_per_sensor() -> None:
     lines = example("transforms/rolling_aggregation.py")
@@ -322,6 +335,7 @@ def test_rolling_aggregation_example_prints_running_maximum_per_sensor() -> None
     ]
 
 
+@pytest.mark.slow
 @covers("transforms/multiple_streams.py")
 def test_multiple_streams_example_splits_connects_and_unions_streams() -> None:
     lines = example("transforms/multiple_streams.py")
@@ -336,6 +350,7 @@ def test_multiple_streams_example_splits_connects_and_unions_streams() -> None:
     assert tagged(lines, "cold") == [str(r) for r in SENSORS if r[2] < 10]
 
 
+@pytest.mark.slow
 @covers("transforms/partitioning.py")
 def test_partitioning_example_sends_records_to_the_expected_subtasks() -> None:
     by_subtask: dict[str, dict[str, list[int]]] = {}
@@ -352,11 +367,13 @@ def test_partitioning_example_sends_records_to_the_expected_subtasks() -> None:
     assert all(n in by_subtask["key_by"][homes[n % 3]] for n in everything)
 
 
+@pytest.mark.slow
 @covers("transforms/chaining.py")
 def test_operator_chaining_example_prints_the_expected_numbers() -> None:
     assert sorted(example("transforms/chaining.py")) == ["6", "8"]
 
 
+@pytest.mark.slow
 @covers("transforms/batches.py")
 def test_map_batches_example_converts_temperatures_to_fahrenheit() -> None:
     lines = example("transforms/batches.py")
@@ -364,6 +381,7 @@ def test_map_batches_example_converts_temperatures_to_fahrenheit() -> None:
     assert len(lines) == len(SENSORS)
 
 
+@pytest.mark.slow
 @covers("functions.py")
 def test_functions_example_prints_results_of_plain_and_rich_functions() -> None:
     lines = example("functions.py")
@@ -384,6 +402,7 @@ def test_functions_example_prints_results_of_plain_and_rich_functions() -> None:
     assert tagged(lines, "state") == expected
 
 
+@pytest.mark.slow
 @covers("state/temperature_alerts.py")
 def test_timer_example_emits_alerts_for_sensors_with_rising_temperature() -> None:
     # These two sensors are still rising at the end of the file. The others fall within ten seconds.
@@ -393,6 +412,7 @@ def test_timer_example_emits_alerts_for_sensors_with_rising_temperature() -> Non
     ]
 
 
+@pytest.mark.slow
 @covers("state/broadcast_rules.py")
 def test_broadcast_state_example_prints_readings_above_the_broadcast_limits() -> None:
     def limit(sensor: str, timestamp: int) -> float:
@@ -427,6 +447,7 @@ def test_recovery_example_keeps_correct_counts_after_a_process_is_killed() -> No
     assert "WRONG" not in told
 
 
+@pytest.mark.slow
 @covers("state/state_as_tables.py")
 def test_state_example_bootstraps_a_savepoint_and_reads_state_back_as_a_table() -> None:
     assert example("state/state_as_tables.py") == [
@@ -435,6 +456,7 @@ def test_state_example_bootstraps_a_savepoint_and_reads_state_back_as_a_table() 
     ]
 
 
+@pytest.mark.slow
 @covers("windows/time_windows.py")
 def test_time_windows_example_prints_maximum_per_tumbling_and_sliding_window() -> None:
     lines = example("windows/time_windows.py")
@@ -458,6 +480,7 @@ def test_time_windows_example_prints_maximum_per_tumbling_and_sliding_window() -
     assert sorted(tagged(lines, "sliding")) == sorted(map(str, windows(5_000).values()))
 
 
+@pytest.mark.slow
 @covers("windows/count_windows.py")
 def test_count_windows_example_prints_mean_per_tumbling_and_sliding_window() -> None:
     lines = example("windows/count_windows.py")
@@ -472,6 +495,7 @@ def test_count_windows_example_prints_mean_per_tumbling_and_sliding_window() -> 
     assert sorted(tagged(lines, "sliding")) == sorted([*expected, mean("sensor_1", 6)])
 
 
+@pytest.mark.slow
 @covers("windows/late_data.py")
 def test_late_data_example_prints_too_late_records_separately_from_window_results() -> None:
     lines = example("windows/late_data.py")
@@ -483,6 +507,7 @@ def test_late_data_example_prints_too_late_records_separately_from_window_result
     assert tagged(lines, "too late") == ["(sensor_1,4,30.0)"]
 
 
+@pytest.mark.slow
 @covers("windows/sessions.py")
 def test_session_windows_example_groups_page_visits_by_user_session() -> None:
     assert sorted(example("windows/sessions.py")) == [
@@ -494,6 +519,7 @@ def test_session_windows_example_groups_page_visits_by_user_session() -> None:
     ]
 
 
+@pytest.mark.slow
 @covers("joins/interval_join.py")
 def test_interval_join_example_matches_orders_with_payments() -> None:
     assert sorted(example("joins/interval_join.py")) == [
@@ -503,6 +529,7 @@ def test_interval_join_example_matches_orders_with_payments() -> None:
     ]
 
 
+@pytest.mark.slow
 @covers("sql/paid_orders.sql")
 def test_sql_file_example_prints_paid_orders() -> None:
     command = [sys.executable, "-m", "flowyarn.cli.main", "sql", "--json", "-t", "local"]
@@ -522,6 +549,7 @@ def test_sql_file_example_prints_paid_orders() -> None:
     assert {row["id"] for row in rows[:-3]} == {"order_1", "order_2", "order_4"}
 
 
+@pytest.mark.slow
 @covers("sql/table_api.py")
 def test_table_api_example_prints_highest_temperature_per_window() -> None:
     hottest: dict[tuple[str, int], list[float]] = {}
@@ -541,6 +569,7 @@ def test_async_io_example_enriches_readings_with_sensor_locations() -> None:
     assert example("async_lookups.py") == expected
 
 
+@pytest.mark.slow
 @covers("cep/rising_temperatures.py")
 def test_cep_example_detects_three_rising_temperatures() -> None:
     assert example("cep/rising_temperatures.py") == ["sensor_1: 35.8 < 36.3 < 37.1 in 13 s"]

@@ -90,6 +90,7 @@ def behind_many(numbers: DataStream, results: Results) -> DataStream:
 GIVING = [mapped, flat_mapped, processed, processed_by_key, behind_many]
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
     ("give", "parallelism"),
     [

@@ -131,6 +131,7 @@ def cancel(client: JobClient, entered: Path) -> float:
         return time.monotonic() - start
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("function", [sleeps, spins, swallows_exceptions])
 def test_cancellation_interrupts_user_code(function: Callable[[int], int], entered: Path) -> None:
     env = environment(grace_s=HOUR_S)
@@ -138,6 +139,7 @@ def test_cancellation_interrupts_user_code(function: Callable[[int], int], enter
     cancel(env.execute_async(), entered)
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("function", [swallows_everything, keeps_the_interpreter])
 def test_cancellation_kills_uninterruptible_user_code(
     function: Callable[[int], int], entered: Path
@@ -153,6 +155,7 @@ def test_cancellation_interrupts_blocked_legacy_source(entered: Path) -> None:
     cancel(env.execute_async(), entered)
 
 
+@pytest.mark.slow
 def test_cancellation_completes_under_backpressure(entered: Path) -> None:
     env = environment(grace_s=HOUR_S)
     numbers = env.from_collection(["x" * 1000] * 50_000).rebalance().map(lambda text: text)
@@ -161,6 +164,7 @@ def test_cancellation_completes_under_backpressure(entered: Path) -> None:
     cancel(env.execute_async(), entered)
 
 
+@pytest.mark.slow
 def test_cancellation_lets_a_slow_close_method_finish_within_the_grace_period(
     entered: Path,
 ) -> None:
@@ -170,6 +174,7 @@ def test_cancellation_lets_a_slow_close_method_finish_within_the_grace_period(
     assert entered.with_name("closed").exists()
 
 
+@pytest.mark.slow
 def test_cancellation_kills_a_close_method_that_exceeds_the_grace_period(entered: Path) -> None:
     env = environment(grace_s=0.5)
     env.from_collection([1, 2, 3, 4]).map(ClosesSlowly(entered, HOUR_S)).print()

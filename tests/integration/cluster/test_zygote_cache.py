@@ -55,6 +55,7 @@ def test_consecutive_jobs_reuse_the_cached_fork_server() -> None:
     assert zygotes() == [kept]
 
 
+@pytest.mark.slow
 def test_concurrent_jobs_use_separate_fork_servers(tmp_path: Path) -> None:
     found: list[int] = []
 
@@ -98,6 +99,7 @@ def test_later_job_sees_changed_modules_environment_variables_and_working_direct
         assert run(see) == (value, value, str(directory), zone)
 
 
+@pytest.mark.slow
 def test_cached_fork_server_is_replaced_when_umask_changes() -> None:
     run(lambda _: None)
     (kept,) = zygotes()
@@ -137,6 +139,7 @@ PROGRAM = """
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["ends", "is killed", "is killed and has forked"])
 def test_cached_fork_server_exits_when_the_main_program_ends(how: str) -> None:
     command = [sys.executable, "-c", textwrap.dedent(PROGRAM), *how.split()]

@@ -52,6 +52,7 @@ VALUES: dict[str, tuple[str, list[Any]]] = {
 }
 
 
+@pytest.mark.slow(after=10)
 @pytest.mark.parametrize("name", VALUES)
 @pytest.mark.parametrize("encoding", ["binary", "json"])
 def test_type_is_written_and_read(like_flink: LikeFlink, name: str, encoding: str) -> None:
@@ -176,6 +177,7 @@ def file_table(directory: Path | str, columns: str, options: dict[str, str]) -> 
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [
@@ -213,6 +215,7 @@ def test_file_is_written(like_flink: LikeFlink, tmp_path: Path, options: dict[st
     like_flink(observe)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", ["snappy", "zstandard", "deflate"])
 def test_file_of_flowyarn_is_read(like_flink: LikeFlink, tmp_path: Path, codec: str) -> None:
     table = file_table(tmp_path, "s STRING", {"codec": codec})
@@ -220,6 +223,7 @@ def test_file_of_flowyarn_is_read(like_flink: LikeFlink, tmp_path: Path, codec: 
     like_flink(lambda engine: engine.rows(table, "SELECT CHAR_LENGTH(s) FROM t", batch=True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "columns",
     [

@@ -125,6 +125,7 @@ def _write(engine: Engine, sql_type: str, values: Sequence[Any], options: dict[s
     return _by_input(values, engine.encode("csv", f"a {sql_type}, b {sql_type}", rows, options))
 
 
+@pytest.mark.slow(after=7)
 @pytest.mark.parametrize("mode", _MODES)
 @pytest.mark.parametrize("case", _FIELDS)
 def test_csv_reads_field(like_flink: LikeFlink, case: str, mode: str) -> None:
@@ -163,6 +164,7 @@ _DIALECTS: Final = {
 }
 
 
+@pytest.mark.slow(after=3)
 @pytest.mark.parametrize("dialect", _DIALECTS)
 def test_csv_reads_line(like_flink: LikeFlink, dialect: str) -> None:
     like_flink(lambda engine: _read(engine, "a STRING, b STRING", _LINES, _DIALECTS[dialect]))
@@ -260,6 +262,7 @@ _VALUES: Final[dict[str, tuple[str, Sequence[Any], dict[str, str]]]] = {
 }
 
 
+@pytest.mark.slow(after=14)
 @pytest.mark.parametrize("case", _VALUES)
 def test_csv_writes_field(like_flink: LikeFlink, case: str) -> None:
     like_flink(lambda engine: _write(engine, *_VALUES[case]))
@@ -315,6 +318,7 @@ _OPTIONS: Final = {
 }
 
 
+@pytest.mark.slow(after=4)
 @pytest.mark.parametrize("case", _OPTIONS)
 def test_csv_validates_options(like_flink: LikeFlink, case: str) -> None:
     messages = [f"a{delimiter}b" for delimiter in ",\1|\\§"]
@@ -352,6 +356,7 @@ def _file_table(path: Path, columns: str, options: str = "") -> str:
     """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", _FILE_OPTIONS)
 def test_csv_file_retains_all_types(like_flink: LikeFlink, case: str, tmp_path: Path) -> None:
     def observe(engine: Engine) -> Any:
@@ -364,6 +369,7 @@ def test_csv_file_retains_all_types(like_flink: LikeFlink, case: str, tmp_path: 
     like_flink(observe)
 
 
+@pytest.mark.slow
 def test_csv_file_reads_invalid_nested_fields(like_flink: LikeFlink, tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("?,x;y,1;?\n,,\naGk=,1\naGk=\n")
     columns = "y BYTES, r ROW<a INT, b STRING>, l ARRAY<DECIMAL(3, 1)>"

@@ -24,6 +24,7 @@ def test_datagen_generates_sequence(like_flink: LikeFlink) -> None:
     like_flink(lambda engine: engine.rows(table, "SELECT * FROM t"))
 
 
+@pytest.mark.slow
 def test_engines_use_one_notation_for_values(like_flink: LikeFlink) -> None:
     query = """SELECT 1, CAST(0.1 AS FLOAT), CAST('NaN' AS DOUBLE), 1.50, x'ff',
         MAP['b', 1, 'a', 2], ROW(ARRAY[TRUE], 'é'), DATE '2024-01-02', TIME '10:00:00',
@@ -110,6 +111,7 @@ DIFFERENCES: dict[str, Difference] = {
 }
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("name", TABLES)
 def test_datagen_generates_values(like_flink: LikeFlink, name: str) -> None:
     columns, options, values = TABLES[name]
@@ -117,6 +119,7 @@ def test_datagen_generates_values(like_flink: LikeFlink, name: str) -> None:
     like_flink(lambda engine: engine.rows(*statements), DIFFERENCES.get(name))
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("name", COLUMNS)
 def test_datagen_validates_options(like_flink: LikeFlink, name: str) -> None:
     data_type, options = COLUMNS[name]

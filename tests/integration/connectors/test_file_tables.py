@@ -63,6 +63,7 @@ def test_partition_columns_are_encoded_in_directory_names(form: str, tmp_path: P
     assert rows(tables, "SELECT id, city FROM sales WHERE city = 'Bonn'") == [(1, "Bonn")]
 
 
+@pytest.mark.slow
 def test_missing_or_invalid_partition_directory_fails_job(tmp_path: Path) -> None:
     (tmp_path / "part-0").write_text("1\n")
     tables = environment()
@@ -76,6 +77,7 @@ def test_missing_or_invalid_partition_directory_fails_job(tmp_path: Path) -> Non
         rows(tables, "SELECT * FROM t")
 
 
+@pytest.mark.slow
 def test_metadata_columns_describe_source_file(tmp_path: Path) -> None:
     (tmp_path / "k=7").mkdir()
     (tmp_path / "k=7" / "a.csv").write_text("1\n2\n")
@@ -95,6 +97,7 @@ def test_metadata_columns_describe_source_file(tmp_path: Path) -> None:
     assert rows(tables, "SELECT * FROM u") == [(1, "4"), (2, "4")]
 
 
+@pytest.mark.slow
 def test_csv_format_options_are_applied(tmp_path: Path) -> None:
     tables = environment()
     options = f"""'connector' = 'filesystem', 'path' = '{tmp_path}', 'format' = 'csv',
@@ -117,6 +120,7 @@ def test_csv_format_options_are_applied(tmp_path: Path) -> None:
     assert found == sorted(expected, key=str)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["csv", "json"])
 def test_decimals_use_declared_precision_and_scale(form: str, tmp_path: Path) -> None:
     lines = {"csv": '1\n2.345\n""\n123456', "json": '{"n":1}\n{"n":"2.345"}\n{}\n{"n":123456}'}
@@ -131,6 +135,7 @@ def test_decimals_use_declared_precision_and_scale(form: str, tmp_path: Path) ->
     assert plain == ["1.00", "2.35", "None", "None"]
 
 
+@pytest.mark.slow
 def test_nested_timestamps_round_trip_through_json(tmp_path: Path) -> None:
     """Like top-level columns, they are read in local time and written in the format's notation."""
     tables = environment()
@@ -161,6 +166,7 @@ def test_nested_timestamps_round_trip_through_json(tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.slow
 def test_windows_count_all_rows_of_files_that_overlap_in_time(tmp_path: Path) -> None:
     for number in range(4):
         seconds = range(number, 180, 4)
@@ -204,6 +210,7 @@ def test_shuffle_by_partition_writes_each_partition_from_one_subtask(tmp_path: P
         assert len(rows(tables, f"SELECT n FROM t_{shuffles}")) == 100
 
 
+@pytest.mark.slow
 def test_auto_compaction_merges_small_files(tmp_path: Path) -> None:
     tables = environment()
     tables.execute_sql(f"""CREATE TABLE t (id INT) WITH ('connector' = 'filesystem',
@@ -238,6 +245,7 @@ def test_insert_overwrite_replaces_partitions(more: str, tmp_path: Path) -> None
     assert rows(tables, kept) == [(12,), (3,)]
 
 
+@pytest.mark.slow
 def test_insert_overwrite_replaces_table_only_on_success(tmp_path: Path) -> None:
     def fails(number: int) -> int:
         raise ValueError("never")
@@ -309,6 +317,7 @@ def test_success_file_marks_partition_as_complete(compaction: str, tmp_path: Pat
     )
 
 
+@pytest.mark.slow
 def test_files_roll_by_size_or_age(tmp_path: Path) -> None:
     """Rolling also works for an unbounded stream without checkpoints."""
     for index, rule in enumerate(("file-size' = '10 b", "rollover-interval' = '100 ms")):

@@ -51,12 +51,14 @@ def changes(server: socket.socket, columns: str, options: str, query: str = "* F
     return Flowyarn().changes(table, f"SELECT {query}")
 
 
+@pytest.mark.slow
 def test_changelog_csv_updates_aggregate(server: socket.socket) -> None:
     send(server, "INSERT|Zoë|12\nINSERT|Bob|5\nDELETE|Zoë|12\nINSERT|Zoë|18\nDELETE|Bob|5".encode())
     table = create_table(server.getsockname()[1], SCORES, "'format' = 'changelog-csv'")
     assert Flowyarn().rows(table, "SELECT name, SUM(score) FROM t GROUP BY name") == [["Zoë", 18]]
 
 
+@pytest.mark.slow
 def test_delimiters_are_configurable(server: socket.socket) -> None:
     send(server, b"UPDATE_BEFORE::a|\n::1\xffUPDATE_AFTER::b::2::extra\xff")
     options = """'byte-delimiter' = '-1', 'format' = 'changelog-csv',
@@ -64,11 +66,13 @@ def test_delimiters_are_configurable(server: socket.socket) -> None:
     assert changes(server, SCORES, options) == [["-U", ["a|\n", 1]], ["+U", ["b", 2]]]
 
 
+@pytest.mark.slow
 def test_invalid_messages_are_skipped(server: socket.socket) -> None:
     send(server, b"insert|a|1\n\nINSERT|b\nINSERT|c|x\nINSERT|d|3000000000\nINSERT|e|5\n")
     assert changes(server, SCORES, "'format' = 'changelog-csv'") == [["+I", ["e", 5]]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "data"),
     [
@@ -83,6 +87,7 @@ def test_message_formats_are_read(server: socket.socket, name: str, data: bytes)
     assert changes(server, SCORES, f"'format' = '{name}'") == [["+I", ["a", 1]], ["+I", ["b", 2]]]
 
 
+@pytest.mark.slow
 def test_watermarks_close_windows(server: socket.socket) -> None:
     send(server, b"2024-01-01 00:00:01\n2024-01-01 00:00:02\n2024-01-01 00:01:01\n")
     columns = "ts TIMESTAMP(3), WATERMARK FOR ts AS ts"

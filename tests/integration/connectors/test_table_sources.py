@@ -8,6 +8,7 @@ from flowyarn.errors import SqlError
 from flowyarn.table import EnvironmentSettings, TableEnvironment
 
 
+@pytest.mark.slow
 def test_datagen_generates_watermarks_per_source_subtask() -> None:
     t_env = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
     t_env.get_config().set("parallelism.default", "1")

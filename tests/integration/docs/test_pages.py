@@ -29,6 +29,7 @@ def name_of(page: Path) -> str:
     return str(page.relative_to(ROOT))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", FIRST_PAGES, ids=name_of)
 def test_introductory_examples_print_their_documented_output(page: Path, tmp_path: Path) -> None:
     run_page(page, tmp_path)

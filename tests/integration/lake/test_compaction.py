@@ -131,6 +131,7 @@ def before_commit(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Callable[[],
     assert not actions
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("layout", ["plain", "by_key", "by_other_column", "evolving"])
 def test_compaction_bounds_the_files_of_an_upsert_table(
     layout: str, catalog: CatalogLoader, monkeypatch: pytest.MonkeyPatch
@@ -186,6 +187,7 @@ def test_compaction_leaves_other_branches_of_a_v1_table_unchanged(catalog: Catal
     assert len(loader.load().snapshots()) == 5
 
 
+@pytest.mark.slow
 def test_streaming_read_skips_compactions(catalog: CatalogLoader) -> None:
     loader = new_table(catalog, **ENABLED)
     committer = IcebergCommitter(loader)
@@ -230,6 +232,7 @@ def delete_first_row(table: Table, data_path: str) -> None:
         append._Append(Operation.OVERWRITE, transaction, table.io).append_data_file(file).commit()
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("change", ["delete", "position_delete", "rollback", "compaction"])
 def test_compaction_is_abandoned_after_a_conflicting_commit(
     change: str, catalog: CatalogLoader, before_commit: list[Callable[[], Any]]
@@ -255,6 +258,7 @@ def test_compaction_is_abandoned_after_a_conflicting_commit(
     assert live_files(table.refresh()) == {DataFileContent.DATA: 1}
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("is_committed", [False, True])
 def test_next_compaction_removes_only_the_orphans_of_a_killed_one(
     is_committed: bool, catalog: CatalogLoader, monkeypatch: pytest.MonkeyPatch
@@ -320,6 +324,7 @@ def rows_of(tables: TableEnvironment, statement: str) -> list[tuple[Any, ...]]:
         return sorted(map(tuple, rows))
 
 
+@pytest.mark.slow
 def test_procedure_compacts_a_table_with_promoted_keys(catalog: CatalogLoader) -> None:
     tables = batch_tables()
     options = ", ".join([f"'{key}' = '{value}'" for key, value in catalog.options.items()])
@@ -377,6 +382,7 @@ def test_compaction_maps_columns_by_field_id(catalog: CatalogLoader) -> None:
     assert table.scan().to_arrow().sort_by("id").to_pylist() == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["iceberg", "delta"])
 def test_job_compacts_a_table_that_flowyarn_created(kind: str, tmp_path: Path) -> None:
     tables = batch_tables()
@@ -390,6 +396,7 @@ def test_job_compacts_a_table_that_flowyarn_created(kind: str, tmp_path: Path) -
     assert rows_of(tables, "SELECT * FROM orders") == [(1, "a b/c"), (2, "a b/c")]
 
 
+@pytest.mark.slow
 def test_procedure_compacts_a_delta_table_of_another_writer(tmp_path: Path) -> None:
     for number in range(11):
         write_deltalake(tmp_path / "orders", pa.table({"id": [number]}), mode="append")

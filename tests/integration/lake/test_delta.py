@@ -78,6 +78,8 @@ def unknown_files(path: Path) -> set[str]:
     return {str(file.relative_to(path)) for file in files if "_delta_log" not in str(file)} - added
 
 
+@pytest.mark.extended(after=3)
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("seed", range(10))
 def test_each_row_is_written_once(seed: int, tmp_path: Path) -> None:
     rng, path = Random(seed), tmp_path / "table"
@@ -100,6 +102,7 @@ def table_of(rows: list[Row]) -> pa.Table:
     return pa.Table.from_pylist([row.as_dict() for row in rows], schema)
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("seed", range(8))
 def test_each_row_is_read_once(seed: int, tmp_path: Path) -> None:
     """The table has deletes, added columns and several versions."""
@@ -216,6 +219,7 @@ def rows_of(tables: TableEnvironment, query: str) -> list[list[Any]]:
         return sorted([list(row) for row in rows], key=repr)
 
 
+@pytest.mark.slow
 def test_all_types_round_trip(tables: TableEnvironment, tmp_path: Path) -> None:
     columns = {
         "a": ("TINYINT", "CAST(1 AS TINYINT)"),
@@ -246,6 +250,7 @@ def test_all_types_round_trip(tables: TableEnvironment, tmp_path: Path) -> None:
     assert schema.field("i").type == pa.decimal128(20, 3)
 
 
+@pytest.mark.slow
 def test_time_travel_reads_earlier_versions(tables: TableEnvironment, tmp_path: Path) -> None:
     path = str(tmp_path)
     for number in range(3):
@@ -273,6 +278,7 @@ def test_time_travel_reads_earlier_versions(tables: TableEnvironment, tmp_path: 
     assert rows_of(tables, "SELECT id FROM given /*+ OPTIONS('versionAsOf' = '0') */") == [[0]]
 
 
+@pytest.mark.slow
 def test_streaming_read_fails_on_deletes_and_updates_unless_set_to_ignore_them(
     tmp_path: Path,
 ) -> None:
@@ -413,6 +419,7 @@ def inline_vector(rows: list[int]) -> dict[str, Any]:
     }
 
 
+@pytest.mark.slow
 def test_source_reads_table_with_deletion_vectors_and_column_mapping(tmp_path: Path) -> None:
     """Databricks writes such tables by default. test_spark.py uses one written by Spark."""
 

@@ -75,6 +75,8 @@ DIVISIONS: list[list[tuple[str, Any]]] = [
 ]
 
 
+@pytest.mark.extended(after=2)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_each_row_is_written_and_read_once(seed: int, catalog: CatalogLoader) -> None:
     rng = Random(seed)
@@ -241,6 +243,7 @@ def test_timestamps_are_written_as_int64(catalog: CatalogLoader) -> None:
     assert schema.column(2).physical_type == "INT64"
 
 
+@pytest.mark.slow
 def test_pyiceberg_import_is_thread_safe(tmp_path: Path) -> None:
     """pyiceberg has circular imports."""
     program = """
@@ -340,6 +343,7 @@ def test_source_reads_snapshots_selected_by_id_timestamp_or_tag(catalog: Catalog
         check(lambda source: source.branch("none"))
 
 
+@pytest.mark.slow
 def test_streaming_read_emits_new_commits(catalog: CatalogLoader) -> None:
     """Another thread commits to the table while the source reads it."""
     loader = new_table(catalog)
@@ -374,6 +378,7 @@ def test_streaming_read_fails_when_a_snapshot_deletes_rows(catalog: CatalogLoade
 # -------------------------------------------------------------------------------------------- SQL
 
 
+@pytest.mark.slow
 def test_catalog_tables_are_visible_to_pyiceberg(catalog: CatalogLoader) -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     options = {"type": "iceberg", **catalog.options}
@@ -408,6 +413,7 @@ def test_catalog_tables_are_visible_to_pyiceberg(catalog: CatalogLoader) -> None
     assert not catalog.load().namespace_exists("sales")
 
 
+@pytest.mark.slow
 def test_updating_query_can_write_to_a_table_only_in_upsert_mode(catalog: CatalogLoader) -> None:
     """The query replaces both its own earlier results and rows from a previous query."""
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())

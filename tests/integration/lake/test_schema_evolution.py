@@ -209,6 +209,7 @@ def without_empty_lists(value: Any) -> Any:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_iceberg_random_evolution_matches_pyiceberg(seed: int, lake: Lake) -> None:
     rng, field_ids, row_ids = Random(seed), count(2), count()
@@ -236,6 +237,7 @@ def test_iceberg_random_evolution_matches_pyiceberg(seed: int, lake: Lake) -> No
     assert without_empty_lists(normalized(table.refresh().scan().to_arrow())) == expected + copies
 
 
+@pytest.mark.slow
 def test_iceberg_name_mapping_finds_nested_fields(lake: Lake, tmp_path: Path) -> None:
     data = pa.Table.from_pylist([{"id": 1, "items": [{"a": 1, "b": 2}], "s": {"a": "x"}}])
     parquet.write_table(data, tmp_path / "imported.parquet")
@@ -249,6 +251,7 @@ def test_iceberg_name_mapping_finds_nested_fields(lake: Lake, tmp_path: Path) ->
     assert lake.select("SELECT * FROM t") == [[1, None, None]]
 
 
+@pytest.mark.slow
 def test_iceberg_defaults_apply_to_old_files_and_omitted_fields(lake: Lake) -> None:
     data = pa.Table.from_pylist([{"id": 1, "s": {"a": 1}}, {"id": 2, "s": None}])
     table = lake.catalog.create_table("sales.t", data.schema)
@@ -267,6 +270,7 @@ def test_iceberg_defaults_apply_to_old_files_and_omitted_fields(lake: Lake) -> N
     assert normalized(table.refresh().scan("id > 2").to_arrow()) == expected[2:]
 
 
+@pytest.mark.slow
 def test_iceberg_stale_nested_name_is_rejected(lake: Lake) -> None:
     data = pa.Table.from_pylist([{"s": {"zip": "10115"}}])
     table = lake.catalog.create_table("sales.t", data.schema)
@@ -279,6 +283,7 @@ def test_iceberg_stale_nested_name_is_rejected(lake: Lake) -> None:
         lake.run("INSERT INTO stale SELECT ROW('1')")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transform", [IdentityTransform(), BucketTransform(4)])
 def test_iceberg_uuid_is_binary_or_string(transform: Any, lake: Lake) -> None:
     key = types.NestedField(1, "u", types.UUIDType(), required=True)
@@ -295,6 +300,7 @@ def test_iceberg_uuid_is_binary_or_string(transform: Any, lake: Lake) -> None:
     assert lake.select(f"SELECT * FROM strings WHERE u = '{SECOND}'") == [[str(SECOND), 3]]
 
 
+@pytest.mark.slow
 def test_iceberg_partition_sources_may_be_nested_or_dropped(lake: Lake) -> None:
     data = pa.Table.from_pylist([{"id": 1, "old": "x", "s": {"id": 7}}])
     table = lake.catalog.create_table("sales.t", data.schema)
@@ -307,6 +313,7 @@ def test_iceberg_partition_sources_may_be_nested_or_dropped(lake: Lake) -> None:
     assert [task.file.partition[0] for task in table.refresh().scan("id = 2").plan_files()] == [8]
 
 
+@pytest.mark.slow
 def test_iceberg_identity_partition_fills_missing_column(lake: Lake) -> None:
     day = datetime.date(1969, 12, 31)
     data = pa.table({"id": [1], "d": [day], "n": pa.array([5], pa.int32())})
@@ -320,6 +327,7 @@ def test_iceberg_identity_partition_fills_missing_column(lake: Lake) -> None:
     assert lake.select("SELECT * FROM t WHERE n = 5") == [[1, day, 5]]
 
 
+@pytest.mark.slow
 def test_iceberg_stream_follows_renamed_columns(lake: Lake) -> None:
     data = pa.table({"a": [1], "b": [-1]})
     table = lake.catalog.create_table("sales.t", data.schema)
@@ -442,6 +450,7 @@ def read_with_deltalake(directory: Path) -> list[Any]:
     return normalized(pa.table(query.execute("SELECT * FROM t").read_all()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["name", "id"])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_delta_random_evolution_matches_deltalake(seed: int, mode: str, tmp_path: Path) -> None:
@@ -478,6 +487,7 @@ def test_delta_id_mode_ignores_names_in_files(tmp_path: Path) -> None:
     assert read_delta(tmp_path) == [[1, ["x"]]]
 
 
+@pytest.mark.slow
 def test_delta_widened_types_are_converted(tmp_path: Path) -> None:
     changes = [
         ("integer", "long", 1, 1),
@@ -502,6 +512,7 @@ def test_delta_widened_types_are_converted(tmp_path: Path) -> None:
     assert repr(old) == repr(new)
 
 
+@pytest.mark.slow
 def test_delta_writes_extreme_values(lake: Lake, tmp_path: Path) -> None:
     lake.run(
         "CREATE TEMPORARY TABLE d (n DECIMAL(20, 0), valid_to TIMESTAMP(6)) "
@@ -514,6 +525,7 @@ def test_delta_writes_extreme_values(lake: Lake, tmp_path: Path) -> None:
     assert lake.select(f"SELECT * FROM d WHERE valid_to = TIMESTAMP '{last}'") == expected
 
 
+@pytest.mark.slow
 def test_delta_append_only_table_rejects_changes(lake: Lake, tmp_path: Path) -> None:
     path = tmp_path / "d"
     write_deltalake(path, pa.table({"id": [1]}), configuration={"delta.appendOnly": "true"})

@@ -147,6 +147,7 @@ class NoWorkers:
     async def close(self) -> None: ...
 
 
+@pytest.mark.slow
 def test_cluster_is_not_deleted_before_job_is_archived(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -362,6 +362,7 @@ def job(request: pytest.FixtureRequest, cluster: Any, get: Get) -> Iterator[dict
         client.cancel().result(DEADLINE_S)
 
 
+@pytest.mark.slow(after=1)
 def test_job_responses_match_flink_schema(job: dict[str, Any], get: Get) -> None:
     wrong = {}
     for path, shape in {**JOB, **OF_STATE[job["state"]]}.items():
@@ -408,6 +409,7 @@ SUBTASKS = {
 }
 
 
+@pytest.mark.slow
 def test_checkpoint_responses_match_flink_schema(cluster: Any, get: Get) -> None:
     env = cluster.environment()
     env.enable_checkpointing(50)
@@ -432,6 +434,7 @@ def test_checkpoint_responses_match_flink_schema(cluster: Any, get: Get) -> None
     assert (int(size["value"]) > 0, int(count["value"]) > 0) == (True, True)
 
 
+@pytest.mark.slow
 def test_chained_operators_have_separate_record_counts(cluster: Any, get: Get) -> None:
     env = cluster.environment(1)
     large = env.from_collection([1, 2, 3]).filter(lambda n: n > 1).name("large ones: only")

@@ -67,6 +67,7 @@ def read_until(terminal: int, text: str) -> str:
     return said.decode()
 
 
+@pytest.mark.slow
 def test_install_shows_progress_on_terminal(checkout: Path) -> None:
     script, terminal = install(checkout)
     read_until(terminal, "Collecting something")

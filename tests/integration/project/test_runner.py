@@ -83,6 +83,7 @@ def test_runner_stopped_by_a_signal_leaves_no_process_or_temporary_directory(
     assert not scratch.exists()
 
 
+@pytest.mark.slow
 def test_leaked_process_fails_the_run(tmp_path: Path) -> None:
     program = """
 import sys
@@ -114,6 +115,7 @@ def test_summary_reports_failures_skips_retries_and_omitted_suites(tmp_path: Pat
     assert "scripts/test --suite external" not in summary
 
 
+@pytest.mark.slow
 def test_shared_server_starts_once_and_stops_after_its_last_test(tmp_path: Path) -> None:
     exit_code, output = run(tmp_path, "--suite", "core", "--suite", "external", "-k", "test_pool")
     assert exit_code == 0, output

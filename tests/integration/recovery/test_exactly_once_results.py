@@ -54,6 +54,7 @@ def written(directory: Path) -> list[int]:
     return sorted(int(line) for path in files for line in path.read_text().split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("parallelism", [1, 2])
 @pytest.mark.parametrize("sink", ["files", "text", "client"])
 def test_results_are_exactly_once_after_function_failures(
@@ -88,6 +89,7 @@ def forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
     return [one for one in family if one.ppid() != process.pid]
 
 
+@pytest.mark.slow
 def test_results_are_exactly_once_after_processes_are_killed(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -164,6 +166,7 @@ def test_slot_loss_does_not_affect_other_jobs(
     assert job("lucky")["restarts"] == 0
 
 
+@pytest.mark.slow
 def test_at_least_once_mode_loses_no_records(tmp_path: Path) -> None:
     def fails_once(value: int) -> int:
         time.sleep(0.0005)

@@ -207,6 +207,7 @@ def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
 # ---------------------------------------------------------------------------------- Ctrl-C
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 @pytest.mark.parametrize("options", [(), ("-sae",)], ids=["plain", "sae"])
 def test_ctrl_c_stops_embedded_job(place: Place, parallelism: str, options: tuple[str]) -> None:
@@ -217,6 +218,7 @@ def test_ctrl_c_stops_embedded_job(place: Place, parallelism: str, options: tupl
     assert place.results() == []
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 def test_ctrl_c_stops_program_run_directly_with_python(place: Place, parallelism: str) -> None:
     text = f"env.set_parallelism({parallelism})\n{SLEEPS}"
@@ -268,6 +270,7 @@ WORK = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("work", WORK)
 def test_cancellation_stops_user_code_that_never_returns(cluster: Cluster, work: str) -> None:
     body = textwrap.indent(textwrap.dedent(WORK[work]).strip(), "    ")
@@ -282,6 +285,7 @@ def test_cancellation_stops_user_code_that_never_returns(cluster: Cluster, work:
     assert re.search("^error: job [0-9a-f]{32} was cancelled$", err, re.M)
 
 
+@pytest.mark.slow
 def test_cancellation_stops_blocked_source(cluster: Cluster) -> None:
     text = f"""
     class Blocked(SourceFunction):
@@ -328,6 +332,7 @@ def test_job_fails_when_a_slot_process_is_killed(cluster: Cluster) -> None:
     assert len(re.findall("^error: ", err, re.M)) == 1
 
 
+@pytest.mark.slow
 def test_embedded_job_fails_when_a_slot_process_is_killed(place: Place) -> None:
     process = place.flow(SLEEPS, "-t", "local", "-p", "2")
     [driver] = psutil.Process(process.pid).children()
@@ -339,6 +344,7 @@ def test_embedded_job_fails_when_a_slot_process_is_killed(place: Place) -> None:
     assert place.results() == []
 
 
+@pytest.mark.slow
 def test_killing_a_task_manager_fails_the_job_without_waiting_for_the_heartbeat_timeout(
     cluster: Cluster,
 ) -> None:
@@ -399,6 +405,7 @@ def test_client_reports_the_lost_connection_when_the_job_manager_is_killed(place
     cluster.check_nothing_is_left()
 
 
+@pytest.mark.slow
 def test_start_cluster_script_uses_localhost_without_masters_and_workers_files(
     place: Place,
 ) -> None:
@@ -417,6 +424,7 @@ def test_start_cluster_script_uses_localhost_without_masters_and_workers_files(
 # ---------------------------------------------------------------------- regression tests for hangs
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [

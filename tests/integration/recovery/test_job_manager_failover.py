@@ -66,6 +66,7 @@ def completed(client: Any) -> int:
     return latest["id"] if latest else 0
 
 
+@pytest.mark.slow
 def test_job_resumes_after_job_manager_is_killed_or_stopped(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -198,6 +199,7 @@ def test_flow_run_command_stays_attached_across_a_job_manager_failover(
     assert line.endswith("(1st time): JobManagerLost: another JobManager has taken over the job")
 
 
+@pytest.mark.slow
 def test_collect_fails_when_in_flight_results_are_lost_in_failover(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:

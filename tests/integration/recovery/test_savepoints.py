@@ -271,6 +271,7 @@ def test_job_without_checkpoint_interval_is_restored_and_rescaled(
     job.check()
 
 
+@pytest.mark.slow
 def test_cli_triggers_inspects_and_disposes_savepoints(
     start_cluster: Callable[..., Any], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -309,6 +310,7 @@ def test_cli_triggers_inspects_and_disposes_savepoints(
     job.check()
 
 
+@pytest.mark.slow
 def test_stopping_an_embedded_job_with_drain_fires_its_open_windows(tmp_path: Path) -> None:
     job = Job(tmp_path)
     env = StreamExecutionEnvironment.get_execution_environment()

@@ -104,6 +104,7 @@ def test_iceberg_table_created_by_flowyarn_enables_snapshot_expiry(lake: Lake) -
     assert lake.catalog.load_table("sales.own").properties["flowyarn.expire-snapshots"] == "true"
 
 
+@pytest.mark.slow
 def test_iceberg_deletes_no_file_outside_the_table(lake: Lake, tmp_path: Path) -> None:
     location, outside = Path(lake.table.location().removeprefix("file://")), tmp_path / "outside"
     outside.mkdir()
@@ -144,6 +145,7 @@ def canary(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     assert not marker.exists()
 
 
+@pytest.mark.slow
 def test_iceberg_properties_cannot_load_code(lake: Lake, canary: str) -> None:
     lake.table.append(ROW)
     lake.edit({"py-io-impl": canary})
@@ -196,6 +198,7 @@ def test_iceberg_properties_do_not_act_as_connector_options(lake: Lake) -> None:
 # ---------------------------------------------------------------------------------------- Delta
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("asks", [False, True])
 def test_delta_log_is_cleaned_up_only_if_a_table_property_enables_it(
     asks: bool, tmp_path: Path
@@ -275,6 +278,7 @@ def test_metastore_table_cannot_make_the_kafka_client_run_a_command(
 # ---------------------------------------------------------------------------------------- files
 
 
+@pytest.mark.slow
 def test_insert_overwrite_does_not_follow_a_symlink_out_of_the_table_directory(
     tmp_path: Path,
 ) -> None:
@@ -346,6 +350,7 @@ def stop_with_savepoint(tmp_path: Path, **options: str) -> tuple[Path, Path]:
     return checkpoints, savepoint
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.usefixtures("open_umask")
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 @pytest.mark.parametrize("configured, expected", [(None, {0o700, 0o600}), ("750", {0o750, 0o640})])

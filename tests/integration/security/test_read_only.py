@@ -113,6 +113,7 @@ def system_cases() -> Iterator[Any]:
             yield pytest.param([name], server, command, id=f"{name}-{command}", marks=marks)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names, server, command", list(system_cases()))
 def test_read_only_command_leaves_external_system_unchanged(
     names: list[str],
@@ -213,6 +214,7 @@ def test_module_level_code_can_connect_only_to_hosts_named_in_the_allow_option(
     assert web.requests > 0
 
 
+@pytest.mark.slow
 def test_function_run_by_flow_debug_cannot_open_network_connections(
     inspector: Inspector, web: WebServer
 ) -> None:
@@ -221,6 +223,7 @@ def test_function_run_by_flow_debug_cannot_open_network_connections(
     assert web.requests == 0
 
 
+@pytest.mark.slow
 def test_dry_run_prevents_the_program_from_executing_a_job_in_a_local_environment(
     inspector: Inspector, tmp_path: Path
 ) -> None:
@@ -286,6 +289,7 @@ def test_read_only_mode_blocks_network_connections_and_subprocesses(
     assert not (tmp_path / "marker").exists()
 
 
+@pytest.mark.slow
 def test_read_only_mode_protects_existing_files_but_allows_creating_new_ones(
     tmp_path: Path,
 ) -> None:

@@ -153,6 +153,7 @@ def test_sockets_and_secret_are_accessible_only_to_owner(cluster: Cluster) -> No
     assert stat.S_IMODE(secret.stat().st_mode) == 0o600
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("tail", ["", "%0a", "%0d%0a", "/", "//", "%00", ";", "%2e", "?a=%0a"])
 def test_other_user_cannot_submit_cancel_or_shut_down(cluster: Cluster, tail: str) -> None:
     before = cluster.get("/jobs")
@@ -213,6 +214,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("kind", ["port", "socket"])
 def test_client_connecting_through_a_tunnel_can_only_view_the_job_overview(
     cluster: Cluster, kind: str
@@ -268,6 +270,7 @@ with socket.create_connection(("127.0.0.1", int(port))) as server:
 """
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
     "how, status", [("closed", 401), ("reset", 401), ("unix", 401), ("no client", 200)]
 )
@@ -287,6 +290,7 @@ def _own_status(host: str, port: int, **headers: str) -> int:
     return status
 
 
+@pytest.mark.slow
 def test_cluster_owners_browser_is_trusted_only_at_the_host_name_printed_by_flow_web(
     cluster: Cluster,
 ) -> None:
@@ -459,6 +463,7 @@ class Pretender:
         self._server.server_close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["run", "list"])
 def test_client_sends_neither_token_nor_program_to_unverified_server(
     cluster: Cluster, tmp_path: Path, command: str
@@ -502,6 +507,7 @@ def shared(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     shutil.rmtree(directory)
 
 
+@pytest.mark.slow
 def test_modules_planted_by_other_user_are_not_imported(shared: Path, tmp_path: Path) -> None:
     check_interpreter(sys.executable)
     requirements = tmp_path / "requirements.txt"
@@ -512,6 +518,7 @@ def test_modules_planted_by_other_user_are_not_imported(shared: Path, tmp_path: 
         assert "Usage" in subprocess.run(command, capture_output=True, text=True).stdout
 
 
+@pytest.mark.slow
 def test_files_planted_by_other_user_are_neither_trusted_nor_overwritten(
     shared: Path, tmp_path: Path
 ) -> None:

@@ -120,6 +120,7 @@ ORDERED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("parallelism", "threshold"), [(1, -1), (2, -1), (2, 1 << 20)])
 def test_results_match_sqlite(tmp_path: Path, parallelism: int, threshold: int) -> None:
     tables = session(tmp_path, parallelism)
@@ -130,6 +131,7 @@ def test_results_match_sqlite(tmp_path: Path, parallelism: int, threshold: int) 
         assert compared(rows) == compared(expected_rows(query)), query
 
 
+@pytest.mark.slow
 def test_plan_is_correct_if_parallelism_changes_after_translation(tmp_path: Path) -> None:
     tables = session(tmp_path, 1)
     stream = tables.to_data_stream(tables.sql_query(UNORDERED[3]))
@@ -212,6 +214,7 @@ def counting_function(calls: Path) -> Any:
     return udf(is_counted, result_type=DataTypes.BOOLEAN())
 
 
+@pytest.mark.slow
 def test_join_with_one_key_evaluates_condition_once_per_match(tmp_path: Path) -> None:
     calls = tmp_path / "calls"
     tables, count = session(tmp_path, 1), 4_000
@@ -228,6 +231,7 @@ def test_join_with_one_key_evaluates_condition_once_per_match(tmp_path: Path) ->
     assert calls.stat().st_size == count
 
 
+@pytest.mark.slow
 def test_semi_join_with_one_key_is_not_quadratic(tmp_path: Path) -> None:
     calls = tmp_path / "calls"
     tables, count = session(tmp_path, 1), 600
@@ -243,6 +247,7 @@ def test_semi_join_with_one_key_is_not_quadratic(tmp_path: Path) -> None:
     assert calls.stat().st_size <= 2 * count
 
 
+@pytest.mark.slow
 def test_join_condition_is_evaluated_only_for_matching_keys(tmp_path: Path) -> None:
     tables = session(tmp_path, 1)
     tables.create_temporary_view("a", tables.from_elements([(1, "5"), (2, "x")], ["k", "s"]))
@@ -259,6 +264,7 @@ def test_join_condition_is_evaluated_only_for_matching_keys(tmp_path: Path) -> N
     assert (inner, set(full), semi) == ([(1, 1)], {(1, 1), (2, None), (None, 3)}, [(1,)])
 
 
+@pytest.mark.slow
 def test_ties_are_resolved_by_arrival_order(tmp_path: Path) -> None:
     tables, count = session(tmp_path, 1), 5_000
     rows = [(n, n % 2, n % 3) for n in range(count)]
@@ -290,6 +296,7 @@ class Timestamps(ProcessFunction):
         return [ctx.timestamp()]
 
 
+@pytest.mark.slow
 def test_records_have_timestamps_after_a_fragment(tmp_path: Path) -> None:
     tables = session(tmp_path, 1)
     times = [(datetime.datetime(1970, 1, 1, 0, 0, second),) for second in (1, 2, 12)]
@@ -303,6 +310,7 @@ def test_records_have_timestamps_after_a_fragment(tmp_path: Path) -> None:
         assert sorted(timestamps) == [9_999, 19_999]
 
 
+@pytest.mark.slow
 def test_interval_join_compares_only_close_rows(tmp_path: Path) -> None:
     tables = session(tmp_path, 1)
     tables.execute_sql(

@@ -139,6 +139,7 @@ def test_file_lookup_join_compares_keys_like_a_regular_join(
     assert rows(tables, f"SELECT o.n, d.n FROM o JOIN d {AS_OF} ON o.k = d.k") == expected
 
 
+@pytest.mark.slow
 def test_file_lookup_join_supports_maps_functions_and_computed_keys(tmp_path: Path) -> None:
     tables, path = environment(), tmp_path / "d.json"
     path.write_text('{"id": 1, "m": {"a": 2}}\n{"id": 1, "m": {"a": 3}}\n')
@@ -148,6 +149,7 @@ def test_file_lookup_join_supports_maps_functions_and_computed_keys(tmp_path: Pa
     assert rows(tables, query) == [({"a": 2},)]
 
 
+@pytest.mark.slow
 def test_file_lookup_join_splits_a_batch_with_many_matches(tmp_path: Path) -> None:
     tables = environment()
     pq.write_table(pa.table({"n": range(200), "id": [1, 2] * 100}), tmp_path / "o")
@@ -187,6 +189,7 @@ def test_file_lookup_join_reloads_after_the_ttl_and_retracts_the_emitted_rows(
         assert list(islice(output, 3)) == [("DELETE", "old"), ("INSERT", version), ("INSERT", None)]
 
 
+@pytest.mark.slow
 def test_file_lookup_join_reports_a_missing_or_oversized_table(tmp_path: Path) -> None:
     tables, path = environment(**{"taskmanager.memory.managed.size": "1m"}), tmp_path / "d.csv"
     tables.execute_sql(

@@ -85,6 +85,7 @@ class Lifecycle:
         self.record("close")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_fragments_do_not_deadlock_in_any_topology(parallelism: int, tmp_path: Path) -> None:
     # Each table is much larger than the buffers, and only one join per slot may run at a time.
@@ -184,6 +185,7 @@ def test_fragment_has_no_access_to_files(tmp_path: Path) -> None:
         results(env, tmp_path, reading=reading)
 
 
+@pytest.mark.slow
 def test_cancellation_interrupts_busy_and_waiting_queries(tmp_path: Path) -> None:
     started, closed = tmp_path / "started", tmp_path / "calls"
 
@@ -244,6 +246,7 @@ def cluster_environment(cluster: Any, parallelism: int) -> Any:
     return env
 
 
+@pytest.mark.slow
 def test_killed_slot_is_recovered_and_its_spill_files_are_removed(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:

@@ -78,6 +78,7 @@ def final_rows(tables: StreamTableEnvironment, query: str) -> list[tuple[Any, ..
     return sorted(rows.elements())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("parallelism", PARALLELISMS)
 @pytest.mark.parametrize(("kind", "ids"), [("", [7, 9, 11]), ("LEFT", [6, 7, 8, 9, 10, 11])])
 def test_lookup_join_retracts_the_emitted_values(
@@ -90,6 +91,7 @@ def test_lookup_join_retracts_the_emitted_values(
     assert sum(count for (count,) in final_rows(tables, counts)) == len(ids)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("parallelism", PARALLELISMS)
 @pytest.mark.parametrize(("kind", "ids"), [("", [7, 9, 11]), ("LEFT", [6, 7, 8, 9, 10, 11])])
 def test_lookup_join_feeds_an_upsert_consumer(kind: str, ids: list[int], parallelism: int) -> None:
@@ -117,6 +119,7 @@ def test_lookup_join_stores_matches_only_if_the_consumer_needs_them(
     assert len(lookup_uids(environment(), kind, key)) == count
 
 
+@pytest.mark.slow
 def test_lookup_join_state_ignores_unused_table_columns() -> None:
     wider = environment(extra_column="city STRING,")
     assert lookup_uids(environment(), "", 0) == lookup_uids(wider, "", 0)

@@ -125,6 +125,7 @@ def test_editor_highlights_completes_and_recalls_statements(start: Start, tmp_pa
     assert stat.S_IMODE(history.stat().st_mode) == 0o600
 
 
+@pytest.mark.slow
 def test_table_mode_updates_rows_in_place(start: Start, tmp_path: Path) -> None:
     shell = start()
     add_words(tmp_path, "first", "a", "日本")

@@ -130,6 +130,7 @@ def test_except_all_and_intersect_all_respect_duplicates(batch: bool) -> None:
     assert result(tables, "SELECT * FROM more") == a - b
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 def test_json_aggregates_build_arrays_and_objects(batch: bool) -> None:
     found = result(
@@ -147,12 +148,14 @@ def test_json_aggregates_build_arrays_and_objects(batch: bool) -> None:
     )
 
 
+@pytest.mark.slow
 def test_global_aggregate_of_empty_input_emits_row_only_in_batch_mode() -> None:
     query = "SELECT COUNT(*), SUM(v) FROM a WHERE k > 100"
     assert result(session(batch=True), query) == Counter([(0, None)])
     assert result(session(batch=False), query) == Counter()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 def test_rollup_of_empty_input_has_no_grand_total(batch: bool) -> None:
     tables = session(batch)
@@ -163,6 +166,7 @@ def test_rollup_of_empty_input_has_no_grand_total(batch: bool) -> None:
     )
 
 
+@pytest.mark.slow
 def test_order_by_with_limit_matches_sqlite(database: sqlite3.Connection) -> None:
     query = "SELECT k, v, s FROM a WHERE k IS NOT NULL ORDER BY k DESC, v, s LIMIT 7"
     rows = list(map(tuple, session(True).execute_sql(query).collect()))
@@ -186,6 +190,7 @@ WINDOWS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 @pytest.mark.parametrize("kind", WINDOWS)
 def test_window_tvf_aggregation_over_a_file_source_returns_the_sum_per_window(
@@ -258,6 +263,7 @@ def test_windows_across_dst_change_match_in_batch_and_streaming_mode(
     assert len(found[0]) >= 5
 
 
+@pytest.mark.slow
 def test_batch_windows_need_no_watermark() -> None:
     """The input rows are out of order."""
     tables = session(batch=True)
@@ -282,6 +288,7 @@ def test_batch_windows_need_no_watermark() -> None:
         tables.execute_sql(query)
 
 
+@pytest.mark.slow
 def test_current_watermark_function_can_be_used_to_filter_out_late_rows(tmp_path: Path) -> None:
     times = [f"{n},2026-12-21 00:00:{second:02}" for n, second in enumerate((10, 30, 19, 20, 30))]
     (tmp_path / "rows").write_text("\n".join(times))
@@ -299,6 +306,7 @@ def test_current_watermark_function_can_be_used_to_filter_out_late_rows(tmp_path
         tables.execute_sql("SELECT CURRENT_WATERMARK(n) FROM t")
 
 
+@pytest.mark.slow
 def test_not_null_enforcer_fails_or_drops_rows(tmp_path: Path) -> None:
     tables = TableEnvironment.create()
     options = f"('connector' = 'filesystem', 'path' = '{tmp_path}', 'format' = 'csv')"
@@ -311,6 +319,7 @@ def test_not_null_enforcer_fails_or_drops_rows(tmp_path: Path) -> None:
     assert result(tables, "SELECT * FROM t") == Counter([(1, 1), (3, None)])
 
 
+@pytest.mark.slow
 def test_table_api_computes_tumbling_and_over_windows() -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     tables = StreamTableEnvironment.create(env)
@@ -371,6 +380,7 @@ def test_session_windows_can_be_grouped_by_other_columns(batch: bool) -> None:
     assert result(tables, together) == Counter((*row, count) for row, count in whole.items())
 
 
+@pytest.mark.slow
 def test_view_created_from_a_datastream_exposes_the_chosen_fields_and_a_rowtime_column() -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     tables = StreamTableEnvironment.create(env)
@@ -391,6 +401,7 @@ def test_view_created_from_a_datastream_exposes_the_chosen_fields_and_a_rowtime_
         result(tables, "SELECT ts FROM u")
 
 
+@pytest.mark.slow
 def test_jdbc_lookup_join_returns_the_same_rows_with_and_without_a_cache(
     tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
@@ -423,6 +434,7 @@ def test_jdbc_lookup_join_returns_the_same_rows_with_and_without_a_cache(
         assert Counter(map(tuple, found)) == expected
 
 
+@pytest.mark.slow
 def test_upsert_sink_keeps_latest_row_when_join_key_changes(
     tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
@@ -452,6 +464,7 @@ def test_upsert_sink_keeps_latest_row_when_join_key_changes(
     }
 
 
+@pytest.mark.slow
 def test_temporal_join_with_a_versioned_view_uses_the_version_valid_at_event_time(
     tmp_path: Path,
 ) -> None:
@@ -513,6 +526,7 @@ def words(text: str) -> Any:
         yield word, len(word)
 
 
+@pytest.mark.slow
 def test_sql_can_call_scalar_udfs_table_udfs_aggregate_udfs_and_pandas_udfs() -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
 
@@ -551,6 +565,7 @@ class Top2(TableAggregateFunction):
             yield Row(place + 1, value)
 
 
+@pytest.mark.slow
 def test_table_map_and_flat_aggregate_pass_whole_rows_to_udfs() -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     table = tables.from_elements([("a", 1), ("a", 3), ("a", 2), ("b", 5)], ["k", "n"])
@@ -588,6 +603,7 @@ def test_udf_error_includes_source_line() -> None:
 # -------------------------------------------------------------------------------------- streams
 
 
+@pytest.mark.slow
 def test_job_mixes_table_and_datastream_apis() -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     tables = StreamTableEnvironment.create(env)
@@ -630,6 +646,7 @@ def counted(
     )
 
 
+@pytest.mark.slow
 def test_query_restores_from_savepoint(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     database = sqlite3.connect(tmp_path / "counts.db", isolation_level=None)
     request.addfinalizer(database.close)
@@ -660,6 +677,7 @@ def test_query_restores_from_savepoint(tmp_path: Path, request: pytest.FixtureRe
 # ---------------------------------------------------------------------------------------- flow sql
 
 
+@pytest.mark.slow
 def test_flow_sql_runs_and_stops_jobs_on_cluster(
     start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:

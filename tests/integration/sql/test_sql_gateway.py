@@ -103,6 +103,7 @@ def gateway(start_cluster_of_module: Callable[..., StandaloneCluster]) -> Iterat
     assert gateway.process.wait(DEADLINE_S) == 0
 
 
+@pytest.mark.slow
 def test_statements_execute_in_submission_order(gateway: Gateway, tmp_path: Path) -> None:
     """Clients such as dbt do not wait for SET or CREATE TABLE to finish."""
     columns = "(n INT, s STRING)"
@@ -118,6 +119,7 @@ def test_statements_execute_in_submission_order(gateway: Gateway, tmp_path: Path
     assert many[-1] == [9]
 
 
+@pytest.mark.slow
 def test_large_result_is_paginated(gateway: Gateway) -> None:
     options = "'connector' = 'datagen', 'number-of-rows' = '12345', 'fields.n.kind' = 'sequence'"
     ends = "'fields.n.start' = '1', 'fields.n.end' = '12345'"
@@ -125,6 +127,7 @@ def test_large_result_is_paginated(gateway: Gateway) -> None:
     assert sorted(gateway.rows("SELECT n FROM numbers")) == [[n] for n in range(1, 12346)]
 
 
+@pytest.mark.slow
 def test_closing_operation_cancels_query(gateway: Gateway) -> None:
     gateway.rows(ENDLESS)
     operation = gateway.begin("SELECT n FROM endless")
@@ -136,6 +139,7 @@ def test_closing_operation_cancels_query(gateway: Gateway) -> None:
     await_condition(lambda: gateway.jobs()[page["jobID"]] == "CANCELED")
 
 
+@pytest.mark.slow
 def test_gateway_shutdown_cancels_queries(gateway: Gateway) -> None:
     """Otherwise the jobs would occupy their slots indefinitely, with no client to read results."""
     other = Gateway(gateway.cluster, "other")

@@ -52,6 +52,7 @@ def test_reset_restores_the_configuration_file(
     assert tables.get_config().get("table.dml-sync", "") == "true"
 
 
+@pytest.mark.slow
 def test_automatic_mode_selects_batch_for_bounded_tables(tables: TableEnvironment) -> None:
     tables.execute_sql("SET 'execution.runtime-mode' = 'automatic'")
     assert changes(tables, SUM) == [("INSERT", 3)]
@@ -115,6 +116,7 @@ def test_rejected_ctas_leaves_no_table(tables: TableEnvironment) -> None:
     assert tables.list_tables() == ["base"]
 
 
+@pytest.mark.slow
 def test_unnest_alias_names_the_element_column(tables: TableEnvironment) -> None:
     query = "SELECT city, city.city FROM (VALUES (ARRAY['Oslo'])) AS t (a), UNNEST(a) AS city"
     assert changes(tables, query) == [("INSERT", "Oslo", "Oslo")]

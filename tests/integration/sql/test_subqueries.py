@@ -116,6 +116,7 @@ def operators(query: str) -> list[Relation]:
     return list(distinct_relations(session(batch=True).sql_query(query)._relation))
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sqlite3.sqlite_version_info < (3, 39), reason="SQLite lacks FULL JOIN")
 @pytest.mark.parametrize("batch", [True, False], ids=["batch", "streaming"])
 def test_subqueries_match_sqlite_and_duckdb(batch: bool) -> None:
@@ -133,6 +134,7 @@ def test_subqueries_match_sqlite_and_duckdb(batch: bool) -> None:
         assert Counter([row[1:] for row in rows if row[0] == number]) == expected[query], query
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch", [True, False], ids=["batch", "streaming"])
 def test_domain_matches_null_nan_and_nested_values(batch: bool) -> None:
     tables = session(batch)
@@ -156,6 +158,7 @@ def test_domain_matches_null_nan_and_nested_values(batch: bool) -> None:
     assert final_rows(tables, query) == Counter(expected)
 
 
+@pytest.mark.slow
 def test_domain_has_the_volatile_values_of_the_outer_rows() -> None:
     query = (
         "SELECT (SELECT COUNT(*) FROM u WHERE u.i < x.r + 9) FROM "
@@ -164,6 +167,7 @@ def test_domain_has_the_volatile_values_of_the_outer_rows() -> None:
     assert set(final_rows(session(batch=True), query)) == {(5,)}
 
 
+@pytest.mark.slow
 def test_scalar_subquery_fails_only_for_an_outer_row_with_several_matches() -> None:
     tables = session(batch=True)
     query = "SELECT i, (SELECT CAST(NULL AS INT) + u.b FROM u WHERE u.a = t.a) FROM t WHERE a = {}"

@@ -78,6 +78,7 @@ def rows(table: Table) -> list[Row]:
 # ------------------------------------------------------------------------------------- functions
 
 
+@pytest.mark.slow
 def test_row_based_udfs_work_in_map_flat_map_and_lateral_join(tables: TableEnvironment) -> None:
     table = tables.from_elements(READINGS, row_of(a=DataTypes.TINYINT(), b=INT, c=STRING))
     squares = udf(lambda n: Row(a=n, b=n * n), result_type=PAIR)
@@ -95,6 +96,7 @@ def test_row_based_udfs_work_in_map_flat_map_and_lateral_join(tables: TableEnvir
     assert len(rows(beside)) == 6
 
 
+@pytest.mark.slow
 def test_table_map_passes_rows_to_a_pandas_udf_as_a_flattened_dataframe(
     tables: TableEnvironment,
 ) -> None:
@@ -111,6 +113,7 @@ def test_table_map_passes_rows_to_a_pandas_udf_as_a_flattened_dataframe(
     assert rows(found) == [Row(2, 10), Row(4, 8)]
 
 
+@pytest.mark.slow
 def test_udfs_receive_timestamp_ltz_in_session_time_zone(tables: TableEnvironment) -> None:
     tokyo, moment = ZoneInfo("Asia/Tokyo"), DataTypes.TIMESTAMP_LTZ(3)
     given = datetime.datetime(2026, 1, 1, 23, tzinfo=tokyo)
@@ -177,6 +180,7 @@ def test_pandas_udf_receives_arrays_as_numpy_arrays(tables: TableEnvironment) ->
     assert rows(tables.from_pandas(frame)) == [Row([["x", None], ["y", "z"]])]
 
 
+@pytest.mark.slow
 def test_pandas_udf_must_return_one_value_per_row(tables: TableEnvironment) -> None:
     table = tables.from_elements([(1,)], ["a"])
     for function, message in ((lambda a: a[0], "a single int64"), (lambda a: a[1:], "0 values")):
@@ -185,6 +189,7 @@ def test_pandas_udf_must_return_one_value_per_row(tables: TableEnvironment) -> N
             rows(table.select(wrong(table.a)))
 
 
+@pytest.mark.slow
 def test_table_aggregations_accept_row_based_and_pandas_aggregate_functions(
     streams: StreamTableEnvironment,
 ) -> None:
@@ -236,6 +241,7 @@ def test_table_aggregations_accept_row_based_and_pandas_aggregate_functions(
     assert_frame_equal(frame.sort_values("a").reset_index(drop=True), expected)
 
 
+@pytest.mark.slow
 def test_aggregate_function_that_declares_its_result_type_needs_no_udaf_wrapper(
     tables: TableEnvironment,
 ) -> None:
@@ -258,6 +264,7 @@ def test_aggregate_function_that_declares_its_result_type_needs_no_udaf_wrapper(
     assert found.iloc[-1, 0] == "u,v,w"
 
 
+@pytest.mark.slow
 def test_chained_flat_aggregate_handles_retractions(streams: StreamTableEnvironment) -> None:
     class Top(TableAggregateFunction):
         def create_accumulator(self) -> list[int]:
@@ -285,6 +292,7 @@ def test_chained_flat_aggregate_handles_retractions(streams: StreamTableEnvironm
 # ------------------------------------------------------------------------------------------ rows
 
 
+@pytest.mark.slow
 def test_from_elements_round_trips_values(tables: TableEnvironment) -> None:
     inner = row_of(a=STRING, b=DataTypes.BOOLEAN())
     kinds = row_of(
@@ -310,6 +318,7 @@ def test_from_elements_round_trips_values(tables: TableEnvironment) -> None:
             tables.from_elements([(*given[:5], [make("x", "y")], {}, None)], kinds)
 
 
+@pytest.mark.slow
 def test_from_elements_reads_naive_datetimes_in_session_time_zone(tables: TableEnvironment) -> None:
     noon = datetime.datetime(2026, 1, 1, 12)
     given = [(noon,), (noon.replace(tzinfo=datetime.UTC),), (None,)]
@@ -329,6 +338,7 @@ def test_from_elements_accepts_row_expressions(tables: TableEnvironment) -> None
     assert rows(table) == [Row(1, "a"), Row(2, "b")]
 
 
+@pytest.mark.slow
 def test_pandas_dataframe_round_trips(tables: TableEnvironment) -> None:
     frame = pd.DataFrame({"a": [1, 2], "b": ["x", None], "c": [0.5, float("nan")]})
     frame["a"] = frame["a"].astype("int8")
@@ -343,6 +353,7 @@ def test_pandas_dataframe_round_trips(tables: TableEnvironment) -> None:
     assert table.filter(table.a > 5).to_pandas().empty
 
 
+@pytest.mark.slow
 def test_with_columns_and_without_columns_functions_accept_column_ranges(
     tables: TableEnvironment,
 ) -> None:
@@ -354,6 +365,7 @@ def test_with_columns_and_without_columns_functions_accept_column_ranges(
 # ----------------------------------------------------------------------------------------- names
 
 
+@pytest.mark.slow
 def test_sql_in_operator_of_the_table_api_accepts_a_table_as_its_subquery(
     tables: TableEnvironment,
 ) -> None:
@@ -398,6 +410,7 @@ def test_explain_includes_requested_details(tables: TableEnvironment) -> None:
     assert "Calc" in plan and '"nodes"' in plan and "rows=[" in plan
 
 
+@pytest.mark.slow
 def test_stream_of_atomic_type_becomes_single_column_table() -> None:
     env = StreamExecutionEnvironment.create_local_environment(2)
     tables = StreamTableEnvironment.create(env)
@@ -440,6 +453,7 @@ def test_from_changelog_stream_exposes_timestamp_as_metadata_column(
     ]
 
 
+@pytest.mark.slow
 def test_to_changelog_stream_writes_rowtime_metadata_as_timestamp(
     streams: StreamTableEnvironment,
 ) -> None:
@@ -461,6 +475,7 @@ def test_to_changelog_stream_writes_rowtime_metadata_as_timestamp(
         streams.to_changelog_stream(streams.from_path("instants"), target.build())
 
 
+@pytest.mark.slow
 def test_retract_stream_rows_have_field_names(streams: StreamTableEnvironment) -> None:
     counts = streams.sql_query("SELECT COUNT(*), 'a' FROM (VALUES (1), (1)) AS t (n)")
     pairs = streams.to_retract_stream(counts, Types.ROW([Types.LONG(), Types.STRING()]))
@@ -470,6 +485,7 @@ def test_retract_stream_rows_have_field_names(streams: StreamTableEnvironment) -
         assert list(found)[-1] == "True 2 a"
 
 
+@pytest.mark.slow
 def test_retract_and_append_streams_cast_numbers_to_the_declared_types(
     streams: StreamTableEnvironment,
 ) -> None:
@@ -504,6 +520,7 @@ def test_upsert_stream_is_normalized_to_full_changelog(streams: StreamTableEnvir
         ]
 
 
+@pytest.mark.slow
 def test_pyflink_1_13_batch_program_runs(capfd: pytest.CaptureFixture[str]) -> None:
     data_sets = ExecutionEnvironment.get_execution_environment()
     data_sets.set_parallelism(1)
@@ -516,6 +533,7 @@ def test_pyflink_1_13_batch_program_runs(capfd: pytest.CaptureFixture[str]) -> N
     assert sorted(capfd.readouterr().out.split("\n")) == ["", "+I[==, 4]", "+I[a, 4]"]
 
 
+@pytest.mark.slow(after=1)
 def test_nested_row_fields_are_accessible_as_attributes(tables: TableEnvironment) -> None:
     place = row_of(name=STRING, at=row_of(lat=DataTypes.DOUBLE()))
     given = tables.from_elements([(("Berlin", (52.5,)),)], row_of(place=place))
@@ -524,6 +542,7 @@ def test_nested_row_fields_are_accessible_as_attributes(tables: TableEnvironment
         assert [list(one) for one in rows] == [["Berlin", 53.0]]
 
 
+@pytest.mark.slow(after=1)
 def test_collect_aggregate_function_returns_a_multiset_of_the_non_null_values(
     tables: TableEnvironment,
 ) -> None:
@@ -534,6 +553,7 @@ def test_collect_aggregate_function_returns_a_multiset_of_the_non_null_values(
     assert list(last) == [{1: 2, 3: 1}, "{1=2, 3=1}"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("parallelism", [1, 3])
 def test_only_inner_lateral_join_supports_condition(parallelism: int) -> None:
     env = StreamExecutionEnvironment.create_local_environment(parallelism)

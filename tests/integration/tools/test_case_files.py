@@ -45,6 +45,7 @@ def instance(name: str, **attributes: Any) -> dict[str, Any]:
     return {"arguments": [{"$object": name, "attributes": attributes}]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [
@@ -144,6 +145,7 @@ def test_redaction_fails_if_an_occurrence_of_the_sensitive_value_cannot_be_repla
         masked({"secret": CARD, "other": other})
 
 
+@pytest.mark.slow
 def test_no_regression_test_is_generated_if_the_function_result_reveals_a_redacted_value(
     tmp_path: Path,
 ) -> None:

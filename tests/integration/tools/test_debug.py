@@ -292,6 +292,7 @@ def check_fails_again(kind: str, told: str) -> FailedCall:
     return call
 
 
+@pytest.mark.slow(after=4)
 @pytest.mark.parametrize("kind", KINDS)
 def test_replaying_a_failed_user_function_call_raises_the_same_error(
     kind: str, run_directory: Path
@@ -299,6 +300,7 @@ def test_replaying_a_failed_user_function_call_raises_the_same_error(
     check_fails_again(kind, failed(kind))
 
 
+@pytest.mark.slow
 def test_recording_of_a_failed_function_call_includes_rocksdb_state_at_parallelism_2(
     run_directory: Path,
 ) -> None:
@@ -370,6 +372,7 @@ def test_flow_debug_without_arguments_opens_pdb_at_the_failing_line(
     assert f"{answer}\n" in shown.partition("(Pdb)")[2]
 
 
+@pytest.mark.slow
 def test_flow_debug_turns_a_failure_into_a_regression_test_that_passes_only_with_the_fix(
     run_directory: Path, tmp_path: Path, refunds: str
 ) -> None:
@@ -392,6 +395,7 @@ def test_flow_debug_turns_a_failure_into_a_regression_test_that_passes_only_with
         written()
 
 
+@pytest.mark.slow
 def test_flow_debug_downloads_the_recording_of_a_failed_function_call_from_the_cluster(
     start_cluster: Callable[..., StandaloneCluster],
 ) -> None:
@@ -427,6 +431,8 @@ def odd(value):
     return value
 
 
+@pytest.mark.extended(after=2)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_records_are_dead_lettered_exactly_once(
     seed: int, run_directory: Path, tmp_path: Path
@@ -604,6 +610,7 @@ env.execute("shares")
 """
 
 
+@pytest.mark.slow
 def test_flow_debug_restores_records_that_are_instances_of_user_defined_classes(
     run_directory: Path, tmp_path: Path
 ) -> None:

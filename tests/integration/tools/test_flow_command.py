@@ -163,6 +163,7 @@ def submitted(out: str) -> str:
     return found[1]
 
 
+@pytest.mark.slow
 def test_flow_run_in_attached_mode_prints_the_same_messages_as_the_flink_cli(flow):
     code, out, err = flow.run("count.py", "-p", "x")
     assert (code, err) == (0, "")
@@ -172,6 +173,7 @@ def test_flow_run_in_attached_mode_prints_the_same_messages_as_the_flink_cli(flo
     assert out.endswith("ms\n\nafter ['-p', 'x']\n")
 
 
+@pytest.mark.slow
 def test_failed_job_prints_user_traceback(flow):
     code, _, err = flow.run("fail.py")
     assert code == 1
@@ -181,6 +183,7 @@ def test_failed_job_prints_user_traceback(flow):
     assert "flowyarn/" not in err
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
     ("program", "code", "text"),
     [
@@ -217,12 +220,14 @@ def test_flow_run_ships_the_program_together_with_its_modules(flow, line):
     assert out.endswith("[101, 102]\n")
 
 
+@pytest.mark.slow
 def test_pyflink_program_runs_unchanged(flow):
     code, out, err = flow.run("-pyfs", "theirs", "theirs.py")
     assert (code, err) == (0, "The program imports pyflink; using flowyarn instead.\n")
     assert out.endswith("[101, 102]\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", ["-", "/dev/stdin", "<(cat)"])
 def test_program_can_be_read_from_pipe(flow, program):
     command = f"cat count.py | {shlex.join([*FLOW, 'run', *flow.cluster])} {program} x"
@@ -259,6 +264,7 @@ def wait_for_state(flow: Flow, job_id: str, state: str) -> None:
     await_condition(lambda: states(flow)[job_id] == state, pause_s=0.05)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [[*FLOW, "run"], [sys.executable]])
 def test_program_runs_with_closed_standard_streams(flow, command):
     (flow.directory / "job.py").write_text(COUNT)
@@ -269,6 +275,7 @@ def test_program_runs_with_closed_standard_streams(flow, command):
     assert done.returncode == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 @pytest.mark.parametrize("line", ["next(found())", "kept = found(); next(kept)"])
 def test_unconsumed_results_do_not_block_program_exit(directory, parallelism, line):
@@ -278,6 +285,7 @@ def test_unconsumed_results_do_not_block_program_exit(directory, parallelism, li
     assert (code, err) == (0, "")
 
 
+@pytest.mark.slow
 def test_ctrl_c_stops_embedded_job(directory):
     _, err = interrupted(Flow(directory, []).start("run", "-t", "local", "endless.py"))
     assert err == ""
@@ -291,6 +299,7 @@ def test_killing_flow_run_leaves_no_child_processes_behind(directory):
     process.communicate(timeout=DEADLINE_S)  # returns once every process has closed the pipes
 
 
+@pytest.mark.slow
 def test_ctrl_c_leaves_cluster_job_running_until_canceled(standalone):
     out, err = interrupted(standalone.start("run", "endless.py"))
     job_id = submitted(out)
@@ -306,6 +315,7 @@ def test_ctrl_c_leaves_cluster_job_running_until_canceled(standalone):
     wait_for_state(standalone, job_id, "CANCELED")
 
 
+@pytest.mark.slow
 def test_ctrl_c_cancels_a_job_submitted_with_shutdown_on_attached_exit(standalone):
     out, err = interrupted(standalone.start("run", "-sae", "endless.py"))
     job_id = submitted(out)
@@ -313,6 +323,7 @@ def test_ctrl_c_cancels_a_job_submitted_with_shutdown_on_attached_exit(standalon
     wait_for_state(standalone, job_id, "CANCELED")
 
 
+@pytest.mark.slow
 def test_detached_job_can_be_submitted_and_canceled_via_rpc_port(standalone):
     conf = (standalone.directory / "conf" / "flow-conf.yaml").read_text()
     rpc = re.search(r"jobmanager.rpc.port: (\d+)", conf)[1]
@@ -324,6 +335,7 @@ def test_detached_job_can_be_submitted_and_canceled_via_rpc_port(standalone):
     wait_for_state(standalone, job_id, "CANCELED")
 
 
+@pytest.mark.slow
 def test_job_waiting_for_slots_prints_notice(standalone):
     process = standalone.start("run", "-sae", "-p", "5", "endless.py")
     assert process.stderr is not None

@@ -285,6 +285,7 @@ env.execute()
 """
 
 
+@pytest.mark.slow
 def test_dry_run_reports_blocked_connections_even_in_try_blocks_and_async_tasks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -296,6 +297,7 @@ def test_dry_run_reports_blocked_connections_even_in_try_blocks_and_async_tasks(
     assert "pass --allow 127.0.0.2 --allow 127.0.0.3" in told
 
 
+@pytest.mark.slow
 def test_dry_run_counts_dead_letters_without_storing_them(tmp_path: Path) -> None:
     old, new = tmp_path / "old.py", tmp_path / "new.py"
     old.write_text(

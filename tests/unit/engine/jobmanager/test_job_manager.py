@@ -412,6 +412,7 @@ def test_close_suspends_jobs_and_shuts_down_task_managers() -> None:
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_evicted_jobs_do_not_leak_objects() -> None:
     """A session cluster runs thousands of jobs."""
 

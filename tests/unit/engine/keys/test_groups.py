@@ -86,6 +86,7 @@ KEYS = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(KEYS, KEYS)
 def test_equal_keys_have_equal_encodings(left, right):
     if left == right:

@@ -188,6 +188,7 @@ def test_background_thread_does_not_take_over_the_loop_if_the_main_thread_is_bri
     os.close(visitor.write)
 
 
+@pytest.mark.slow
 def test_no_event_is_lost_when_main_thread_enters_and_leaves_loop(loop: Loop) -> None:
     """Each byte from another thread is read once, across short and long main-thread absences."""
     visitor = Visitor(loop)

@@ -116,6 +116,7 @@ operations = st.lists(
 )
 
 
+@pytest.mark.slow(after=1)
 @settings(max_examples=150, deadline=None)
 @given(operations)
 def test_snapshot_is_isolated_from_later_writes(steps) -> None:
@@ -167,6 +168,7 @@ def test_starting_a_new_snapshot_aborts_the_unfinished_previous_one() -> None:
     assert len(list(second)) == 1
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("parallelism", [1, 3, 4])
 def test_each_subtask_restores_only_its_key_groups(parallelism: int) -> None:
     cursor, pieces = Cursor(), []
@@ -369,6 +371,7 @@ def test_background_cleanup_can_be_disabled() -> None:
     assert len(one._tables["v"].entries) == 100
 
 
+@pytest.mark.slow
 def test_list_state_rejects_none_with_and_without_ttl() -> None:
     one = backend()
     one.key = "k"

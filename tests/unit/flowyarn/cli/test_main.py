@@ -33,6 +33,7 @@ def cpu_s(program: str) -> tuple[float, subprocess.CompletedProcess[str]]:
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime, done
 
 
+@pytest.mark.slow
 def test_help_is_fast_and_imports_no_heavy_modules():
     program = (
         "import sys; from flowyarn.cli.main import flow; code = flow(['--help']); "

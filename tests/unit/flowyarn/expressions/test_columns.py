@@ -57,6 +57,7 @@ COLUMNS = {
 }
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
     ("left", "right"),
     [*itertools.product(("int", "float"), repeat=2), ("str", "str"), ("bool", "bool")],

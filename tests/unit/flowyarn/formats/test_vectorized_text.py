@@ -73,6 +73,7 @@ def assert_parsed_alike(type_info: RowTypeInfo, standard: str | None, texts: lis
     return columns is not None
 
 
+@pytest.mark.slow(after=3)
 @pytest.mark.parametrize("field_type", LITERALS, ids=str)
 def test_json_columns_match_rows_for_each_literal(field_type: TypeInformation) -> None:
     type_info = Types.ROW_NAMED(["a"], [field_type])

@@ -605,6 +605,7 @@ def test_list_functions_omits_internal_functions():
     assert not [name for name in names if "$" in name]
 
 
+@pytest.mark.slow
 def test_sql_nesting_limit_rejects_deep_parentheses_but_not_1000_conditions_joined_by_or() -> None:
     tables = StreamTableEnvironment.create(None, EnvironmentSettings.in_batch_mode())
     any_of = " OR ".join(f"x = {number}" for number in range(1000))

@@ -97,6 +97,7 @@ def package(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.slow
 def test_documented_connector_passes_its_checks(
     package: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -108,5 +109,6 @@ def test_documented_connector_passes_its_checks(
         tests["test_lines_are_written_and_read_exactly_once"](directory, seed)
 
 
+@pytest.mark.slow
 def test_documented_connector_and_format_work_in_sql(package: Path) -> None:
     run_page(PAGE, package, available=["flowyarn-lines"])

@@ -10,6 +10,7 @@ import copy
 import threading
 from typing import Any
 
+import pytest
 from deadline import DEADLINE_S
 
 from flowyarn.common.configuration import Configuration
@@ -85,6 +86,7 @@ def test_standby_becomes_leader_as_soon_as_the_leader_releases_the_lease() -> No
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_leader_that_cannot_renew_is_replaced_after_lease_expires() -> None:
     async def run() -> None:
         leases = Leases()

@@ -50,6 +50,7 @@ class Listener:
     def waits(self, reason: str) -> None: ...
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
     ("said", "explained"),
     [

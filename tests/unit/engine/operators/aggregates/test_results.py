@@ -76,6 +76,7 @@ def running(records: list[tuple[str, int]]) -> Iterator[tuple[str, list[int]]]:
         yield key, values[key]
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("kinds", [("sum",), ("min",), ("max",), KINDS], ids=str)
 @settings(max_examples=60)
 @given(given=extremes(), seed=st.integers(0, 999))
@@ -95,6 +96,7 @@ def test_running_aggregates_follow_java_overflow_rules_for_extreme_integers(
     ]
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("kinds", [("sum",), ("avg",), KINDS], ids=str)
 @settings(max_examples=40)
 @given(given=extremes(), seed=st.integers(0, 999))
@@ -304,6 +306,7 @@ VALUES: dict[str, tuple[Any, list[Any]]] = {
 }
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("windows", [None, "tumbling", "session"])
 @settings(max_examples=40)
 @given(data=st.data())

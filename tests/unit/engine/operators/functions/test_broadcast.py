@@ -31,6 +31,7 @@ class Keyed(KeyedBroadcastProcessFunction):
         yield timestamp, ctx.get_current_key(), sorted(ctx.get_broadcast_state(RULES).keys())
 
 
+@pytest.mark.slow
 @settings(max_examples=30, deadline=None)
 @given(
     steps=st.lists(st.tuples(st.booleans(), st.sampled_from("ab"), st.integers(0, 9)), max_size=20),

@@ -133,6 +133,7 @@ CONTENTS = [
 ]
 
 
+@pytest.mark.slow(after=2)
 @pytest.mark.parametrize("assigner", ASSIGNERS, ids=repr)
 @pytest.mark.parametrize("contents", range(len(CONTENTS)))
 @settings(max_examples=6, deadline=None)  # per combination of assigner, contents and backend
@@ -167,6 +168,7 @@ def test_optimized_time_windows_give_the_same_results_as_the_generic_window_oper
     check_general_way(assigner, CONTENTS[contents], records, lateness, columns)
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("function", [None, Listed(), Described()])
 @settings(max_examples=20, deadline=None)
 @given(records=events, lateness=st.sampled_from([0, 6]))
@@ -204,6 +206,7 @@ def check_general_way(assigner, contents, records, lateness, columns) -> None:
     assert answers[0] == answers[1]
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("kind", ["sum", "max", "min_by", "max_by", "several"])
 @settings(max_examples=25, deadline=None)
 @given(
@@ -253,6 +256,7 @@ def test_columnar_windows_emit_columns_without_materializing_rows(monkeypatch) -
         assert all(batch.has_columns for batch in emitted) == in_memory
 
 
+@pytest.mark.slow(after=1)
 def test_vectorized_window_aggregation_frees_the_keys_of_expired_windows() -> None:
     kind = Types.TUPLE([Types.LONG(), Types.LONG()])
     aggregation = (FieldAggregate(kind="sum", field=1),)
@@ -270,6 +274,7 @@ def test_vectorized_window_aggregation_frees_the_keys_of_expired_windows() -> No
         assert len(harness.records) == 20_000 and {n for _, n in harness.records} == {2}
 
 
+@pytest.mark.slow(after=1)
 def test_built_in_float_aggregates_match_for_columns_and_rows() -> None:
     rng = random.Random(5)
     kind = Types.TUPLE([Types.STRING(), Types.DOUBLE(), Types.INT()])
@@ -295,6 +300,7 @@ def test_built_in_float_aggregates_match_for_columns_and_rows() -> None:
             assert answers[0] == answers[1] and len(answers[0]) > 50
 
 
+@pytest.mark.slow(after=1)
 @settings(max_examples=40, deadline=None)
 @given(records=events)
 def test_tumbling_windows_assign_each_record_once(records) -> None:
@@ -311,6 +317,7 @@ def test_tumbling_windows_assign_each_record_once(records) -> None:
     assert found == dict(expected)
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
     "assigner", [ASSIGNERS[3], EventTimeSessionWindows.with_dynamic_gap(lambda _: 7)]
 )
@@ -415,6 +422,7 @@ def test_session_windows_reject_per_window_state() -> None:
         harness.process_watermark(100)
 
 
+@pytest.mark.slow(after=1)
 @settings(max_examples=20, deadline=None)
 @given(
     records=st.lists(st.tuples(st.sampled_from("ab"), st.integers(0, 9)), max_size=30),
@@ -713,6 +721,7 @@ def test_event_time_windows_reject_record_without_timestamp() -> None:
         harness.process_element(("a", 1))
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("aggregation", [None, add, Sum(), (FieldAggregate(kind="sum", field=1),)])
 @settings(max_examples=20, deadline=None)
 @given(records=st.lists(st.tuples(st.sampled_from("ab"), st.integers(0, 9)), max_size=30))

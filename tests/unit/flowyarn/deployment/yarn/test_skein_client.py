@@ -110,6 +110,7 @@ def test_submit_reports_missing_or_failing_yarn_command(
         driver.submit(REQUEST)
 
 
+@pytest.mark.slow
 def test_jvm_startup_failure_includes_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, script in (("yarn", "echo /x"), ("bin/java", "echo it broke >&2; exit 1")):
         path = tmp_path / name

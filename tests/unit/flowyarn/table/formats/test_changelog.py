@@ -130,6 +130,7 @@ def subjects(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     return schemas
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("prefix", ["", "schema-registry."])
 def test_debezium_avro_round_trips(subjects: dict[str, Any], prefix: str) -> None:
     form = message_format(FormatDescriptor("debezium-avro-confluent"))

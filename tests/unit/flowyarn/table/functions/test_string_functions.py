@@ -64,6 +64,7 @@ def test_invalid_constant_regular_expression_is_reported_at_planning(
     assert "for every row: invalid regular expression" in caplog.text
 
 
+@pytest.mark.slow
 def test_table_api_calls_flink_2_functions(table: Table) -> None:
     s, doc = ex.col("s"), ex.col("doc")
     cases: list[tuple[Any, Any]] = [
@@ -89,6 +90,7 @@ def test_table_api_calls_flink_2_functions(table: Table) -> None:
     assert _only_row(table.select(*[call for call, _ in cases])) == [value for _, value in cases]
 
 
+@pytest.mark.slow
 def test_json_calls_keep_inline_functions(table: Table) -> None:
     def constant(text: str) -> Any:
         return udf(lambda _: text, result_type=DataTypes.STRING())(ex.col("s"))

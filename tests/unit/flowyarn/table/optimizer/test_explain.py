@@ -65,6 +65,7 @@ def test_explain_expands_a_shared_subplan_once(tables: TableEnvironment) -> None
     assert "reuse_id=[1]" in plan and "Reused(reference_id=[1])" in plan
 
 
+@pytest.mark.slow
 def test_cartesian_product_is_reported_when_explained_and_when_run(
     tables: TableEnvironment, caplog: pytest.LogCaptureFixture
 ) -> None:

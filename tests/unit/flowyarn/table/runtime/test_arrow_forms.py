@@ -164,6 +164,7 @@ def bound(sql: str) -> Expression:
     return binder.bind(parse_expression(sql))
 
 
+@pytest.mark.slow
 def test_arrow_forms_match_row_implementations(monkeypatch: pytest.MonkeyPatch) -> None:
     registered = [form for candidates in forms().values() for form in candidates]
     exercised: set[Form | str] = set()

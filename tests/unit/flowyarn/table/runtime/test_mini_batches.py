@@ -16,6 +16,7 @@ from flowyarn.testing import OperatorHarness
 from tests.support.sql.stepwise import StepwiseQuery
 
 
+@pytest.mark.slow
 def test_join_handles_unknown_retractions_in_linear_time() -> None:
     sql = "SELECT * FROM (SELECT k, CAST(v AS DOUBLE) AS x FROM c) AS c JOIN d ON c.k = d.k"
     with StepwiseQuery(sql, {}) as query:

@@ -49,6 +49,7 @@ def test_different_values_have_different_key_encodings() -> None:
     assert len({encode_key(canonical(value)) for value in values}) == len(values)
 
 
+@pytest.mark.slow(after=4)
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 @pytest.mark.parametrize(
     "sql",
@@ -90,6 +91,7 @@ def test_top_n_removes_row_with_equal_values() -> None:
     assert query.changes and not materialized(query.changes)
 
 
+@pytest.mark.slow
 def test_aggregates_accept_nested_values() -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     result = tables.execute_sql(

@@ -141,6 +141,7 @@ AGGREGATES = "COUNT(*), COUNT(v), SUM(v), MIN(v), MAX(v), AVG(v), COUNT(DISTINCT
 GROUPED = [(128, "hashmap"), (1, "hashmap"), (1, "rocksdb")]
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize(("together_min", "backend"), GROUPED)
 @settings(max_examples=25, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
@@ -169,6 +170,7 @@ def test_group_aggregate_matches_reference_result(
     assert table_of(emitted) == expected
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(records=records, each=st.integers(1, 9))
 def test_group_aggregate_result_is_the_same_for_rows_and_columns(
@@ -215,6 +217,7 @@ def left(script: Script) -> list[tuple[Any, ...]]:
     return [value for kind, value, _, _ in script.steps if kind == "record"]
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
     ("query", "name"),
     [
@@ -255,6 +258,7 @@ def stringified_table(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
     return table_of([Emitted("record", one) for one in rows])
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 @settings(max_examples=10, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
@@ -295,6 +299,7 @@ def test_nan_sorts_as_greatest_value(
     )
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("kind", ["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"])
 @settings(max_examples=25, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
@@ -339,6 +344,7 @@ WINDOWS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", list(WINDOWS))
 @settings(max_examples=40, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
@@ -389,6 +395,7 @@ IN_WINDOWS = "SELECT * FROM TABLE(TUMBLE(TABLE {}, DESCRIPTOR(ts), INTERVAL '5' 
 SAME_WINDOW = "x.window_start = y.window_start AND x.window_end = y.window_end"
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
     ("kind", "backend"),
     [
@@ -434,6 +441,7 @@ def rows_of(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
     return Counter([one.value for one in emitted if one.kind == "record"])
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
     ("query", "name"),
     [
@@ -470,6 +478,7 @@ def test_event_time_operators_are_independent_of_batching(
     check_operator(make, as_given(new_rows(in_time), make), seed, compare=rows_of)
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
 def test_interval_join_emits_pairs_within_bounds(records: list[tuple[Any, ...]], seed: int) -> None:

@@ -110,6 +110,7 @@ def test_data_frame_ignores_unknown_retraction() -> None:
     assert list(to_data_frame(rows, [DataTypes.FIELD("n", DataTypes.INT())])["n"]) == [2]
 
 
+@pytest.mark.slow
 def test_random_queries_on_partial_changelogs() -> None:
     assert [text for _, text in partial_changelogs.differences(1, 7) if text] == []
 

@@ -494,6 +494,7 @@ def kernel_results(calls, rows):
     return aggregator.results(group)
 
 
+@pytest.mark.slow(after=10)
 @cases(ALL_TYPES)
 def test_aggregates_match_kernels_in_one_and_two_phases(database, data_type, values):
     # Floating-point sums depend on the order of more than two values.

@@ -436,6 +436,7 @@ CASES: Final[dict[str, Callable[[Draws], Case]]] = {
 }
 
 
+@pytest.mark.slow(after=1)
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_operator_agrees_with_reference(

@@ -1,6 +1,9 @@
 """Nexmark in streaming SQL: checks the results and compares CPU time with Flink 1.20.
 
-    scripts/bench nexmark-sql [--variant flat] [--queries q5 ...] [--on flowyarn flink]
+    scripts/bench nexmark-sql [--variant flat] [--only q5 ...] [--on flowyarn flink]
+
+The queries are in queries.sql. To run the Nexmark project's own texts, pass the directory with its
+q0.sql to q22.sql as `--queries DIRECTORY`. Their results are checked against those of queries.sql.
 
 The variants are:
 
@@ -105,7 +108,7 @@ class _Benchmark:
             if name == "flowyarn":
                 self._import_modules()
             with _ENGINES[name](self._arguments.timeout) as engine:
-                for query in self._arguments.queries or self._variant.queries:
+                for query in self._arguments.only or self._variant.queries:
                     result = self._result(engine, query, _WARM_UP_RUNS[name])
                     print(f"{query} on {name}: {result.error or result.cell()}", flush=True)
                     report.results.setdefault(name, {})[query] = result
@@ -136,7 +139,8 @@ class _Benchmark:
         events = self._events(count, rate=max(count // _CHECK_SPAN_S, 1))
         with tempfile.TemporaryDirectory() as directory:
             scratch = Path(directory)
-            outcome = engine(self._job(query, events, scratch, is_check=True))
+            job = self._job(query, events, scratch, self._arguments.queries, is_check=True)
+            outcome = engine(job)
             if outcome.error:
                 raise _QueryError(outcome.error)
             changes = outcome.value
@@ -164,14 +168,21 @@ class _Benchmark:
         """Run a query, and return its CPU seconds and the number of completed checkpoints."""
         with tempfile.TemporaryDirectory() as directory:
             scratch = Path(directory)
-            job = self._job(query, self._events(count), scratch)
+            job = self._job(query, self._events(count), scratch, self._arguments.queries)
             with kafka.completed_checkpoints(scratch / "checkpoints") as checkpoints:
                 outcome = engine(job)
         if outcome.error:
             raise _QueryError(outcome.error)
         return outcome.cpu_s, len(checkpoints)
 
-    def _job(self, query: str, events: Events, scratch: Path, is_check: bool = False) -> Job:
+    def _job(
+        self,
+        query: str,
+        events: Events,
+        scratch: Path,
+        directory: Path | None = None,
+        is_check: bool = False,
+    ) -> Job:
         settings = {
             "parallelism.default": "1",
             "restart-strategy.type": "none",
@@ -182,9 +193,9 @@ class _Benchmark:
         # Processing-time windows do not fire at the end of a bounded input.
         is_unbounded = is_check and query == statements.PROCESSING_TIME_QUERY
         texts = statements.source_statements(events, self._broker, is_unbounded)
-        texts += statements.query_statements(query, events, scratch)
+        texts += statements.query_statements(query, events, scratch, directory)
         if is_check and query != statements.FILE_QUERY:
-            texts[-1] = statements.select(query)
+            texts[-1] = statements.select(query, directory)
         return Job(texts, settings, stop_total=events.bid_count if is_unbounded else 0)
 
     def _events(self, count: int, rate: int = Events.rate) -> Events:
@@ -211,7 +222,8 @@ def _parse_arguments() -> argparse.Namespace:
     )
     add = parser.add_argument
     add("--variant", choices=_VARIANTS, default="flat", help="default: flat")
-    add("--queries", nargs="+", choices=statements.QUERIES, metavar="QUERY", help="default: all")
+    add("--only", nargs="+", choices=statements.QUERIES, metavar="QUERY", help="default: all")
+    add("--queries", type=Path, metavar="DIRECTORY", help="query files (default: queries.sql)")
     add("--on", nargs="+", choices=_ENGINES, default=list(_ENGINES), help="default: both")
     add("--events", type=int, help="a fixed input size for the measurement")
     add("--rounds", type=int, default=3, help="the median counts; 0 only checks (default: 3)")
@@ -223,6 +235,12 @@ def _parse_arguments() -> argparse.Namespace:
     arguments = parser.parse_args()
     if arguments.events is not None and arguments.events <= _TINY_EVENTS:
         parser.error(f"--events must be greater than {_TINY_EVENTS}")
+    if arguments.queries:
+        try:
+            for query in arguments.only or _VARIANTS[arguments.variant].queries:
+                statements.read_file(query, arguments.queries)
+        except (FileNotFoundError, ValueError) as error:
+            parser.error(str(error))
     return arguments
 
 

@@ -60,10 +60,11 @@ def execute(job: Job) -> list[Change]:
     count_char = udf(lambda text, letter: text.count(letter), result_type=DataTypes.BIGINT())
     tables.create_temporary_function("count_char", count_char)
     *definitions, last = job.statements
+    is_select = not last.upper().startswith("INSERT")
     try:
         for statement in definitions:
             tables.execute_sql(statement)
-        if last.startswith("SELECT"):
+        if is_select:
             changelog = tables.to_changelog_stream(tables.sql_query(last))
         else:
             inserts = tables.create_statement_set()
@@ -71,7 +72,7 @@ def execute(job: Job) -> list[Change]:
             inserts.attach_as_datastream()
     except FlowyarnError as error:
         raise FlowyarnError(f"{REFUSED}{error}") from error
-    if last.startswith("SELECT"):
+    if is_select:
         return _changes(changelog, job.stop_total)
     env.execute()
     return []

@@ -22,7 +22,7 @@ _SYSTEMS = {"flowyarn": FLOWYARN, "flink": FLINK}
 
 def nexmark_sql(is_quick: bool, variant: str) -> Iterator[Series]:
     """Check and measure a variant of Nexmark in SQL. Only `flat` has time for three rounds."""
-    options = "--queries q17 --events 20000 --check-events 20000" if is_quick else ""
+    options = "--only q17 --events 20000 --check-events 20000" if is_quick else ""
     rounds = 3 if variant == "flat" and not is_quick else 1
     results = _results_of(f"nexmark-sql --variant {variant} --rounds {rounds} {options}")["results"]
     # The suite saves after each query, and runs Flink last.

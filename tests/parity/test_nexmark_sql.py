@@ -75,19 +75,80 @@ def test_query_results_match_duckdb(mode: str, query: str, events: Events, tmp_p
     assert reference.difference(query, events, changes[:-1]) is not None
 
 
-def test_benchmark_saves_its_measurements(tmp_path: Path) -> None:
-    saved = tmp_path / "results.json"
-    options = ["--on=flowyarn", "--queries=q10", "--events=1000", "--check-events=1000"]
-
-    subprocess.run(
-        [sys.executable, "-m", "nexmark_sql", *options, "--rounds=1", f"--save={saved}"],
+def _run_benchmark(cache: Path, *options: str) -> subprocess.CompletedProcess[str]:
+    sizes = ["--events=1000", "--check-events=1000"]
+    return subprocess.run(
+        [sys.executable, "-m", "nexmark_sql", "--on=flowyarn", *sizes, *options],
         cwd=_BENCHMARKS,
-        env={**os.environ, "XDG_CACHE_HOME": str(tmp_path)},
-        check=True,
+        env={**os.environ, "XDG_CACHE_HOME": str(cache)},
+        capture_output=True,
+        text=True,
+        check=False,
     )
 
+
+def test_benchmark_saves_its_measurements(tmp_path: Path) -> None:
+    saved = tmp_path / "results.json"
+
+    process = _run_benchmark(tmp_path, "--only=q10", "--rounds=1", f"--save={saved}")
+
+    assert process.returncode == 0, process.stdout + process.stderr
     result = Report.load([saved]).results["flowyarn"]["q10"]
     assert (result.is_checked, len(result.rounds_us)) == (True, 1)
+
+
+def test_query_file_is_split_and_its_variables_are_resolved(events: Events, tmp_path: Path) -> None:
+    (tmp_path / "q2.sql").write_text(
+        "-- A comment; with a semicolon.\n"
+        "CREATE FUNCTION count_char AS 'org.example.Count';\n"
+        "CREATE TABLE a (x INT) WITH ('path' = '${FLINK_HOME}/in');\n"
+        "CREATE TABLE b (x INT) WITH ('path' = '${NEXMARK_DIR}/${SUBMIT_TIME}', 'p' = '$dt');\n"
+        "INSERT INTO b\nSELECT x FROM a;"
+    )
+
+    assert statements.query_statements("q2", events, Path("/out"), tmp_path) == [
+        f"CREATE TABLE a (x INT) WITH ('path' = '{events.directory}/in')",
+        "CREATE TABLE b (x INT) WITH ('path' = '/out/run', 'p' = '$dt')",
+        "INSERT INTO b\nSELECT x FROM a",
+    ]
+    assert statements.select("q2", tmp_path) == "SELECT x FROM a"
+
+
+def test_benchmark_runs_and_checks_the_files_of_a_query_directory(tmp_path: Path) -> None:
+    for query in ("q0", "q1"):  # the text is correct only for q0
+        (tmp_path / f"{query}.sql").write_text(
+            "CREATE TABLE ignored (a BIGINT, b BIGINT, c BIGINT, d TIMESTAMP(3), e STRING)\n"
+            "WITH ('connector' = 'blackhole');\n"
+            "CREATE VIEW bids AS SELECT * FROM bid;\n"
+            "INSERT INTO ignored SELECT auction, bidder, price, `dateTime`, extra FROM bids;"
+        )
+    saved = tmp_path / "results.json"
+    options = [f"--queries={tmp_path}", "--rounds=1", f"--save={saved}"]
+
+    _run_benchmark(tmp_path, *options, "--only", "q0", "q1")
+
+    results = Report.load([saved]).results["flowyarn"]
+    assert (results["q0"].is_checked, len(results["q0"].rounds_us)) == (True, 1)
+    assert "missing rows" in str(results["q1"].error)
+
+
+@pytest.mark.parametrize(
+    ("subdirectory", "query", "message"),
+    [
+        ("absent", "q0", "query directory {}/absent does not exist"),
+        ("", "q1", "query file {}/q1.sql does not exist"),
+        ("", "q0", "query file {}/q0.sql must end with an INSERT INTO statement"),
+    ],
+)
+def test_benchmark_rejects_an_unusable_query_directory(
+    subdirectory: str, query: str, message: str, tmp_path: Path
+) -> None:
+    (tmp_path / "q0.sql").write_text("SELECT 1;")
+
+    process = _run_benchmark(tmp_path, f"--queries={tmp_path / subdirectory}", f"--only={query}")
+
+    assert process.returncode == 2
+    assert message.format(tmp_path) in process.stderr
 
 
 def test_benchmark_grows_the_input_after_a_later_fast_round(

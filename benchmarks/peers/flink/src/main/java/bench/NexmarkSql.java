@@ -83,7 +83,7 @@ public final class NexmarkSql {
         boolean isSelect = false;
         for (JsonNode statement : request.get("statements")) {
             result = tables.executeSql(statement.asText());
-            isSelect = statement.asText().startsWith("SELECT");
+            isSelect = !statement.asText().toUpperCase().startsWith("INSERT");
         }
         var job = result.getJobClient().orElseThrow();
         var timeout = CompletableFuture.runAsync(

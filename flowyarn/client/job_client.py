@@ -59,6 +59,7 @@ class RestJobClient(JobClient):
         self._limit_s = UNREACHABLE_LIMIT_S
         #: The job's total number of restarts, and the details of its most recent restarts.
         self._restarts: tuple[int, tuple[Restart, ...]] = (0, ())
+        self._stop_heartbeats = threading.Event()
 
     @property
     def options(self) -> str:
@@ -71,19 +72,28 @@ class RestJobClient(JobClient):
         return f"Output: flow logs {self.options} {self._job_id}"
 
     def start_heartbeats(self, interval_s: float) -> None:
-        """Send client heartbeats in the background until the job ends (`client.heartbeat.*`)."""
+        """Send client heartbeats in the background (`client.heartbeat.*`).
+
+        The heartbeats stop when the job ends or is canceled, or when the JobManager has been
+        unreachable for `TAKEOVER_LIMIT_S`.
+        """
 
         def send_heartbeats() -> None:
+            unreachable_s = 0.0
             while True:
                 try:
                     self._rest.patch(f"{self._path}/clientHeartbeat")
                     if self._status().is_globally_terminal_state():
                         return
+                    unreachable_s = 0.0
                 except ClusterUnreachableError:
-                    pass  # keep trying: the JobManager may recover in time
+                    if unreachable_s >= TAKEOVER_LIMIT_S:
+                        return
+                    unreachable_s += interval_s
                 except FlowyarnError:
                     return  # for example, the cluster no longer knows the job
-                self._sleep(interval_s)
+                if self._stop_heartbeats.wait(interval_s):
+                    return
 
         threading.Thread(
             target=send_heartbeats, name="flowyarn-client-heartbeat", daemon=True
@@ -98,6 +108,7 @@ class RestJobClient(JobClient):
     def cancel(self) -> CompletableFuture[None]:
         def order() -> None:
             self._rest.patch(f"{self._path}?mode=cancel")
+            self._stop_heartbeats.set()
 
         return run_async(order)
 
@@ -217,6 +228,7 @@ class RestJobClient(JobClient):
         )
 
     def _result(self, result: Mapping[str, Any]) -> JobExecutionResult:
+        self._stop_heartbeats.set()
         status = result["application-status"]
         if status == "SUCCEEDED":
             for finding in result.get("diagnosis", ()):

@@ -1,9 +1,12 @@
 import json
 import pickle
 import struct
+import threading
 
 import pytest
+from deadline import DEADLINE_S, HOUR_S
 
+from flowyarn.client import job_client
 from flowyarn.client.job_client import RestJobClient, failed_job
 from flowyarn.client.rest_client import RestClient
 from flowyarn.common.job_client import Restart
@@ -45,6 +48,48 @@ def test_execution_result_is_polled_until_completed(cluster, job):
     result = job.get_job_execution_result().result()
     assert (str(result.get_job_id()), result.get_net_runtime()) == (JOB, 42)
     assert len(cluster.requests) == 3
+
+
+def start_heartbeats(job, interval_s):
+    earlier_threads = set(threading.enumerate())
+    job.start_heartbeats(interval_s)
+    return [
+        thread
+        for thread in set(threading.enumerate()) - earlier_threads
+        if thread.name == "flowyarn-client-heartbeat"
+    ]
+
+
+@pytest.mark.parametrize("method", ["get_job_execution_result", "cancel"])
+def test_heartbeat_thread_exits_when_the_client_sees_the_job_end(cluster, job, method):
+    cluster.answers["PATCH", f"{PATH}/clientHeartbeat"] = 202, {}
+    cluster.answers["GET", f"{PATH}/status"] = 200, {"status": "RUNNING"}
+    cluster.answers["PATCH", f"{PATH}?mode=cancel"] = 202, {}
+    cluster.answers["GET", f"{PATH}/execution-result"] = completed(
+        **{"application-status": "SUCCEEDED"}
+    )
+    [thread] = start_heartbeats(job, HOUR_S)
+    getattr(job, method)().result()
+    thread.join(DEADLINE_S)
+    assert not thread.is_alive()
+
+
+def test_heartbeats_outlast_a_short_outage_and_stop_after_a_long_one(monkeypatch):
+    interval_s = 1 / 1024
+    monkeypatch.setattr(job_client, "TAKEOVER_LIMIT_S", 3 * interval_s)
+    is_reachable = [False, False, False, True, False, False, False, False, True]
+
+    class IntermittentRestClient:
+        def patch(self, path):
+            if not is_reachable.pop(0):
+                raise ClusterUnreachableError("connection refused")
+
+        def get(self, path):
+            return {"status": "RUNNING"}
+
+    for thread in start_heartbeats(RestJobClient(IntermittentRestClient(), JOB), interval_s):
+        thread.join(DEADLINE_S)
+    assert is_reachable == [True]
 
 
 def test_job_failure_includes_user_traceback(cluster, job):

@@ -46,11 +46,14 @@ def nothing_left_behind(
     me = psutil.Process()
     # Long-lived descriptors of asyncio and the zygote are already open at this point.
     descriptors = me.num_fds()
+    # These belong to earlier tests of the same pytest worker.
+    earlier_threads, earlier_children = set(threading.enumerate()), set(children())
     yield
     deadline = time.monotonic() + DEADLINE_S
     while time.monotonic() < deadline:
-        threads = [t.name for t in threading.enumerate() if t.name.startswith("flowyarn")]
-        left = [*children(), *threads, *tmp_path.glob("flowyarn-*")]
+        new_threads = set(threading.enumerate()) - earlier_threads
+        threads = [thread.name for thread in new_threads if thread.name.startswith("flowyarn")]
+        left = [*(set(children()) - earlier_children), *threads, *tmp_path.glob("flowyarn-*")]
         if not left and me.num_fds() <= descriptors:
             return
         time.sleep(0.01)

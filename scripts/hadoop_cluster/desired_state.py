@@ -11,9 +11,9 @@ from hadoop_cluster.home import (
     NODES_MAX,
     USUAL_PORTS,
     Settings,
-    first_used_address,
     free_ports,
     ports_from,
+    reserve,
 )
 
 _PORT_MIN, _PORT_MAX = 1024, 65_535 - len(USUAL_PORTS)
@@ -74,12 +74,11 @@ def resolve_settings(
 
 
 def _chosen_ports(settings: Settings) -> dict[str, int]:
-    used = first_used_address(USUAL_PORTS, settings.nodes, settings.masters)
-    if used is None:
+    if reserve(USUAL_PORTS, settings.nodes, settings.masters):
         return dict(USUAL_PORTS)
     ports = free_ports(settings.nodes, settings.masters)
     print(
-        f"note: {used[0]}:{used[1]} is in use; using ports starting at {min(ports.values())}",
+        f"note: a default port is in use; using ports starting at {min(ports.values())}",
         file=sys.stderr,
     )
     return ports

@@ -7,6 +7,7 @@ import os
 import random
 import socket
 from collections.abc import Mapping
+from contextlib import ExitStack
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
@@ -189,8 +190,29 @@ def first_used_address(
     return None
 
 
+def reserve(ports: Mapping[str, int], nodes: int, masters: int = 1) -> bool:
+    """Lock unused ports until this process exits. Return False if one is locked or in use.
+
+    The daemons bind their ports several seconds later. Until then, the locks keep other clusters
+    and the servers of tests (`tests/support/ports.py`) from choosing the same ports.
+    """
+    with ExitStack() as stack:
+        locks = []
+        for port in ports.values():
+            locks.append(stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)))
+            try:
+                locks[-1].bind(f"\0flowyarn-test-port-{port}")
+            except OSError:
+                return False
+        if first_used_address(ports, nodes, masters) is not None:
+            return False
+        for lock in locks:
+            lock.detach()
+        return True
+
+
 def free_ports(nodes: int, masters: int = 1) -> dict[str, int]:
-    """Return a set of unused ports, by service name.
+    """Reserve a set of unused ports, and return them by service name.
 
     Raises:
         HadoopError: If no free port range is found.
@@ -198,7 +220,7 @@ def free_ports(nodes: int, masters: int = 1) -> dict[str, int]:
     bases = list(_PORT_BASES)
     random.shuffle(bases)
     for base in bases:
-        if first_used_address(ports := ports_from(base), nodes, masters) is None:
+        if reserve(ports := ports_from(base), nodes, masters):
             return ports
     raise HadoopError(
         "no free ports were found",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import multiprocessing.util
 import shutil
 import signal
@@ -24,6 +25,15 @@ settings.register_profile("random", deadline=None, derandomize=False)
 # By default every run uses the same examples, so that a failure is caused by a change in the code.
 settings.register_profile("flowyarn", deadline=None, derandomize=True)
 settings.load_profile("flowyarn")
+
+
+def pytest_collection_finish() -> None:
+    """Exclude the imported modules and the collected tests from garbage collection.
+
+    Otherwise, every full collection during the run would traverse millions of permanent objects.
+    """
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -229,6 +229,8 @@ COLUMNS = [
     pa.array([Decimal("1.50"), None]),
     pa.array(["a", "b", "a"]).dictionary_encode(),
     pa.array([], pa.int64()),
+    pa.array([5, -1, 5], pa.int64()),
+    pa.array(["a", "b", "a"]),
 ]
 
 
@@ -236,7 +238,10 @@ COLUMNS = [
 def test_column_hashing_matches_row_hashing_for_each_type(column):
     grouper = KeyGrouper(128, 7)
     found, numbers = grouper.subtasks_of_column(column)
-    assert numbers is None or (len(numbers.numbers) == len(column) and not column.null_count)
+    is_indexed = not column.null_count and column.type in (pa.int64(), pa.string())
+    assert (numbers is not None) == is_indexed
+    if is_indexed:
+        assert len(numbers.numbers) == len(column)
     assert found.dtype == np.int64
     assert found.tolist() == KeyGrouper(128, 7).subtasks(column.to_pylist())
 

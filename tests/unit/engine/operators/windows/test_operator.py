@@ -250,7 +250,7 @@ def test_columnar_windows_emit_columns_without_materializing_rows(monkeypatch) -
             harness.process_batch(RecordBatch(None, columns, stamps, type_info=kind))
         harness.end_input()
         monkeypatch.undo()
-        assert sum(map(len, emitted)) == 700 * 4 + 2 * 300 or len(emitted)
+        assert sum(map(len, emitted)) == 700 * 4
         results = {row for batch in emitted for row in batch.rows()}
         assert ("k0", 700, 350.0, 2) in results
         assert all(batch.has_columns for batch in emitted) == in_memory
@@ -261,16 +261,18 @@ def test_vectorized_window_aggregation_frees_the_keys_of_expired_windows() -> No
     kind = Types.TUPLE([Types.LONG(), Types.LONG()])
     aggregation = (FieldAggregate(kind="sum", field=1),)
     with windows(ASSIGNERS[0], aggregation=aggregation) as harness:
+        (operator,) = harness.chain.operators.values()
+        key_counts = []
         for window in range(20):
             rows = [(window * 1000 + i % 1000, 1) for i in range(2000)]
             stamps = array("q", [window * 10] * 2000)
             columns = columns_from_rows(rows, kind)
             harness.process_batch(RecordBatch(None, columns, stamps, type_info=kind))
+            if operator.keyed_backend().in_memory:
+                key_counts.append(len(operator.windows._dense.keys.values))
             harness.process_watermark(window * 10 + 9)
-        (operator,) = harness.chain.operators.values()
-        dense = operator.windows._dense
-        assert (dense is not None) == operator.keyed_backend().in_memory
-        assert dense is None or dense.keys is None or len(dense.keys.values) < 10_000
+        assert (operator.windows._dense is not None) == operator.keyed_backend().in_memory
+        assert all(1000 <= count < 10_000 for count in key_counts)
         assert len(harness.records) == 20_000 and {n for _, n in harness.records} == {2}
 
 

@@ -36,10 +36,15 @@ def suite_of(item: pytest.Item) -> str:
 
 
 def _is_marked(item: pytest.Item, name: str) -> bool:
-    """Return whether a marker applies. With `after=N`, it skips the first N cases of a test."""
+    """Return whether a marker applies to a test, or to this case of a parametrized test."""
     callspec = getattr(item, "callspec", None)
     case_index = max(callspec.indices.values(), default=0) if callspec else 0
-    return any(case_index >= marker.kwargs.get("after", 0) for marker in item.iter_markers(name))
+    return any(_applies(case_index, **marker.kwargs) for marker in item.iter_markers(name))
+
+
+def _applies(case_index: int, after: int = 0, except_every: int | None = None) -> bool:
+    """Exempt the first `after` cases, and the cases whose index is a multiple of `except_every`."""
+    return case_index >= after and (except_every is None or case_index % except_every != 0)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

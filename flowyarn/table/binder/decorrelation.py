@@ -6,6 +6,31 @@ an equality pass by adding its inner side to its keys. Any other use of a parame
 operator needs the *domain*, which is the set of distinct parameter values in the outer query. The
 operator's input is joined with the domain. This turns the parameters into columns, and leaves only
 null-safe equalities between these columns and the parameters.
+
+For example, `o.customer` is a parameter of this subquery:
+
+    SELECT * FROM orders o
+    WHERE o.amount > (SELECT AVG(p.amount) FROM payments p WHERE p.customer = o.customer)
+
+The equality selects exactly one group of `p.customer`, so it can be applied after the aggregation:
+
+    SELECT o.* FROM orders o
+    LEFT JOIN (SELECT customer, AVG(amount) AS mean FROM payments GROUP BY customer) p
+        ON p.customer = o.customer
+    WHERE o.amount > p.mean
+
+With the condition `p.paid < o.due` instead, a payment counts for several outer rows, so no grouping
+of `payments` alone is enough. The domain provides one group for each value of `o.due`:
+
+    SELECT o.* FROM orders o
+    LEFT JOIN (
+        SELECT d.due, AVG(p.amount) AS mean
+        FROM payments p JOIN (SELECT DISTINCT due FROM orders) d ON p.paid < d.due
+        GROUP BY d.due
+    ) p ON p.due = o.due
+    WHERE o.amount > p.mean
+
+The last comparison of `due` need not be null-safe here, because `<` has already rejected NULL.
 """
 
 from __future__ import annotations
@@ -22,13 +47,13 @@ from flowyarn.table.binder.lifted import (
     Key,
     Lifted,
     Values,
-    extended,
-    joined,
+    add_conditions,
+    append_columns,
+    ensure_column,
+    join_lifted,
     key_of,
-    numbered,
-    padded,
+    name_columns,
     predicate,
-    restricted,
 )
 from flowyarn.table.functions.aggregates import kernel
 from flowyarn.table.functions.type_rules import same_kind, with_nullability
@@ -91,66 +116,68 @@ class Decorrelation:
             self._correlated[relation] = is_direct or any(map(self.is_correlated, relation.inputs))
         return self._correlated[relation]
 
-    def lifted(self, relation: Relation) -> Lifted:
+    def lift(self, relation: Relation) -> Lifted:
         """Return a relation in the form that can be joined with the outer query."""
         if relation not in self._lifted:
-            self._lifted[relation] = self._lift(relation)
+            self._lifted[relation] = self._lift_uncached(relation)
         return self._lifted[relation]
 
     def outer_values(self, expressions: Sequence[Expression]) -> Values:
         """Return the arguments for the parameters in `expressions`."""
         return {p: self._arguments[p.index] for p in parameters(expressions, self.owner)}
 
-    def _lift(self, relation: Relation) -> Lifted:
+    def _lift_uncached(self, relation: Relation) -> Lifted:
         if not self.is_correlated(relation):
             return Lifted(relation, (), relation.references())
         match relation:
             case Calc():
-                return self._calc(relation)
+                return self._lift_calc(relation)
             case Sort():
-                return self.lifted(relation.input)
+                return self.lift(relation.input)
             case StateTtl():
-                rows = self.lifted(relation.input)
+                rows = self.lift(relation.input)
                 return replace(rows, relation=replace(relation, input=rows.relation))
             case Join():
-                return self._join(relation)
+                return self._lift_join(relation)
             case Union():
                 needed = self._parameters_below(relation)
-                parts = tuple([self._by_parameters(part, needed) for part in relation.parts])
-                return _by_leading_columns(Union(parts), needed)
+                parts = tuple([self._expand_over_domain(part, needed) for part in relation.parts])
+                return _correlate_by_leading_columns(Union(parts), needed)
             case Correlate():
-                return self._table_function(relation)
+                return self._lift_table_function(relation)
             case GroupAggregate() if not relation.keys:
                 # The result has a row for each parameter value, even if the group is empty.
-                rows = self._dependent("LEFT", _ONE_ROW, self.grouped(relation), ())
-                return replace(rows, columns=tuple(or_empty_results(relation, rows.columns)))
+                rows = self._lift_dependent_join("LEFT", _ONE_ROW, self.lift_keyed(relation), ())
+                return replace(rows, columns=tuple(fill_empty_groups(relation, rows.columns)))
             case GroupAggregate() | WindowAggregate() | Rank() | OverAggregate():
-                return self.grouped(relation)
+                return self.lift_keyed(relation)
             case AssignWindows() | WatermarkAssigner():
-                return self.grouped(relation)
+                return self.lift_keyed(relation)
             case LookupJoin() | TemporalJoin():
                 raise self._unsupported("a join with FOR SYSTEM_TIME AS OF")
         raise self._unsupported("MATCH_RECOGNIZE")
 
-    def _calc(self, calc: Calc) -> Lifted:
-        rows = self.lifted(calc.input)
+    def _lift_calc(self, calc: Calc) -> Lifted:
+        rows = self.lift(calc.input)
         conditions = [with_columns(part, rows.columns) for part in conjuncts(calc.condition)]
         columns = tuple([with_columns(column, rows.columns) for _, column in calc.columns])
-        rows = restricted(replace(rows, columns=columns), conditions, self.owner)
+        rows = add_conditions(replace(rows, columns=columns), conditions, self.owner)
         volatile = [n for n, column in enumerate(columns) if is_volatile(column)]
         if not volatile:
             return rows
         # A lifted column is evaluated once for each use, so a volatile value must be stored.
-        rows, _ = self._grounded(rows, parameters([columns[n] for n in volatile], self.owner))
-        relation = extended(rows.relation, [rows.columns[n] for n in volatile])
+        rows, _ = self._bind_parameters(
+            rows, parameters([columns[n] for n in volatile], self.owner)
+        )
+        relation = append_columns(rows.relation, [rows.columns[n] for n in volatile])
         stored = dict(zip(volatile, relation.references()[-len(volatile) :], strict=True))
         columns = tuple([stored.get(n, column) for n, column in enumerate(rows.columns)])
         return Lifted(relation, rows.conditions, columns)
 
-    def _table_function(self, call: Correlate) -> Lifted:
-        rows = self.lifted(call.input)
+    def _lift_table_function(self, call: Correlate) -> Lifted:
+        rows = self.lift(call.input)
         arguments = [with_columns(argument, rows.columns) for argument in call.arguments]
-        rows, values = self._grounded(rows, parameters(arguments, self.owner))
+        rows, values = self._bind_parameters(rows, parameters(arguments, self.owner))
         arguments = [with_values(argument, values) for argument in arguments]
         relation = replace(call, input=rows.relation, arguments=tuple(arguments))
         added = relation.references()[len(rows.relation.fields) :]
@@ -158,7 +185,7 @@ class Decorrelation:
 
     # ---------------------------------------------------------------------------------- domain
 
-    def _grounded(self, rows: Lifted, needed: Sequence[Parameter]) -> tuple[Lifted, Values]:
+    def _bind_parameters(self, rows: Lifted, needed: Sequence[Parameter]) -> tuple[Lifted, Values]:
         """Make the `needed` parameters available as expressions over the relation.
 
         Returns:
@@ -175,7 +202,7 @@ class Decorrelation:
             needed = parameters([*needed, *rows.conditions], self.owner)
             relation, others = self._domain(tuple(needed)), list(rows.conditions)
             if not _is_one_row(rows.relation):
-                relation = join("INNER", padded(rows.relation), relation, None)
+                relation = join("INNER", ensure_column(rows.relation), relation, None)
             values = dict(zip(needed, relation.references()[-len(needed) :], strict=True))
             compared = [
                 operand
@@ -186,7 +213,7 @@ class Decorrelation:
             keys = [Key(values[p], p, null_safe=p not in compared) for p in needed]
         columns = tuple([with_values(column, values) for column in rows.columns])
         conditions = [*[key.condition for key in keys], *[with_values(c, values) for c in others]]
-        return restricted(Lifted(relation, (), columns), conditions, self.owner), values
+        return add_conditions(Lifted(relation, (), columns), conditions, self.owner), values
 
     def _keys(self, rows: Lifted) -> list[Key]:
         return [key for part in rows.conditions if (key := key_of(part, self.owner)) is not None]
@@ -203,49 +230,49 @@ class Decorrelation:
 
     def _domain(self, needed: tuple[Parameter, ...]) -> Relation:
         if needed not in self._domains:
-            columns = numbered([self._arguments[parameter.index] for parameter in needed])
-            self._domains[needed] = _distinct(_without_volatile_filters(self._outer), columns)
+            columns = name_columns([self._arguments[parameter.index] for parameter in needed])
+            self._domains[needed] = _distinct(_drop_volatile_filters(self._outer), columns)
         return self._domains[needed]
 
     def _parameters_below(self, relation: Relation) -> list[Parameter]:
-        inputs = [self.lifted(child) for child in relation.inputs]
+        inputs = [self.lift(child) for child in relation.inputs]
         expressions = [part for rows in inputs for part in (*rows.conditions, *rows.columns)]
         return parameters([*expressions, *_expressions(relation)], self.owner)
 
-    def _by_parameters(self, relation: Relation, needed: Sequence[Parameter]) -> Relation:
+    def _expand_over_domain(self, relation: Relation, needed: Sequence[Parameter]) -> Relation:
         """Return the rows of a relation for all values of its parameters, which come first."""
-        rows, values = self._grounded(self.lifted(relation), needed)
+        rows, values = self._bind_parameters(self.lift(relation), needed)
         not_null = [
             predicate("NOT", predicate("IS NULL", key.inner))
             for key in self._keys(rows)
             if not key.null_safe and key.inner.data_type.nullable
         ]
-        columns = numbered([*[values[parameter] for parameter in needed], *rows.columns])
+        columns = name_columns([*[values[parameter] for parameter in needed], *rows.columns])
         return project(filtered(rows.relation, conjunction(not_null)), columns)
 
     # ------------------------------------------------------------------------- keyed operators
 
-    def grouped(self, relation: Relation) -> Lifted:
+    def lift_keyed(self, relation: Relation) -> Lifted:
         """Lift the conditions of an operator's input by adding their inner sides to its keys.
 
         An aggregation without keys loses the row that it has for an empty input.
         """
-        rows = self.lifted(relation.inputs[0])
+        rows = self.lift(relation.inputs[0])
         while True:
             others = [c for c in rows.conditions if references(c) and not key_of(c, self.owner)]
             needed = parameters([*others, *rows.columns], self.owner)
             if not needed:
                 break
-            rows, _ = self._grounded(rows, needed)
+            rows, _ = self._bind_parameters(rows, needed)
         keys = self._keys(rows)
-        table = project(rows.relation, numbered([*[key.inner for key in keys], *rows.columns]))
-        result = self._with_leading_keys(relation, table, len(keys))
+        table = project(rows.relation, name_columns([*[key.inner for key in keys], *rows.columns]))
+        result = self._prepend_keys(relation, table, len(keys))
         columns = result.references()
         conditions = [replace(key, inner=columns[n]).condition for n, key in enumerate(keys)]
         conditions += [condition for condition in rows.conditions if not references(condition)]
         return Lifted(result, tuple(conditions), columns[len(keys) :])
 
-    def _with_leading_keys(self, relation: Any, table: Relation, count: int) -> Relation:
+    def _prepend_keys(self, relation: Any, table: Relation, count: int) -> Relation:
         """Return an operator over `table`, whose first `count` columns are additional keys."""
         changes: dict[str, Any] = {"input": table}
         if isinstance(relation, WatermarkAssigner):
@@ -254,7 +281,9 @@ class Decorrelation:
         if not isinstance(relation, AssignWindows) or relation.windows.kind == "SESSION":
             changes["keys"] = (*range(count), *[key + count for key in relation.keys])
         if isinstance(relation, GroupAggregate | WindowAggregate | OverAggregate):
-            changes["aggregates"] = tuple([_moved(call, count) for call in relation.aggregates])
+            changes["aggregates"] = tuple(
+                [_shift_arguments(call, count) for call in relation.aggregates]
+            )
         if isinstance(relation, GroupAggregate | WindowAggregate):
             changes["labels"] = (*[f"$outer{n}" for n in range(count)], *relation.labels)
         if isinstance(relation, Rank | OverAggregate):
@@ -273,54 +302,62 @@ class Decorrelation:
 
     # ----------------------------------------------------------------------------------- joins
 
-    def _join(self, node: Join) -> Lifted:
+    def _lift_join(self, node: Join) -> Lifted:
         width = len(node.left.fields)
         on = [predicate("=", left, shifted(right, width)) for left, right in node.keys]
         on += conjuncts(node.condition)
         if node.kind == "FULL":
-            return self._full_join(node, on)
-        left, right = self.lifted(node.left), self.lifted(node.right)
+            return self._lift_full_join(node, on)
+        left, right = self.lift(node.left), self.lift(node.right)
         if node.kind == "INNER":
-            return self._inner_join(left, right, on)
+            return self._lift_inner_join(left, right, on)
         if node.kind == "RIGHT":
             both, count = node.references(), len(node.right.fields)
             swapped = [
                 shifted(column, count if column.index < width else -width) for column in both
             ]
-            rows = self._dependent("LEFT", right, left, [with_columns(c, swapped) for c in on])
+            rows = self._lift_dependent_join(
+                "LEFT", right, left, [with_columns(c, swapped) for c in on]
+            )
             return replace(rows, columns=(*rows.columns[count:], *rows.columns[:count]))
         needs_domain = set(parameters(right.conditions, self.owner)) - set(self._equal_values(left))
         if node.kind == "SEMI" and node.keys and node.condition is None and needs_domain:
             # Unlike a semi join, an inner join with the distinct keys lets the conditions pass.
-            keys = _distinct(node.right, numbered([key for _, key in node.keys]))
+            keys = _distinct(node.right, name_columns([key for _, key in node.keys]))
             pairs = zip([key for key, _ in node.keys], keys.references(), strict=True)
-            rows = self.lifted(Join("INNER", node.left, keys, tuple(pairs)))
+            rows = self.lift(Join("INNER", node.left, keys, tuple(pairs)))
             return replace(rows, columns=rows.columns[:width])
-        return self._dependent(node.kind, left, right, on)
+        return self._lift_dependent_join(node.kind, left, right, on)
 
-    def _inner_join(self, left: Lifted, right: Lifted, on: Sequence[Expression]) -> Lifted:
-        rows = padded(left.relation)
+    def _lift_inner_join(self, left: Lifted, right: Lifted, on: Sequence[Expression]) -> Lifted:
+        rows = ensure_column(left.relation)
         width = len(rows.fields)
         columns = (*left.columns, *[shifted(column, width) for column in right.columns])
-        both = Lifted(join("INNER", rows, padded(right.relation), None), left.conditions, columns)
+        both = Lifted(
+            join("INNER", rows, ensure_column(right.relation), None), left.conditions, columns
+        )
         conditions = [shifted(condition, width) for condition in right.conditions]
-        return restricted(both, [*conditions, *[with_columns(c, columns) for c in on]], self.owner)
+        return add_conditions(
+            both, [*conditions, *[with_columns(c, columns) for c in on]], self.owner
+        )
 
-    def _dependent(
+    def _lift_dependent_join(
         self, kind: str, left: Lifted, right: Lifted, on: Sequence[Expression]
     ) -> Lifted:
         """Lift a LEFT, SEMI or ANTI join, whose left input must provide the parameters."""
         columns = (*left.columns, *right.columns)
         conditions = [*right.conditions, *[with_columns(part, columns) for part in on]]
-        left, values = self._grounded(left, parameters(conditions, self.owner))
-        rows = padded(left.relation)
+        left, values = self._bind_parameters(left, parameters(conditions, self.owner))
+        rows = ensure_column(left.relation)
         columns = (*left.columns, *[shifted(c, len(rows.fields)) for c in right.columns])
-        result, added = joined(kind, rows, right, values, [with_columns(c, columns) for c in on])
+        result, added = join_lifted(
+            kind, rows, right, values, [with_columns(c, columns) for c in on]
+        )
         return Lifted(result, left.conditions, (*left.columns, *added))
 
-    def _full_join(self, node: Join, on: Sequence[Expression]) -> Lifted:
+    def _lift_full_join(self, node: Join, on: Sequence[Expression]) -> Lifted:
         needed = self._parameters_below(node)
-        left, right = [self._by_parameters(side, needed) for side in node.inputs]
+        left, right = [self._expand_over_domain(side, needed) for side in node.inputs]
         count, width = len(needed), len(left.fields)
 
         def split(relation: Relation) -> tuple[list[tuple[Any, Any]], list[Expression]]:
@@ -336,10 +373,12 @@ class Decorrelation:
         result = join("FULL", left, right, conjunction(conditions))
         pairs, columns = split(result)
         merged = [Apply(pair[0].data_type, "COALESCE", pair) for pair in pairs]
-        return _by_leading_columns(project(result, numbered([*merged, *columns])), needed)
+        return _correlate_by_leading_columns(
+            project(result, name_columns([*merged, *columns])), needed
+        )
 
 
-def or_empty_results(relation: GroupAggregate, columns: Sequence[Expression]) -> list[Expression]:
+def fill_empty_groups(relation: GroupAggregate, columns: Sequence[Expression]) -> list[Expression]:
     """Replace the NULLs that an outer join yields for an empty group, such as a COUNT with 0."""
     results = []
     for call, column in zip(relation.aggregates, columns, strict=True):
@@ -353,7 +392,7 @@ def or_empty_results(relation: GroupAggregate, columns: Sequence[Expression]) ->
     return results
 
 
-def _by_leading_columns(relation: Relation, needed: Sequence[Parameter]) -> Lifted:
+def _correlate_by_leading_columns(relation: Relation, needed: Sequence[Parameter]) -> Lifted:
     """Return the rows whose first columns have the values of the parameters."""
     columns = relation.references()
     keys = [Key(columns[n], parameter, null_safe=True) for n, parameter in enumerate(needed)]
@@ -366,18 +405,18 @@ def _distinct(relation: Relation, columns: Sequence[tuple[str, Expression]]) -> 
     return GroupAggregate(rows, tuple(range(len(columns))), (), tuple(rows.names))
 
 
-def _without_volatile_filters(relation: Relation) -> Relation:
+def _drop_volatile_filters(relation: Relation) -> Relation:
     """Return a superset of the rows, because a copy of a volatile filter may select other rows."""
     if isinstance(relation, Calc) and not any(is_volatile(c) for _, c in relation.columns):
-        rows, parts = _without_volatile_filters(relation.input), conjuncts(relation.condition)
+        rows, parts = _drop_volatile_filters(relation.input), conjuncts(relation.condition)
         # A later condition may rely on the volatile one as a guard.
         count = next((n for n, part in enumerate(parts) if is_volatile(part)), len(parts))
         if rows is not relation.input or count < len(parts):
             return replace(relation, input=rows, condition=conjunction(parts[:count]))
     if isinstance(relation, Join) and relation.kind != "FULL":
         left, right = relation.inputs
-        left = left if relation.kind == "RIGHT" else _without_volatile_filters(left)
-        right = _without_volatile_filters(right) if relation.kind in ("INNER", "RIGHT") else right
+        left = left if relation.kind == "RIGHT" else _drop_volatile_filters(left)
+        right = _drop_volatile_filters(right) if relation.kind in ("INNER", "RIGHT") else right
         if (left, right) != relation.inputs:
             return replace(relation, left=left, right=right)
     return relation
@@ -387,7 +426,7 @@ def _is_one_row(relation: Relation) -> bool:
     return isinstance(relation, LogicalValues) and relation.rows == ((),)
 
 
-def _moved(call: Aggregate, offset: int) -> Aggregate:
+def _shift_arguments(call: Aggregate, offset: int) -> Aggregate:
     arguments = tuple([argument + offset for argument in call.arguments])
     condition = None if call.condition is None else call.condition + offset
     return replace(call, arguments=arguments, condition=condition)

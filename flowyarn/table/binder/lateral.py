@@ -14,7 +14,7 @@ from flowyarn.table.binder.correlation import (
     retyped,
     with_columns,
 )
-from flowyarn.table.binder.lifted import numbered, only_if
+from flowyarn.table.binder.lifted import name_columns, only_if
 from flowyarn.table.binder.subqueries import SubqueryJoins, has_single_row, projected, where
 from flowyarn.table.functions.type_rules import with_nullability
 from flowyarn.table.plan.expressions import (
@@ -73,7 +73,7 @@ def _dependent_join(
     joins = SubqueryJoins(left)
     plan = joins.decorrelation(call)
     if kind in ("SEMI", "ANTI") or not has_single_row(call.relation):
-        columns = joins.join(kind, plan, plan.lifted(call.relation))
+        columns = joins.join(kind, plan, plan.lift(call.relation))
     else:
         columns, exists = joins.single_row(plan, call.relation)
         if kind == "LEFT":
@@ -110,8 +110,8 @@ def _join_on_added_columns(
     width, names = len(left.fields), Join(kind, left, right, ()).names
     of_left = [part for part in subqueries if min(references(part), default=width) < width]
     of_right = [part for part in subqueries if part not in of_left]
-    added = numbered([shifted(part, -width) for part in of_right], len(right.fields))
-    left = projected(left, [*identity(left), *numbered(of_left, width)])
+    added = name_columns([shifted(part, -width) for part in of_right], len(right.fields))
+    left = projected(left, [*identity(left), *name_columns(of_left, width)])
     right = projected(right, [*identity(right), *added])
     both = Join("INNER", left, right, ()).references()
     values = dict(zip(of_left, both[width:], strict=False))

@@ -69,13 +69,13 @@ def key_of(condition: Expression, owner: object) -> Key | None:
     return None
 
 
-def restricted(rows: Lifted, conditions: Iterable[Expression], owner: object) -> Lifted:
+def add_conditions(rows: Lifted, conditions: Iterable[Expression], owner: object) -> Lifted:
     """Add conditions over `rows.relation`, and apply those without a parameter of `owner`."""
     terms = [
         term
         for condition in conditions
         for part in conjuncts(condition)
-        for term in (_factored(part) if parameters([part], owner) else [part])
+        for term in (_factor_out_common_terms(part) if parameters([part], owner) else [part])
     ]
     correlated: list[Expression] = []
     plain: list[Expression] = []
@@ -97,7 +97,7 @@ def restricted(rows: Lifted, conditions: Iterable[Expression], owner: object) ->
     return Lifted(relation, (*[key.condition for key in keys], *correlated), rows.columns)
 
 
-def _factored(condition: Expression) -> list[Expression]:
+def _factor_out_common_terms(condition: Expression) -> list[Expression]:
     """Split off the terms that all branches of an OR share."""
     branches = [conjuncts(branch) for branch in _disjuncts(condition)]
     if len(branches) == 1 or is_volatile(condition):
@@ -124,7 +124,7 @@ def _disjuncts(condition: Expression) -> list[Expression]:
     return [condition]
 
 
-def joined(
+def join_lifted(
     kind: str, left: Relation, right: Lifted, values: Values, on: Sequence[Expression] = ()
 ) -> tuple[Relation, list[Expression]]:
     """Join each left row with the rows that `right` has for the row's parameter values.
@@ -139,10 +139,10 @@ def joined(
         The join, which starts with the columns of `left`, and `right.columns` over the join. SEMI
         and ANTI joins have no such columns.
     """
-    width, rows = len(left.fields), padded(right.relation)
+    width, rows = len(left.fields), ensure_column(right.relation)
     needs_marker = kind == "LEFT" and not all(isinstance(c, Reference) for c in right.columns)
     if needs_marker:
-        rows = extended(rows, [TRUE])
+        rows = append_columns(rows, [TRUE])
     conditions = [*[shifted(condition, width) for condition in right.conditions], *on]
     result = join(kind, left, rows, conjunction([with_values(c, values) for c in conditions]))
     if kind in ("SEMI", "ANTI"):
@@ -157,17 +157,17 @@ def joined(
     return result, columns
 
 
-def padded(relation: Relation) -> Relation:
+def ensure_column(relation: Relation) -> Relation:
     """Add a column to a relation that has none, because the inputs of a join need one."""
-    return relation if relation.fields else extended(relation, [TRUE])
+    return relation if relation.fields else append_columns(relation, [TRUE])
 
 
-def extended(relation: Relation, values: Sequence[Expression]) -> Relation:
+def append_columns(relation: Relation, values: Sequence[Expression]) -> Relation:
     """Append columns to a relation."""
-    return project(relation, [*identity(relation), *numbered(values, len(relation.fields))])
+    return project(relation, [*identity(relation), *name_columns(values, len(relation.fields))])
 
 
-def numbered(values: Sequence[Expression], first: int = 0) -> list[tuple[str, Expression]]:
+def name_columns(values: Sequence[Expression], first: int = 0) -> list[tuple[str, Expression]]:
     """Return the values as columns with generated names."""
     return [(f"${number}", value) for number, value in enumerate(values, first)]
 

@@ -12,7 +12,7 @@ from flowyarn.table.binder.correlation import QueryNode, has_parameter, has_subq
 from flowyarn.table.binder.expression_binder import ExpressionBinder, adapted
 from flowyarn.table.binder.grouping import GROUP_WINDOWS, GroupBinder, Grouping, distinct_by_window
 from flowyarn.table.binder.grouping_sets import expanded_sets, split_at_windows
-from flowyarn.table.binder.lifted import numbered
+from flowyarn.table.binder.lifted import name_columns
 from flowyarn.table.binder.over import OverCalls
 from flowyarn.table.binder.scope import Scope, renamed
 from flowyarn.table.binder.select_list import (
@@ -109,7 +109,7 @@ class QueryBinder(SourceBinder):
             relation = self.body(body)
             hidden = [x.expression for x in items if not isinstance(x.expression, Name | Literal)]
             values = map(self._binder(relation, Scope.of(relation), True).bind, hidden)
-            relation = projected(relation, [*identity(relation), *numbered(list(values))])
+            relation = projected(relation, [*identity(relation), *name_columns(list(values))])
         width = len(relation.fields) - len(hidden)
         binder = ExpressionBinder(self._text, relation, Scope.of(relation), self._tables)
         order, next_hidden = [], width
@@ -325,7 +325,7 @@ class QueryBinder(SourceBinder):
         per_row = list(dict.fromkeys(_subqueries([*group_by, *self._aggregates(clauses, scope)])))
         if per_row:
             values = list(map(self._binder(relation, scope, subqueries=True).bind, per_row))
-            relation = projected(relation, [*identity(relation), *numbered(values)])
+            relation = projected(relation, [*identity(relation), *name_columns(values)])
         rows = self._binder(unsorted(relation), scope, subqueries=True)
         rows.subqueries = dict(zip(per_row[::-1], relation.references()[::-1], strict=False))
         if not any(isinstance(item, GroupingSets) for item in group_by):

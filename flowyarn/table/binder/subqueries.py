@@ -20,16 +20,16 @@ from flowyarn.table.binder.correlation import (
     with_columns,
     with_values,
 )
-from flowyarn.table.binder.decorrelation import Decorrelation, or_empty_results
+from flowyarn.table.binder.decorrelation import Decorrelation, fill_empty_groups
 from flowyarn.table.binder.lifted import (
     Lifted,
+    append_columns,
     disjunction,
-    extended,
-    joined,
+    ensure_column,
+    join_lifted,
     key_of,
-    numbered,
+    name_columns,
     only_if,
-    padded,
     predicate,
 )
 from flowyarn.table.functions.canonical_values import is_nested
@@ -88,7 +88,7 @@ def projected(relation: Relation, columns: Columns) -> Relation:
     if not any(has_subquery(column) for _, column in columns):
         return project(relation, columns)
     joins = SubqueryJoins(relation)
-    columns = [(name, joins.replaced(column)) for name, column in columns]
+    columns = [(name, joins.replace_subqueries(column)) for name, column in columns]
     return project(joins.relation, columns)
 
 
@@ -110,19 +110,19 @@ class SubqueryJoins:
     """
 
     def __init__(self, relation: Relation) -> None:
-        self._outer = self.relation = padded(relation)
+        self._outer = self.relation = ensure_column(relation)
         self._values: list[tuple[BoundSubquery, bool, Expression]] = []
 
     def filter(self, condition: Expression) -> None:
         """Remove the rows for which a condition is not true."""
         semi_join = _as_semi_join(condition)
         if semi_join is None:
-            remaining = self.replaced(condition, is_filter=True)
+            remaining = self.replace_subqueries(condition, is_filter=True)
             self.relation = filtered(self.relation, remaining)
             return
         subquery, kind = semi_join
         plan = self.decorrelation(subquery)
-        rows = _unlimited(subquery.relation) if subquery.kind == "EXISTS" else subquery.relation
+        rows = _drop_limit(subquery.relation) if subquery.kind == "EXISTS" else subquery.relation
         has_keys = kind == "SEMI" and subquery.tests and not plan.is_correlated(rows)
         if has_single_row(rows) and not has_keys:
             value = self._value(replace(subquery, relation=rows), plan, kind == "SEMI")
@@ -131,9 +131,9 @@ class SubqueryJoins:
         elif kind == "ANTI" and subquery.data_type.nullable:
             self._not_in(subquery, plan)
         else:
-            self._semi_join(kind, plan, _matching(rows, subquery.tests))
+            self._semi_join(kind, plan, _filter_matches(rows, subquery.tests))
 
-    def replaced(self, expression: Expression, is_filter: bool = False) -> Expression:
+    def replace_subqueries(self, expression: Expression, is_filter: bool = False) -> Expression:
         """Return an expression over `relation` that has no subqueries.
 
         Args:
@@ -144,7 +144,7 @@ class SubqueryJoins:
             if is_filter and isinstance(part, Apply) and part.function in ("AND", "OR"):
                 return None
             if not isinstance(part, BoundSubquery):
-                return self.replaced(part) if is_filter else None
+                return self.replace_subqueries(part) if is_filter else None
             for subquery, was_filter, value in self._values:
                 if subquery == part and was_filter <= is_filter:
                     return value
@@ -157,9 +157,9 @@ class SubqueryJoins:
     def decorrelation(self, subquery: BoundSubquery) -> Decorrelation:
         """Compute the arguments of a subquery, and return the decorrelation for them."""
         arguments = []
-        for argument in map(self.replaced, subquery.arguments):
+        for argument in map(self.replace_subqueries, subquery.arguments):
             if is_volatile(argument):
-                self.relation = extended(self.relation, [argument])
+                self.relation = append_columns(self.relation, [argument])
                 argument = self.relation.references()[-1]
             arguments.append(argument)
         # A domain that reads the joins of other subqueries would make the plan grow exponentially.
@@ -171,7 +171,7 @@ class SubqueryJoins:
     def join(self, kind: str, plan: Decorrelation, rows: Lifted) -> list[Expression]:
         """Join rows of a subquery, and return their columns over `relation`."""
         values = plan.outer_values([*rows.conditions, *rows.columns])
-        self.relation, columns = joined(kind, self.relation, rows, values)
+        self.relation, columns = join_lifted(kind, self.relation, rows, values)
         return columns
 
     def single_row(
@@ -183,7 +183,9 @@ class SubqueryJoins:
             The columns of the row, and the condition under which the row exists, if there is one.
         """
         if isinstance(relation, GroupAggregate):
-            return or_empty_results(relation, self.join("LEFT", plan, plan.grouped(relation))), None
+            return fill_empty_groups(
+                relation, self.join("LEFT", plan, plan.lift_keyed(relation))
+            ), None
         if not relation.inputs:
             return [], None
         columns, exists = self.single_row(plan, relation.inputs[0])
@@ -196,9 +198,9 @@ class SubqueryJoins:
     # ------------------------------------------------------------------------------- filters
 
     def _semi_join(self, kind: str, plan: Decorrelation, relation: Relation) -> None:
-        rows = plan.lifted(relation)
+        rows = plan.lift(relation)
         if not any(map(references, rows.conditions)):  # any row decides the result
-            first = Rank(project(rows.relation, numbered([TRUE])), (), (), 1, 1)
+            first = Rank(project(rows.relation, name_columns([TRUE])), (), (), 1, 1)
             rows = Lifted(first, rows.conditions, ())
         self.join(kind, plan, rows)
 
@@ -207,17 +209,17 @@ class SubqueryJoins:
         before, rows, tests = self.relation, subquery.relation, subquery.tests
         if before.window is not None:
             # Only a single window join keeps the result insert-only.
-            self._semi_join("ANTI", plan, _matching(rows, list(map(_not_false, tests))))
+            self._semi_join("ANTI", plan, _filter_matches(rows, list(map(_not_false, tests))))
             if isinstance(self.relation, Join) and self.relation.windowed:
                 return
             self.relation = before
-        self._semi_join("ANTI", plan, _matching(rows, tests))
+        self._semi_join("ANTI", plan, _filter_matches(rows, tests))
         if len(tests) > 1:
             is_unknown = self._has_unknown(subquery, plan)
             self.relation = filtered(self.relation, predicate("NOT", is_unknown))
             return
         value, column = tests[0].operands
-        nulls = plan.grouped(_aggregated(rows, [("MAX", _null_flag(column))]))
+        nulls = plan.lift_keyed(_aggregate(rows, [("MAX", _null_flag(column))]))
         has_unknown = _is_unknown(value, nulls.columns[0])
         self.join("ANTI", plan, replace(nulls, conditions=(*nulls.conditions, has_unknown)))
 
@@ -228,7 +230,7 @@ class SubqueryJoins:
         if subquery.kind == "SCALAR":
             return self._scalar(subquery, plan)
         if subquery.kind == "EXISTS":
-            return self._exists(plan, _unlimited(rows), ())
+            return self._exists(plan, _drop_limit(rows), ())
         if has_single_row(rows):
             columns, exists = self.single_row(plan, rows)
             test = conjunction([_over_outer(plan, test, columns) for test in tests]) or TRUE
@@ -248,28 +250,30 @@ class SubqueryJoins:
         if has_single_row(relation) and (is_correlated or not subquery.batch):
             (value,), exists = self.single_row(plan, relation)
             return only_if(exists, value)
-        rows = plan.lifted(relation)
+        rows = plan.lift(relation)
         keys = [key_of(condition, plan.owner) for condition in rows.conditions]
         columns = [origin(key.inner) for key in keys if key is not None]
         if holds_for(rows.relation.traits.keys, [n for n in columns if n is not None]):
             return self.join("LEFT", plan, rows)[0]
         column = relation.reference(0)
         any_value = "FIRST_VALUE" if is_nested(column.data_type) else "MAX"
-        rows = plan.grouped(_aggregated(relation, [(any_value, column), ("COUNT", _ONE)]))
+        rows = plan.lift_keyed(_aggregate(relation, [(any_value, column), ("COUNT", _ONE)]))
         if is_correlated:  # a group that no outer row reads may have several rows
             return Apply(subquery.data_type, "$SINGLE_ROW", tuple(self.join("LEFT", plan, rows)))
         checked = Apply(subquery.data_type, "$SINGLE_ROW", rows.columns)
-        return self.join("LEFT", plan, plan.lifted(project(rows.relation, numbered([checked]))))[0]
+        return self.join("LEFT", plan, plan.lift(project(rows.relation, name_columns([checked]))))[
+            0
+        ]
 
     def _exists(
         self, plan: Decorrelation, relation: Relation, conditions: Sequence[Expression]
     ) -> Expression:
         """Return whether a row of `relation` satisfies all conditions. The result is not NULL."""
-        rows = _matching(relation, conditions)
+        rows = _filter_matches(relation, conditions)
         if has_single_row(rows):
             return predicate("IS TRUE", self.single_row(plan, rows)[1] or TRUE)
         # Unlike a count, the maximum of a constant is not updated by each row of a stream.
-        (marker,), _ = self.single_row(plan, _aggregated(rows, [("MAX", _ONE)]))
+        (marker,), _ = self.single_row(plan, _aggregate(rows, [("MAX", _ONE)]))
         return predicate("NOT", predicate("IS NULL", marker))
 
     def _has_unknown(self, subquery: BoundSubquery, plan: Decorrelation) -> Expression:
@@ -277,7 +281,7 @@ class SubqueryJoins:
         rows, tests = subquery.relation, subquery.tests
         if len(tests) == 1:
             value, column = tests[0].operands
-            (flag,), _ = self.single_row(plan, _aggregated(rows, [("MAX", _null_flag(column))]))
+            (flag,), _ = self.single_row(plan, _aggregate(rows, [("MAX", _null_flag(column))]))
             return predicate("IS TRUE", _is_unknown(_over_outer(plan, value, ()), flag))
         # The comparison has no join key, so it is limited to the rows of either side with a NULL.
         cases = []
@@ -303,7 +307,7 @@ class SubqueryJoins:
             ("MAX", _null_flag(column)),
             *[(name, column) for name in _EXTREMES[test.function]],
         ]
-        (flag, *extremes), _ = self.single_row(plan, _aggregated(rows, calls))
+        (flag, *extremes), _ = self.single_row(plan, _aggregate(rows, calls))
         differs = disjunction(
             [predicate("NOT", predicate(test.function, value, extreme)) for extreme in extremes]
         )
@@ -331,7 +335,7 @@ def _keeps_first_row(relation: Relation) -> bool:
     return is_limit and relation.first == 1 and relation.last != 0  # type: ignore[attr-defined]
 
 
-def _unlimited(relation: Relation) -> Relation:
+def _drop_limit(relation: Relation) -> Relation:
     """Remove the operators that do not affect whether a relation is empty."""
     while (isinstance(relation, Calc) and relation.condition is None) or _keeps_first_row(relation):
         relation = relation.inputs[0]
@@ -345,15 +349,15 @@ def _over_outer(
     return with_values(with_columns(expression, columns), plan.outer_values([expression]))
 
 
-def _matching(relation: Relation, conditions: Sequence[Expression]) -> Relation:
+def _filter_matches(relation: Relation, conditions: Sequence[Expression]) -> Relation:
     if not conditions:
         return relation
     return Calc(relation, conjunction(list(conditions)), tuple(identity(relation)))
 
 
-def _aggregated(relation: Relation, calls: Sequence[tuple[str, Expression]]) -> Relation:
+def _aggregate(relation: Relation, calls: Sequence[tuple[str, Expression]]) -> Relation:
     """Return an aggregation without keys. Each call is a function name and its argument."""
-    table = Calc(relation, None, tuple(numbered([argument for _, argument in calls])))
+    table = Calc(relation, None, tuple(name_columns([argument for _, argument in calls])))
     aggregates = [
         Aggregate(name, (), DataTypes.BIGINT(False))
         if name == "COUNT"

@@ -414,7 +414,7 @@ class ExpressionBinder:
         times = {
             argument.data_type.name for argument in arguments if argument.data_type.name in TIMES
         }
-        if function.moments == "exact" and times == {"TIMESTAMP_LTZ"}:
+        if function.keeps_instants and times == {"TIMESTAMP_LTZ"}:
             kinds = [
                 "any"
                 if argument.data_type.name == "TIMESTAMP_LTZ" and kind in _TIME_KINDS
@@ -454,7 +454,9 @@ class ExpressionBinder:
             )
         if function.strict:
             nullable = function.may_be_null or any(data_type.nullable for data_type in types)
-            capped = function.fits and result.name == "DECIMAL" and result.parameters[0] == 38
+            capped = (
+                function.rounds_result and result.name == "DECIMAL" and result.parameters[0] == 38
+            )
             result = with_nullability(result, nullable or capped)
         return Apply(result, name, tuple(arguments))
 
@@ -561,15 +563,17 @@ class ExpressionBinder:
             common = common_type([key_type, arguments[1].data_type])
             if common is not None and same_kind(common, key_type):
                 return [arguments[0], _with_element_type(arguments[1], key_type, False)]
-        if function.alike == "compared":
+        if function.coercion == "compared":
             return self._comparable(arguments, node)
-        if function.alike == "common" and (alike := [a for a, k in pairs if k in ("any", "map")]):
-            common = self._common(alike, description, node)
+        if function.coercion == "common" and (
+            operands := [a for a, k in pairs if k in ("any", "map")]
+        ):
+            common = self._common(operands, description, node)
             return [adapted(a, common) if kind in ("any", "map") else a for a, kind in pairs]
-        if function.alike == "entries" and len(arguments) > 1:
+        if function.coercion == "entries" and len(arguments) > 1:
             entry = [self._common(arguments[part::2], description, node) for part in (0, 1)]
             return [_with_element_type(a, entry[n % 2], False) for n, a in enumerate(arguments)]
-        if function.alike == "elements":
+        if function.coercion == "elements":
             elements = [
                 Constant(a.data_type.parameters[0], None) if kind == "array" else a
                 for a, kind in pairs
@@ -577,7 +581,7 @@ class ExpressionBinder:
             common = self._common(elements, f"the elements in {description}", node)
             return [_with_element_type(a, common, kind == "array") for a, kind in pairs]
         types = {argument.data_type.name for argument in arguments}
-        if function.alike == "computed" and types & {"FLOAT", "DOUBLE"}:
+        if function.coercion == "computed" and types & {"FLOAT", "DOUBLE"}:
             double = DataTypes.DOUBLE()
             return [adapted(a, double) if a.data_type.name == "DECIMAL" else a for a in arguments]
         return arguments

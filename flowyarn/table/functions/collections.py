@@ -22,7 +22,7 @@ def _array_type(types: Sequence[DataType]) -> DataType | None:
     return element and DataTypes.ARRAY(element, False)
 
 
-@builtin("ARRAY", "any*", _array_type, strict=False, alike="common")
+@builtin("ARRAY", "any*", _array_type, strict=False, coercion="common")
 def array(*values: Any) -> list[Any]:
     """Create an array from the arguments."""
     return list(values)
@@ -35,7 +35,7 @@ def _map_type(types: Sequence[DataType]) -> DataType | None:
     return DataTypes.MAP(keys, values, False) if keys and values else None
 
 
-@builtin("MAP", "any*", _map_type, strict=False, alike="entries")
+@builtin("MAP", "any*", _map_type, strict=False, coercion="entries")
 def make_map(*pairs: Any) -> dict[Any, Any]:
     """Create a map from alternating keys and values."""
     return _map_of(pairs[::2], pairs[1::2])
@@ -111,7 +111,7 @@ def _index(values: list[Any], value: Any) -> int:
     "array, any",
     lambda types: DataTypes.BOOLEAN(types[0].nullable),
     strict=False,
-    alike="elements",
+    coercion="elements",
 )
 def array_contains(values: list[Any] | None, value: Any) -> bool | None:
     """Return whether an array contains a value, which can be NULL."""
@@ -140,19 +140,19 @@ def times(count: int) -> list[int]:
     return list(range(count))
 
 
-@builtin("ARRAY_APPEND", "array, any", _with_element, strict=False, alike="elements")
+@builtin("ARRAY_APPEND", "array, any", _with_element, strict=False, coercion="elements")
 def array_append(values: list[Any] | None, value: Any) -> list[Any] | None:
     """Return an array with a value appended."""
     return None if values is None else [*values, value]
 
 
-@builtin("ARRAY_PREPEND", "array, any", _with_element, strict=False, alike="elements")
+@builtin("ARRAY_PREPEND", "array, any", _with_element, strict=False, coercion="elements")
 def array_prepend(values: list[Any] | None, value: Any) -> list[Any] | None:
     """Return an array with a value prepended."""
     return None if values is None else [value, *values]
 
 
-@builtin("ARRAY_REMOVE", "array, any", first, strict=False, alike="elements")
+@builtin("ARRAY_REMOVE", "array, any", first, strict=False, coercion="elements")
 def array_remove(values: list[Any] | None, value: Any) -> list[Any] | None:
     """Return an array with all occurrences of a value removed."""
     return (
@@ -166,25 +166,25 @@ def _same_arrays(types: Sequence[DataType]) -> DataType | None:
     return element and DataTypes.ARRAY(element)
 
 
-@builtin("ARRAY_CONCAT", "array, array*", _same_arrays, alike="elements")
+@builtin("ARRAY_CONCAT", "array, array*", _same_arrays, coercion="elements")
 def array_concat(*arrays: list[Any]) -> list[Any]:
     """Concatenate arrays."""
     return [value for values in arrays for value in values]
 
 
-@builtin("ARRAY_UNION", "array, array", _same_arrays, alike="elements")
+@builtin("ARRAY_UNION", "array, array", _same_arrays, coercion="elements")
 def array_union(left: list[Any], right: list[Any]) -> list[Any]:
     """Return the distinct elements that are in either array."""
     return array_distinct([*left, *right])
 
 
-@builtin("ARRAY_INTERSECT", "array, array", _same_arrays, alike="elements")
+@builtin("ARRAY_INTERSECT", "array, array", _same_arrays, coercion="elements")
 def array_intersect(left: list[Any], right: list[Any]) -> list[Any]:
     """Return the distinct elements that are in both arrays."""
     return array_distinct([value for value in left if _index(right, value) >= 0])
 
 
-@builtin("ARRAY_EXCEPT", "array, array", _same_arrays, alike="elements")
+@builtin("ARRAY_EXCEPT", "array, array", _same_arrays, coercion="elements")
 def array_except(left: list[Any], right: list[Any]) -> list[Any]:
     """Return the distinct elements of the first array that are not in the second."""
     return array_distinct([value for value in left if _index(right, value) < 0])
@@ -216,7 +216,7 @@ def array_sort(
     return [*nulls, *non_null] if before else [*non_null, *nulls]
 
 
-@builtin("ARRAY_POSITION", "array, any", DataTypes.INT(), alike="elements")
+@builtin("ARRAY_POSITION", "array, any", DataTypes.INT(), coercion="elements")
 def array_position(values: list[Any], value: Any) -> int:
     """Return the 1-based position of the first occurrence of a value, or 0 if it is absent."""
     return _index(values, value) + 1
@@ -294,7 +294,7 @@ def map_from_arrays(keys: list[Any], values: list[Any]) -> dict[Any, Any]:
     return _map_of(keys, values)
 
 
-@builtin("MAP_UNION", "map, map*", common_type, alike="common")
+@builtin("MAP_UNION", "map, map*", common_type, coercion="common")
 def map_union(*maps: dict[Any, Any]) -> dict[Any, Any]:
     """Merge maps. For a duplicate key, the last map takes precedence."""
     return {key: value for mapping in maps for key, value in mapping.items()}

@@ -104,13 +104,13 @@ def e() -> float:
     return math.e
 
 
-@builtin("ABS", "number", first, fits=True)
+@builtin("ABS", "number", first, rounds_result=True)
 def absolute(value: Any) -> Any:
     """Return the absolute value of a number."""
     return value.copy_abs() if isinstance(value, Decimal) else abs(value)
 
 
-@builtin("SIGN", "number", first, fits=True)
+@builtin("SIGN", "number", first, rounds_result=True)
 def sign(value: Any) -> Any:
     """Return the sign of a number as -1, 0 or 1. The sign of NaN is NaN."""
     return type(value)(1) if value > 0 else type(value)(-1) if value < 0 else value
@@ -144,13 +144,13 @@ def _whole(value: Any, rounding: str) -> Any:
     return math.copysign(math.floor(value) if rounding == ROUND_FLOOR else math.ceil(value), value)
 
 
-@builtin("FLOOR", "number", _whole_decimal, fits=True)
+@builtin("FLOOR", "number", _whole_decimal, rounds_result=True)
 def floor(value: Any) -> Any:
     """Round a number down to an integer."""
     return _whole(value, ROUND_FLOOR)
 
 
-@builtin("CEIL, CEILING", "number", _whole_decimal, fits=True)
+@builtin("CEIL, CEILING", "number", _whole_decimal, rounds_result=True)
 def ceiling(value: Any) -> Any:
     """Round a number up to an integer."""
     return _whole(value, ROUND_CEILING)
@@ -166,13 +166,13 @@ def _rounded_type(types: Sequence[DataType], values: Sequence[Any]) -> DataType:
     return bounded_decimal(precision - scale + 1 + max(digits, 0), max(digits, 0))
 
 
-@builtin("ROUND", "number, integer?", first, fits=True, by_value=_rounded_type)
+@builtin("ROUND", "number, integer?", first, rounds_result=True, by_value=_rounded_type)
 def round_half_up(value: Any, digits: int = 0) -> Any:
     """Round a number to `digits` decimal places, with ties rounded away from zero."""
     return _rounded(value, digits, ROUND_HALF_UP)
 
 
-@builtin("TRUNCATE", "number, integer?", first, fits=True, by_value=_rounded_type)
+@builtin("TRUNCATE", "number, integer?", first, rounds_result=True, by_value=_rounded_type)
 def truncate(value: Any, digits: int = 0) -> Any:
     """Truncate a number to `digits` decimal places."""
     return _rounded(value, digits, ROUND_DOWN)

@@ -81,12 +81,12 @@ for _sign, _function in (("+", _plus), ("-", _minus), ("*", operator.mul)):
         "any, any",
         _result_of(_sign),
         source=_arithmetic_source(_sign),
-        fits=True,
-        alike="computed",
+        rounds_result=True,
+        coercion="computed",
     )(_arithmetic(_sign, _function))
 
 
-@builtin("/", "number, number", _result_of("/"), fits=True, alike="computed")
+@builtin("/", "number, number", _result_of("/"), rounds_result=True, coercion="computed")
 def divide(left: Any, right: Any) -> Any:
     """Divide two numbers. Integers truncate toward zero, and floats can yield infinity or NaN."""
     if not right:
@@ -107,7 +107,7 @@ def _division_by_zero() -> SqlError:
     return SqlError("division by zero", hint="divide by NULLIF(divisor, 0) to get NULL instead")
 
 
-@builtin("%, MOD", "number, number", _result_of("%"), fits=True, alike="computed")
+@builtin("%, MOD", "number, number", _result_of("%"), rounds_result=True, coercion="computed")
 def remainder(left: Any, right: Any) -> Any:
     """Return the remainder of a division, which has the sign of the dividend."""
     if not right and not isinstance(left, float) and not isinstance(right, float):
@@ -126,7 +126,7 @@ def _if_signed(types: Sequence[DataType]) -> DataType | None:
     return types[0] if types[0].name in ("NULL", *NUMBERS, *INTERVALS) else None
 
 
-@builtin("NEGATE", "any", _if_signed, fits=True)
+@builtin("NEGATE", "any", _if_signed, rounds_result=True)
 def negate(value: Any) -> Any:
     """Negate a number or an interval."""
     return EXACT.minus(value) if isinstance(value, Decimal) else -value
@@ -182,13 +182,13 @@ def _equality_source(python: str) -> Callable[[Sequence[DataType], DataType], st
     return lambda types, result: None if any(map(is_nested, types)) else f"({{0}} {python} {{1}})"
 
 
-@builtin("=", "any, any", _comparable, source=_equality_source("=="), alike="compared")
+@builtin("=", "any, any", _comparable, source=_equality_source("=="), coercion="compared")
 def equals(left: Any, right: Any) -> bool:
     """Return whether two nested values are equal."""
     return bool(canonical(left) == canonical(right))
 
 
-@builtin("<>", "any, any", _comparable, source=_equality_source("!="), alike="compared")
+@builtin("<>", "any, any", _comparable, source=_equality_source("!="), coercion="compared")
 def differs(left: Any, right: Any) -> bool:
     """Return whether two nested values differ."""
     return not equals(left, right)
@@ -205,7 +205,7 @@ for _sign, _function, _python in (
         "any, any",
         _ordered,
         source=lambda types, result, python=_python: f"({{0}} {python} {{1}})",
-        alike="compared",
+        coercion="compared",
     )(_function)
 
 
@@ -219,7 +219,7 @@ def _comparable_not_null(types: Sequence[DataType]) -> DataType | None:
     _comparable_not_null,
     strict=False,
     source=_equality_source("=="),
-    alike="compared",
+    coercion="compared",
 )
 def is_same(left: Any, right: Any) -> bool:
     """Return whether two values are equal, treating NULL as equal to NULL."""
@@ -232,7 +232,7 @@ def is_same(left: Any, right: Any) -> bool:
     _comparable_not_null,
     strict=False,
     source=_equality_source("!="),
-    alike="compared",
+    coercion="compared",
 )
 def is_distinct(left: Any, right: Any) -> bool:
     """Return whether two values differ, treating NULL as equal to NULL."""
@@ -284,7 +284,7 @@ def _in_type(types: Sequence[DataType]) -> DataType | None:
 _NESTED: Final = (list, tuple, dict, Row)
 
 
-@builtin("IN", "any, any, any*", _in_type, strict=False, alike="compared")
+@builtin("IN", "any, any, any*", _in_type, strict=False, coercion="compared")
 def is_in(value: Any, *choices: Any) -> bool | None:
     """Return whether `value` is among `choices`.
 

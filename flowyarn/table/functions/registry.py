@@ -67,7 +67,7 @@ class BuiltIn:
         source: An optional code generator. It receives the argument types and the result type, and
             returns Python source to inline, or None to use a call. `{0}` and `{1}` are the
             arguments, and `{t}` is a unique temporary variable.
-        fits: Whether the computed value must be rounded to the result type.
+        rounds_result: Whether the computed value must be rounded to the result type.
         typed: Whether `function` is a factory that receives the argument types and returns the
             implementation.
         stateful: Whether `function` is a factory that is called once for each call in a query. It
@@ -76,14 +76,14 @@ class BuiltIn:
             it is always deterministic.
         by_value: Infers a result type that also depends on the values of constant arguments. Other
             arguments are passed as None. It raises ValueError to reject the arguments.
-        alike: The implicit casts applied to the arguments. "compared" casts them to comparable
+        coercion: The implicit casts applied to the arguments. "compared" casts them to comparable
             types. "common" casts the "any" and "map" arguments to one type, because the result
             contains them. "computed" casts DECIMAL to DOUBLE if another argument is a float.
             "elements" casts the elements of the arrays and the "any" arguments to one type.
             "entries" casts alternating keys and values to one type each.
-        moments: The handling of TIMESTAMP_LTZ. None casts it to TIMESTAMP in the session time zone
-            where a time is expected. "exact" skips that cast if all time arguments are
-            TIMESTAMP_LTZ, so that daylight saving time does not affect durations.
+        keeps_instants: Whether TIMESTAMP_LTZ arguments are passed unchanged if all time arguments
+            have that type, so that daylight saving time does not affect durations. Otherwise, they
+            are cast to TIMESTAMP in the session time zone where a time is expected.
         patterns: Argument index -> a function that compiles a pattern, time zone or path, and
             raises ValueError if the value is invalid. The binder calls it for a constant argument
             that is not NULL, so that the query fails at planning. A `range` of indexes passes
@@ -98,13 +98,13 @@ class BuiltIn:
     may_be_null: bool = False
     zoned: bool = False
     source: Callable[[Sequence[DataType], DataType], str | None] | None = None
-    fits: bool = False
+    rounds_result: bool = False
     typed: bool = False
     stateful: bool = False
     volatile: int = -1
     by_value: Callable[[Sequence[DataType], Sequence[Any]], DataType] | None = None
-    alike: Literal["compared", "common", "computed", "elements", "entries"] | None = None
-    moments: Literal["exact"] | None = None
+    coercion: Literal["compared", "common", "computed", "elements", "entries"] | None = None
+    keeps_instants: bool = False
     patterns: Mapping[Any, Callable[..., object]] = field(default_factory=dict, compare=False)
 
     @property

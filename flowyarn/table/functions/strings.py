@@ -161,7 +161,7 @@ def _choice_type(types: Sequence[DataType]) -> DataType | None:
     return with_nullability(types[1], True) if types[1].name in (*STRING_TYPES, *BYTES) else None
 
 
-@builtin("ELT", "integer, any, any*", _choice_type, strict=False, alike="common")
+@builtin("ELT", "integer, any, any*", _choice_type, strict=False, coercion="common")
 def choice(index: int | None, *values: Any) -> Any:
     """Return the value at a 1-based index, or NULL if the index is out of range."""
     return values[index - 1] if index is not None and 0 < index <= len(values) else None

@@ -158,7 +158,7 @@ def _sum_type(types: Sequence[DataType], values: Sequence[Any]) -> DataType:
     return DataTypes.TIMESTAMP(6) if types[2].name == "DATE" and has_time else types[2]
 
 
-@builtin("TIMESTAMPADD", "word, integer, time", first, by_value=_sum_type, moments="exact")
+@builtin("TIMESTAMPADD", "word, integer, time", first, by_value=_sum_type, keeps_instants=True)
 def timestamp_add(unit: str, count: int, time: _Time) -> _Time:
     """Add `count` units to a time. Adding a unit below DAY to a date yields a timestamp."""
     if unit in MONTHS:
@@ -196,7 +196,7 @@ def _count_type(types: Sequence[DataType], values: Sequence[Any]) -> DataType:
     return DataTypes.BIGINT() if values[0] == "NANOSECOND" else DataTypes.INT()
 
 
-@builtin("TIMESTAMPDIFF", "word, time, time", first, by_value=_count_type, moments="exact")
+@builtin("TIMESTAMPDIFF", "word, time, time", first, by_value=_count_type, keeps_instants=True)
 def timestamp_difference(unit: str, start: _Time, end: _Time) -> int:
     """Return the number of whole units from `start` to `end`, which wraps around like an INT."""
     if unit in MONTHS:
@@ -215,7 +215,7 @@ def _difference_type(types: Sequence[DataType], values: Sequence[Any]) -> DataTy
     return DataType(name, (values[0],))
 
 
-@builtin("$DIFFERENCE", "word, time, time", first, by_value=_difference_type, moments="exact")
+@builtin("$DIFFERENCE", "word, time, time", first, by_value=_difference_type, keeps_instants=True)
 def difference(unit: str, end: _Time, start: _Time) -> _Interval:
     """Return the interval `(end - start) unit`, which is not truncated to the unit."""
     if unit in MONTHS:
@@ -229,7 +229,11 @@ def _overlaps_type(types: Sequence[DataType], values: Sequence[Any]) -> DataType
 
 
 @builtin(
-    "OVERLAPS", "time, temporal, time, temporal", first, by_value=_overlaps_type, moments="exact"
+    "OVERLAPS",
+    "time, temporal, time, temporal",
+    first,
+    by_value=_overlaps_type,
+    keeps_instants=True,
 )
 def overlap(start: _Time, end: Any, other_start: _Time, other_end: Any) -> bool:
     """Return whether two time periods overlap. Each end can be a time or an interval."""
@@ -391,7 +395,7 @@ def _register_rounding(names: str, is_up: bool) -> None:
         first,
         zoned=True,
         typed=True,
-        moments="exact",
+        keeps_instants=True,
         patterns={1: lambda unit: _check_unit(unit, [*DURATIONS, *MONTHS])},
     )(lambda types: partial(_rounded, types[0].name, is_up))
 

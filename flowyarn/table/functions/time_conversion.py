@@ -181,7 +181,7 @@ def time_converter(
     _TEXT,
     zoned=True,
     typed=True,
-    moments="exact",
+    keeps_instants=True,
     patterns={1: time_patterns.writer},
 )
 def date_format(types: Sequence[DataType]) -> Callable[[_Zone, datetime.datetime, str], str]:

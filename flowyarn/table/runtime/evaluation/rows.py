@@ -123,7 +123,7 @@ class RowSource:
             if function.stateful:
                 call_it = call_it([isinstance(argument, Constant) for argument in arguments])
             name = self._name(call_it)
-            fit = numeric_coercion(expression.data_type) if function.fits else None
+            fit = numeric_coercion(expression.data_type) if function.rounds_result else None
             fit_name = "" if fit is None else self._name(fit)
             zone = f"{self._name(self._zone)}, " if function.zoned else ""
 

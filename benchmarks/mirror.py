@@ -104,7 +104,7 @@ def write(loader: TableLoader, commits: list[Changes], keys: list[str]) -> None:
         subtask_index=0,
         input_type=TYPE,
         checkpointed=True,
-        at_once=False,
+        auto_commit=False,
         restored_checkpoint_id=None,
         checkpoint_id=0,
     )

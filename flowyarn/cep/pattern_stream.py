@@ -401,7 +401,7 @@ class _CepFunction(KeyedProcessFunction):
         yield from self._feed(events, timestamp, timers)
         # In BATCH mode, timers that are registered after the key's last record do not fire. Expire
         # the remaining partial matches now.
-        if timers.over and self._waiting.is_empty():
+        if timers.end_of_input and self._waiting.is_empty():
             yield from self._feed([], MAX_WATERMARK, timers)
 
     def _feed(self, events: list[Any], time: int, timers: TimerService) -> Iterator[Any]:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from flowyarn.common.fields import getter, selected_timestamp_field
 from flowyarn.common.time import NO_TIMESTAMP, Duration
+from flowyarn.system.deprecation import RenamedAttributes
 
 if TYPE_CHECKING:
     from flowyarn.records.batch import RecordBatch
@@ -156,7 +157,7 @@ class WatermarkAlignment:
     update_interval_ms: int
 
 
-class WatermarkStrategy:
+class WatermarkStrategy(RenamedAttributes):
     """Defines how timestamps are assigned and watermarks are generated.
 
     Create a strategy with a static method such as `for_bounded_out_of_orderness`. Strategies are
@@ -181,6 +182,8 @@ class WatermarkStrategy:
         each_record: Whether a watermark follows every record that advances event time. Requires
             `max_out_of_orderness_ms`.
     """
+
+    _deprecated_names = {"makes_watermarks": "generates_watermarks"}
 
     def __init__(
         self,
@@ -245,7 +248,7 @@ class WatermarkStrategy:
 
         Example:
             >>> from flowyarn.common import WatermarkStrategy
-            >>> WatermarkStrategy.no_watermarks().makes_watermarks
+            >>> WatermarkStrategy.no_watermarks().generates_watermarks
             False
         """
         return WatermarkStrategy(NoWatermarksGenerator)
@@ -300,7 +303,7 @@ class WatermarkStrategy:
             ...     def of(self, batch):
             ...         return array("q", [row[0] for row in batch.rows()])
             >>> strategy = WatermarkStrategy.for_batch_times(FirstField(), delay_ms=1000)
-            >>> strategy.makes_watermarks
+            >>> strategy.generates_watermarks
             True
         """
         bound_ms = delay_ms - 1
@@ -403,7 +406,7 @@ class WatermarkStrategy:
         return self._with(alignment=alignment)
 
     @property
-    def makes_watermarks(self) -> bool:
+    def generates_watermarks(self) -> bool:
         """Whether this strategy is not based on `no_watermarks()`. Not part of PyFlink."""
         return self._generator_supplier is not NoWatermarksGenerator
 

@@ -179,7 +179,7 @@ class RowGenerator(RichParallelSourceFunction, CheckpointedFunction):
         self._end = _UNBOUNDED_ROWS if rows is None else rows
         self._series: list[tuple[int, int]] | None = None
 
-    def ends_by_itself(self) -> bool:
+    def is_bounded_source(self) -> bool:
         return self._end != _UNBOUNDED_ROWS
 
     def initialize_state(self, context: FunctionInitializationContext) -> None:
@@ -236,7 +236,7 @@ class DataGen(Connector):
         generator(table)
 
     def is_unbounded(self, table: TableDescriptor) -> bool:
-        return not generator(table).ends_by_itself()
+        return not generator(table).is_bounded_source()
 
     def statistics(self, table: TableDescriptor) -> TableStatistics | None:
         rows = generator(table).rows

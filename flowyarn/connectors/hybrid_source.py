@@ -27,6 +27,7 @@ from flowyarn.io.base import (
     SplitEnumerator,
     SplitEnumeratorContext,
 )
+from flowyarn.system.deprecation import RenamedAttributes
 
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
@@ -282,7 +283,7 @@ class _Enumerator(SplitEnumerator[HybridSplit]):
         self._enumerator.close()
 
 
-class _InnerContext:
+class _InnerContext(RenamedAttributes):
     """The `SplitEnumeratorContext` for the enumerator of one underlying source.
 
     Attributes:
@@ -290,11 +291,13 @@ class _InnerContext:
         closed: Whether this source's enumerator has been closed.
     """
 
+    _deprecated_names = {"makes_watermarks": "generates_watermarks"}
+
     def __init__(self, context: SplitEnumeratorContext, index: int) -> None:
         self.source_id = context.source_id
         self.parallelism = context.parallelism
         self.batch = context.batch
-        self.makes_watermarks = context.makes_watermarks
+        self.generates_watermarks = context.generates_watermarks
         self.clock = context.clock
         self.readers: list[int] = []
         self.closed = False

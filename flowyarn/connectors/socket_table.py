@@ -61,7 +61,7 @@ class SocketTable(Connector):
         watermarks: WatermarkStrategy | None,
     ) -> DataStream:
         descriptor, fields = table.format_of(), table.schema.physical_fields
-        schema = formats.message_format(descriptor).reading(descriptor.options, fields)
+        schema = formats.message_format(descriptor).create_deserializer(descriptor.options, fields)
         source = _MessageSource(
             table.option(HOSTNAME), table.option(PORT), table.option(BYTE_DELIMITER) % 256, schema
         )

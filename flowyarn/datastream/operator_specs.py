@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from msgspec import Struct, field
 
+from flowyarn.system.deprecation import adopt_old_names
+
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
     from flowyarn.expressions.tree import Expression
@@ -328,6 +330,10 @@ class SinkSpec(OperatorSpec, frozen=True, kw_only=True):
 
     sink: Any
     snapshot_source_ids: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        adopt_old_names(self.sink)  # also runs when the specification is unpickled
+
     replaces_contents: bool = False
     requires_empty: bool = False
 

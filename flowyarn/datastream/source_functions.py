@@ -11,6 +11,7 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Self
 
 from flowyarn.datastream.process_functions import Function, RichFunction
+from flowyarn.system.deprecation import RenamedAttributes
 from flowyarn.util.java_names import no_jvm
 
 if TYPE_CHECKING:
@@ -30,7 +31,7 @@ class _NoJavaClass(Function):
             raise no_jvm(f"{type(self).__name__}({java_class!r})")
 
 
-class SourceFunction(_NoJavaClass):
+class SourceFunction(_NoJavaClass, RenamedAttributes):
     """A source that emits records from a dedicated thread and runs with parallelism 1.
 
     If the source tracks a read position, update the position and emit the record in the same `with
@@ -40,6 +41,8 @@ class SourceFunction(_NoJavaClass):
         java_class: Must be `None`. PyFlink accepts the name of a Java class here, which is not
             supported.
     """
+
+    _deprecated_names = {"ends_by_itself": "is_bounded_source"}
 
     class SourceContext(ABC):
         """The context through which a source emits records. `collect` blocks under backpressure."""
@@ -85,7 +88,7 @@ class SourceFunction(_NoJavaClass):
         This method is called from a different thread than `run`.
         """
 
-    def ends_by_itself(self) -> bool:
+    def is_bounded_source(self) -> bool:
         """Return whether `run` is guaranteed to finish without a call to `cancel`.
 
         The default implementation returns `False`. This method does not exist in PyFlink.

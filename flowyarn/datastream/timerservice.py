@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 
+from flowyarn.system.deprecation import RenamedAttributes
+
 __all__ = ["TimerService"]
 
 
-class TimerService(ABC):
+class TimerService(RenamedAttributes, ABC):
     """Access to the current time and to timers from a process function.
 
     All timestamps are in milliseconds since the epoch. Timers are scoped to the current key. Each
@@ -15,11 +17,14 @@ class TimerService(ABC):
     repeatedly.
 
     Attributes:
-        over: Whether the input of the current key has ended in BATCH mode. Existing timers still
-            fire, but newly registered timers are ignored. PyFlink does not have this attribute.
+        end_of_input: Whether the input of the current key has ended in BATCH mode. Existing timers
+            still fire, but newly registered timers are ignored. PyFlink does not have this
+            attribute.
     """
 
-    over = False
+    _deprecated_names = {"over": "end_of_input"}
+
+    end_of_input = False
 
     @abstractmethod
     def current_processing_time(self) -> int:

@@ -253,12 +253,12 @@ def is_bounded(sinks: list[Transformation], *, check_source_functions: bool = Fa
     Args:
         sinks: The transformations from which to search upstream.
         check_source_functions: Whether to treat a source function as bounded if its
-            `ends_by_itself` returns true, regardless of how long the function runs.
+            `is_bounded_source` returns true, regardless of how long the function runs.
     """
 
     def ends(source: OperatorSpec) -> bool:
         if isinstance(source, LegacySourceSpec):
-            return check_source_functions and source.function.ends_by_itself()
+            return check_source_functions and source.function.is_bounded_source()
         return isinstance(source, SourceSpec) and source.source.boundedness is Boundedness.BOUNDED
 
     return all(

@@ -28,7 +28,7 @@ not in a slot. Committables must therefore be plain data that can be committed f
 after a delay, and more than once.
 
 An unbounded stream without checkpoints has no safe commit point. Each subtask then creates its own
-committer and commits while it runs (see `SinkWriterContext.at_once`).
+committer and commits while it runs (see `SinkWriterContext.auto_commit`).
 
 Most sources need only a `SplitReader` and `SourceReaderBase` (`flowyarn.io.source_reader`), which
 handle positions, threads and pausing. `FixedSplitEnumerator` assigns a fixed set of splits.
@@ -48,6 +48,7 @@ from flowyarn.errors import ProgramError, ReadOnlyError
 from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import Clock
 from flowyarn.system.cloudpickle_io import dumps, loads
+from flowyarn.system.deprecation import RenamedAttributes
 from flowyarn.system.read_only import is_allowed
 
 if TYPE_CHECKING:
@@ -153,13 +154,13 @@ class SplitEnumeratorContext(Protocol):
         parallelism: The number of readers.
         batch: Whether the job runs in `RuntimeExecutionMode.BATCH`, where records may be emitted in
             any order.
-        makes_watermarks: Whether the source's watermark strategy generates watermarks.
+        generates_watermarks: Whether the source's watermark strategy generates watermarks.
     """
 
     source_id: str
     parallelism: int
     batch: bool
-    makes_watermarks: bool
+    generates_watermarks: bool
     clock: Clock
 
     def registered_readers(self) -> list[int]:
@@ -635,7 +636,7 @@ class SinkWriterContext(Protocol):
         input_type: The type of the records, or None if it is unknown.
         bounded: Whether the input stream is bounded.
         checkpointed: Whether the job takes periodic checkpoints. Savepoints are always possible.
-        at_once: Whether each subtask commits its own results without waiting for a checkpoint,
+        auto_commit: Whether each subtask commits its own results without waiting for a checkpoint,
             which is the case if `bounded` and `checkpointed` are both false. Remaining results are
             committed when the task ends, unless the writer has failed. State is restored only from
             savepoints.
@@ -657,7 +658,7 @@ class SinkWriterContext(Protocol):
     input_type: TypeInformation | None
     bounded: bool
     checkpointed: bool
-    at_once: bool
+    auto_commit: bool
     restored_checkpoint_id: int | None
     checkpoint_id: int
 
@@ -673,15 +674,15 @@ class SinkWriterContext(Protocol):
     def commit_soon(self) -> None:
         """Notify the engine that results are ready to be committed.
 
-        If `at_once` is true, `prepare_commit` is called after the current batch or timer callback.
-        Otherwise this method has no effect.
+        If `auto_commit` is true, `prepare_commit` is called after the current batch or timer
+        callback. Otherwise this method has no effect.
         """
         ...
 
     def user_code(self) -> AbstractContextManager[None]:
         """Return a context manager inside which cancellation can interrupt the writer.
 
-        Wrap long waits in it. If a two-phase sink commits without checkpoints (`at_once`),
+        Wrap long waits in it. If a two-phase sink commits without checkpoints (`auto_commit`),
         cancellation does not otherwise interrupt writing, flushing or committing.
         """
         ...
@@ -737,8 +738,8 @@ class SinkWriter(ABC):  # noqa: B024 (write or write_batch, one of them)
         """Flush buffered records before a checkpoint or at the end of the input.
 
         After this call, an at-least-once sink must not buffer any records that a failure could
-        lose. If a two-phase sink commits without checkpoints (`SinkWriterContext.at_once`), this
-        method is also called every `sink.commit-interval` and before the writer is closed.
+        lose. If a two-phase sink commits without checkpoints (`SinkWriterContext.auto_commit`),
+        this method is also called every `sink.commit-interval` and before the writer is closed.
 
         Args:
             end_of_input: True if the writer will receive no more records.
@@ -748,7 +749,7 @@ class SinkWriter(ABC):  # noqa: B024 (write or write_batch, one of them)
         """Return the picklable committables that are ready to be committed.
 
         Called only for two-phase sinks: at each checkpoint and at the end of the input, after
-        `flush`. If `context.at_once` is true, it is also called periodically and after
+        `flush`. If `context.auto_commit` is true, it is also called periodically and after
         `context.commit_soon()`.
 
         The committer takes ownership of the committables, and the writer must not access them
@@ -773,13 +774,15 @@ class SinkWriter(ABC):  # noqa: B024 (write or write_batch, one of them)
         """Release all resources. Uncommitted output must not appear to be complete."""
 
 
-class Committer(ABC):
+class Committer(RenamedAttributes, ABC):
     """Makes the output that writers prepared visible after a checkpoint completes.
 
     All methods of a committer are called on one thread. Normally this is a dedicated thread, so the
-    methods may block. If `SinkWriterContext.at_once` is true, each subtask also runs a committer on
-    its writer's thread.
+    methods may block. If `SinkWriterContext.auto_commit` is true, each subtask also runs a
+    committer on its writer's thread.
     """
+
+    _deprecated_names = {"hurry": "skip_slow_work"}
 
     @abstractmethod
     def commit(self, committables: Sequence[Any]) -> Sequence[Any]:
@@ -796,45 +799,55 @@ class Committer(ABC):
             The committables to retry after a delay.
         """
 
-    def finish(self) -> None:  # noqa: B027
+    def finish(self) -> None:
         """Wait for background work, such as a compaction, after the last commit of a finished job.
 
         Not called if the job fails or is canceled.
         """
 
-    def hurry(self) -> None:  # noqa: B027
+    def skip_slow_work(self) -> None:
         """Skip slow work in the remaining commits, because the job is stopping early.
 
         Called only if commits that `Sink.defer_commit` postponed are still pending.
         """
 
-    def close(self) -> None:  # noqa: B027
+    def close(self) -> None:
         """Release all resources."""
 
 
-class Sink(ABC):
+class Sink(RenamedAttributes, ABC):
     """Base class for sinks, which holds the configuration and creates the writers.
 
     Pass a sink to `DataStream.sink_to`.
     """
 
+    _deprecated_names = {
+        "commits_at_once": "supports_auto_commit",
+        "holds_back": "defers_commits",
+        "only_reads": "supports_object_reuse",
+        "shows_at_end": "commits_at_end_of_input",
+        "takes_columns": "prefers_columns",
+    }
+
     #: The location that the sink overwrites, if any. No other sink of the job may write to it.
     target: str | None = None
     #: Whether prepared work must be committed, by the committer that `create_committer` returns.
     two_phase: bool = False
-    #: Whether the sink is suited to commits without checkpoints (see `SinkWriterContext.at_once`).
-    #: If false, source functions that declare themselves bounded count as bounded input, so the
-    #: sink waits for their end. The flag has no other effect.
-    commits_at_once: bool = True
+    #: Whether the sink is suited to commits without checkpoints (see
+    #: `SinkWriterContext.auto_commit`). If false, source functions that declare themselves bounded
+    #: count as bounded input, so the sink waits for their end. The flag has no other effect.
+    supports_auto_commit: bool = True
     #: Whether the sink implements `defer_commit` to postpone some commits.
-    holds_back: bool = False
+    defers_commits: bool = False
     #: Whether results are committed only at the end of the input. If the job ends earlier,
     #: `clean_up` receives the writer state that could still be restored.
-    shows_at_end: bool = False
+    commits_at_end_of_input: bool = False
     #: Whether the writers process batches in columnar form.
-    takes_columns: bool = False
-    #: Whether writers leave records unchanged, so that they need no copies.
-    only_reads: bool = False
+    prefers_columns: bool = False
+    #: Whether the engine may pass records that it shares with other operators, instead of copies,
+    #: as with `pipeline.object-reuse`. Set it only if writers never mutate a record and retain no
+    #: mutable part of it after the call.
+    supports_object_reuse: bool = False
 
     @abstractmethod
     def create_writer(
@@ -857,7 +870,7 @@ class Sink(ABC):
     def defer_commit(self, committables: Sequence[Any], checkpoint_id: int) -> Sequence[bool]:
         """Select the committables to postpone so that they are committed together with later ones.
 
-        Called only if `holds_back` is true. The method runs on the coordinator's thread when a
+        Called only if `defers_commits` is true. The method runs on the coordinator's thread when a
         checkpoint completes, and must not block. Deferred committables are stored in the job's
         checkpoints and passed again with the next checkpoint. Commits are not deferred after a
         failure or at the end of the job.
@@ -874,7 +887,7 @@ class Sink(ABC):
         """
         raise AssertionError(f"{type(self).__name__} does not support deferred commits")
 
-    def check_job(self, configuration: Mapping[str, str]) -> None:  # noqa: B027
+    def check_job(self, configuration: Mapping[str, str]) -> None:
         """Check that the sink supports the job's configuration before the job is submitted.
 
         Args:
@@ -884,7 +897,7 @@ class Sink(ABC):
             ConfigurationError: If the sink cannot run with these options.
         """
 
-    def clean_up(  # noqa: B027
+    def clean_up(
         self, sink_id: str, checkpointed: Sequence[Any], is_later: Callable[[str], bool]
     ) -> None:
         """Delete or abort unfinished output that no writer will resume.

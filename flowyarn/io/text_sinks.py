@@ -53,8 +53,8 @@ class _OneFileSink(Sink, ABC):
     """
 
     two_phase = True
-    shows_at_end = True
-    only_reads = True
+    commits_at_end_of_input = True
+    supports_object_reuse = True
 
     def __init__(self, path: str, overwrite: bool = False) -> None:
         self.path = fs.absolute(str(path))
@@ -113,7 +113,7 @@ class _OneFileSink(Sink, ABC):
             ] and fs.is_local(target):
                 return own_prefixes[0].path, *fs.append(own_prefixes[0].path)
             target = self._target_after_restore(context)
-        elif context.at_once and context.has_run:
+        elif context.auto_commit and context.has_run:
             # A job that restarts without checkpoints keeps its earlier output.
             if fs.is_local(target):
                 return target, *fs.append(target)

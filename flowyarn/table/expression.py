@@ -17,6 +17,7 @@ from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar, overloa
 
 from flowyarn.errors import ProgramError
 from flowyarn.records.data_types import DataType, DataTypes
+from flowyarn.system.deprecation import RenamedAttributes
 from flowyarn.table.sql.balanced_trees import logical
 from flowyarn.table.sql.expressions import text_literal, type_of_number
 from flowyarn.table.sql.json_calls import json_query_call
@@ -151,7 +152,7 @@ _OMITTED: Final[Any] = _Omitted()
 #: PyFlink methods that are not implemented, listed so that they are not mistaken for row fields.
 _UNSUPPORTED_METHODS: Final = ("flatten",)
 #: Public attributes of `Expression` that do not compute a new value.
-_NOT_FUNCTIONS: Final = ("alias", "item", "made", "more_names")
+_NOT_FUNCTIONS: Final = ("alias", "extra_names", "item", "with_node")
 _MILLIS_PER_UNIT: Final = {
     "milli": 1, "millis": 1, "second": 1000, "seconds": 1000, "minute": 60_000, "minutes": 60_000,
     "hour": 3_600_000, "hours": 3_600_000, "day": 86_400_000, "days": 86_400_000,
@@ -236,7 +237,7 @@ def with_users_operators(node: N, functions: Mapping[str, Any]) -> N:
 def _binary(name: str, swapped: bool = False) -> Callable[..., Any]:
     def operator(self: Expression, other: Any) -> Expression:
         sides = (self, other) if not swapped else (other, self)
-        return self.made(Call(name, tuple(map(node_of, sides))), other)
+        return self.with_node(Call(name, tuple(map(node_of, sides))), other)
 
     return operator
 
@@ -279,7 +280,7 @@ class _OptionalParentheses(Generic[P]):
         return _CallableExpression(partial(self.__func__, instance))
 
 
-class Expression:
+class Expression(RenamedAttributes):
     """A computation over the rows of a table, such as a column, a literal or a function call.
 
     Create expressions with `col`, `lit` and the other functions in `flowyarn.table.expressions`.
@@ -299,10 +300,12 @@ class Expression:
 
     Attributes:
         explicit_name: The value of `name`.
-        more_names: The names of a table function's columns after the first.
+        extra_names: The names of a table function's columns after the first.
     """
 
-    more_names: tuple[str, ...] = ()
+    _deprecated_names = {"made": "with_node", "more_names": "extra_names"}
+
+    extra_names: tuple[str, ...] = ()
 
     __hash__ = None  # type: ignore[assignment]
 
@@ -311,7 +314,7 @@ class Expression:
         self.explicit_name = name
         self.functions = list(functions)
 
-    def made(self, node: Node, *others: Any) -> Expression:
+    def with_node(self, node: Node, *others: Any) -> Expression:
         """Return a new expression derived from this expression. For internal use.
 
         Args:
@@ -339,10 +342,10 @@ class Expression:
     __pow__ = _binary("POWER")
 
     def __invert__(self) -> Expression:
-        return self.made(Call("NOT", (self.node,)))
+        return self.with_node(Call("NOT", (self.node,)))
 
     def __neg__(self) -> Expression:
-        return self.made(Call("NEGATE", (self.node,)))
+        return self.with_node(Call("NEGATE", (self.node,)))
 
     def __bool__(self) -> bool:
         raise ProgramError(
@@ -363,7 +366,7 @@ class Expression:
             *extra_names: The names of the remaining columns, if a table function returns several.
         """
         renamed = Expression(self.node, name, self.functions)
-        renamed.more_names = extra_names
+        renamed.extra_names = extra_names
         return renamed
 
     def cast(self, data_type: DataType) -> Expression:
@@ -382,7 +385,7 @@ class Expression:
             >>> [row[0] for row in result.execute().collect()]
             [1, 42]
         """
-        return self.made(Cast(self.node, data_type))
+        return self.with_node(Cast(self.node, data_type))
 
     def try_cast(self, data_type: DataType) -> Expression:
         """Return the value converted to another data type, or NULL if the conversion fails.
@@ -398,7 +401,7 @@ class Expression:
             >>> [row[0] for row in result.execute().collect()]
             [1, None]
         """
-        return self.made(Cast(self.node, data_type, safe=True))
+        return self.with_node(Cast(self.node, data_type, safe=True))
 
     def get(self, name_or_index: str | int) -> Expression:
         """Return a field of a row.
@@ -406,7 +409,7 @@ class Expression:
         Args:
             name_or_index: The name of the field, or its 0-based position.
         """
-        return self.made(FieldOf(self.node, name_or_index))
+        return self.with_node(FieldOf(self.node, name_or_index))
 
     def at(self, index: Any) -> Expression:
         """Return an array element or a map value, or NULL if it does not exist.
@@ -414,7 +417,7 @@ class Expression:
         Args:
             index: The 1-based position in the array, or the key in the map.
         """
-        return self.made(Call("ITEM", (self.node, node_of(index))), index)
+        return self.with_node(Call("ITEM", (self.node, node_of(index))), index)
 
     @property
     def distinct(self) -> Expression:
@@ -425,32 +428,32 @@ class Expression:
         """
         if not isinstance(self.node, Call):
             raise ProgramError("distinct requires an aggregate function")
-        return self.made(Call(self.node.name, self.node.arguments, distinct=True))
+        return self.with_node(Call(self.node.name, self.node.arguments, distinct=True))
 
     @property
     def asc(self) -> Expression:
         """Return an ascending sort key for `Table.order_by`."""
-        return self.made(SortItem(self.node))
+        return self.with_node(SortItem(self.node))
 
     @property
     def desc(self) -> Expression:
         """Return a descending sort key for `Table.order_by`."""
-        return self.made(SortItem(self.node, descending=True))
+        return self.with_node(SortItem(self.node, descending=True))
 
     @property
     def is_not_null(self) -> Expression:
         """Return whether the value is not NULL."""
-        return ~self.made(Call("IS NULL", (self.node,)))
+        return ~self.with_node(Call("IS NULL", (self.node,)))
 
     @property
     def is_not_true(self) -> Expression:
         """Return whether the boolean is false or NULL."""
-        return ~self.made(Call("IS TRUE", (self.node,)))
+        return ~self.with_node(Call("IS TRUE", (self.node,)))
 
     @property
     def is_not_false(self) -> Expression:
         """Return whether the boolean is true or NULL."""
-        return ~self.made(Call("IS FALSE", (self.node,)))
+        return ~self.with_node(Call("IS FALSE", (self.node,)))
 
     def in_(self, first_element_or_table: Any, *remaining_elements: Any) -> Expression:
         """Return whether the value is in a list of values or in a single-column table.
@@ -470,9 +473,9 @@ class Expression:
             [True, False, True]
         """
         if isinstance(first_element_or_table, Queried):
-            return self.made(InQuery(self.node, first_element_or_table._as_query()))
+            return self.with_node(InQuery(self.node, first_element_or_table._as_query()))
         choices = (first_element_or_table, *remaining_elements)
-        return self.made(Call("IN", tuple(map(node_of, (self, *choices)))), *choices)
+        return self.with_node(Call("IN", tuple(map(node_of, (self, *choices)))), *choices)
 
     def between(self, lower_bound: Any, upper_bound: Any) -> Expression:
         """Return whether the value lies between two bounds.
@@ -515,7 +518,7 @@ class Expression:
             ['low', 'big']
         """
         node = Call("IF", tuple(map(node_of, (self, if_true, if_false))))
-        return self.made(node, if_true, if_false)
+        return self.with_node(node, if_true, if_false)
 
     def extract(self, time_interval_unit: Any) -> Expression:
         """Return a field of a date, time or timestamp as a BIGINT.
@@ -526,11 +529,11 @@ class Expression:
         """
         unit = time_interval_unit
         keyword = Word(unit.name if isinstance(unit, Enum) else str(unit).upper())
-        return self.made(Call("EXTRACT", (keyword, self.node)))
+        return self.with_node(Call("EXTRACT", (keyword, self.node)))
 
     def _trimmed(self, side: str, character: Any) -> Expression:
         characters = () if character is None else (node_of(character),)
-        return self.made(Call("TRIM", (Word(side), self.node, *characters)), character)
+        return self.with_node(Call("TRIM", (Word(side), self.node, *characters)), character)
 
     def trim(self, character: Any = None) -> Expression:
         """Return the string without leading and trailing spaces or other characters.
@@ -563,7 +566,7 @@ class Expression:
             base: The base. By default, the natural logarithm is computed.
         """
         arguments = (self,) if base is None else (base, self)
-        return self.made(Call("LOG", tuple(map(node_of, arguments))), base)
+        return self.with_node(Call("LOG", tuple(map(node_of, arguments))), base)
 
     @property
     def to_time(self) -> Expression:
@@ -576,7 +579,7 @@ class Expression:
         Args:
             json_type: The required `JsonType`. The default, `VALUE`, accepts any JSON.
         """
-        return self.made(Call("IS JSON", (self.node, node_of(json_type or JsonType.VALUE))))
+        return self.with_node(Call("IS JSON", (self.node, node_of(json_type or JsonType.VALUE))))
 
     def json_exists(self, path: str, on_error: Any = None) -> Expression:
         """Return whether the JSON string has a value other than null at a path.
@@ -588,7 +591,7 @@ class Expression:
                 invalid JSON. The default result is false.
         """
         behavior = () if on_error is None else (node_of(on_error),)
-        return self.made(Call("JSON_EXISTS", (self.node, node_of(path), *behavior)), path)
+        return self.with_node(Call("JSON_EXISTS", (self.node, node_of(path), *behavior)), path)
 
     def json_value(
         self,
@@ -629,7 +632,7 @@ class Expression:
         )
         call = Call("JSON_VALUE", arguments)
         result = call if returning_type == string_type else Cast(call, returning_type)
-        return self.made(result, path, default_on_empty, default_on_error)
+        return self.with_node(result, path, default_on_empty, default_on_error)
 
     def json_query(
         self,
@@ -662,7 +665,7 @@ class Expression:
             call = json_query_call((self.node, node_of(path), *map(Word, words)), returning_type)
         except ValueError as error:
             raise ProgramError(str(error)) from None
-        return self.made(call, path)
+        return self.with_node(call, path)
 
     @property
     def json_quote(self) -> _CallableExpression[...]:
@@ -686,7 +689,7 @@ class Expression:
         if not isinstance(self.node, Call):
             raise ProgramError("over requires an aggregate function")
         name = alias.node.parts[-1] if isinstance(alias, Expression) else str(alias)  # type: ignore[attr-defined]
-        return self.made(replace(self.node, over=Over(name=name)))
+        return self.with_node(replace(self.node, over=Over(name=name)))
 
     # ----------------------------------------------------------------------------------- conditions
 
@@ -1722,7 +1725,7 @@ class Expression:
         If this expression is not a plain name, the row field `start` is returned.
         """
         if isinstance(self.node, Name):
-            return self.made(Call("$WINDOW_START", (self.node,)))
+            return self.with_node(Call("$WINDOW_START", (self.node,)))
         return self.get("start")
 
     @property
@@ -1732,7 +1735,7 @@ class Expression:
         If this expression is not a plain name, the row field `end` is returned.
         """
         if isinstance(self.node, Name):
-            return self.made(Call("$WINDOW_END", (self.node,)))
+            return self.with_node(Call("$WINDOW_END", (self.node,)))
         return self.get("end")
 
     @property
@@ -1742,14 +1745,14 @@ class Expression:
         If this expression is not a plain name, the row field `rowtime` is returned.
         """
         if isinstance(self.node, Name):
-            return self.made(Call("$WINDOW_ROWTIME", (self.node,)))
+            return self.with_node(Call("$WINDOW_ROWTIME", (self.node,)))
         return self.get("rowtime")
 
     @property
     def proctime(self) -> Expression:
         """Return the processing-time attribute of the group window with this alias."""
         if isinstance(self.node, Name):
-            return self.made(Call("$WINDOW_PROCTIME", (self.node,)))
+            return self.with_node(Call("$WINDOW_PROCTIME", (self.node,)))
         return self._function("PROCTIME")
 
     # ------------------------------------------------------------------- dynamic lookup and helpers
@@ -1768,7 +1771,7 @@ class Expression:
     def _call(self, function: str, *arguments: Any) -> Expression:
         """Call a SQL function with this expression as its first argument."""
         operands = [argument for argument in arguments if argument is not _OMITTED]
-        return self.made(Call(function, (self.node, *map(node_of, operands))), *operands)
+        return self.with_node(Call(function, (self.node, *map(node_of, operands))), *operands)
 
     def _function(self, function: str) -> _CallableExpression[...]:
         """Return a SQL function call on this expression, usable as `a.f` or as `a.f(args)`."""
@@ -1780,9 +1783,9 @@ class Expression:
             raise ProgramError(f"an interval requires an integer literal, such as lit(10).{unit}")
         if unit in _MONTHS_PER_UNIT:
             months = count * _MONTHS_PER_UNIT[unit]
-            return self.made(Literal(months, DataType("INTERVAL_YEAR_MONTH", (), False)))
+            return self.with_node(Literal(months, DataType("INTERVAL_YEAR_MONTH", (), False)))
         length = datetime.timedelta(milliseconds=count * _MILLIS_PER_UNIT[unit])
-        return self.made(Literal(length, DataType("INTERVAL_DAY_TIME", (), False)))
+        return self.with_node(Literal(length, DataType("INTERVAL_DAY_TIME", (), False)))
 
 
 class _Chain(Expression):
@@ -1823,7 +1826,9 @@ def method_names() -> list[str]:
     from flowyarn.table.functions.analytic import function_names
 
     members = [
-        name for name in vars(Expression) if not name.startswith("_") and name not in _NOT_FUNCTIONS
+        name
+        for name in vars(Expression)
+        if not name.startswith("_") and name not in (*_NOT_FUNCTIONS, *Expression._deprecated_names)
     ]
     functions = [name.lower() for name in function_names() if name.isidentifier()]
     return [*functions, *members]

@@ -550,7 +550,7 @@ def _json(name: str, on_null: Any, args: Sequence[Any]) -> Expression:
 
 def _json_part(value: Any) -> Expression:
     expression = lit_of(value)
-    return expression.made(json_part(expression.node))
+    return expression.with_node(json_part(expression.node))
 
 
 def map_from_arrays(key: Any, value: Any) -> Expression:

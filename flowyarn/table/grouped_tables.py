@@ -72,7 +72,7 @@ def _with_aggregate(
 
     A ROW result is flattened into columns. A table aggregate's array result is unnested into rows.
     """
-    names = [] if call.explicit_name is None else [call.explicit_name, *call.more_names]
+    names = [] if call.explicit_name is None else [call.explicit_name, *call.extra_names]
     result = select(*keys, call.alias("$made"))
     data_type, column = result._relation.fields[-1].data_type, col("$made")
     others = [col(name) for name in result._relation.names[:-1]]

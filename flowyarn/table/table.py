@@ -980,4 +980,6 @@ class Table(Queried):
 
 
 def _alias_of(call: Expression) -> Alias | None:
-    return None if call.explicit_name is None else Alias("", (call.explicit_name, *call.more_names))
+    return (
+        None if call.explicit_name is None else Alias("", (call.explicit_name, *call.extra_names))
+    )

@@ -35,7 +35,7 @@ class CollectSink(Sink):
         [1, 2]
     """
 
-    only_reads = True
+    supports_object_reuse = True
 
     def __init__(self) -> None:
         self._directory = tempfile.mkdtemp(prefix="flowyarn-collect-")

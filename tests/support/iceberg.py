@@ -71,7 +71,7 @@ def data_file(loader: TableLoader, sink_id: str, checkpoint_id: int) -> DataFile
         subtask_index=0,
         input_type=TYPE,
         checkpointed=True,
-        at_once=False,
+        auto_commit=False,
         restored_checkpoint_id=checkpoint_id - 1,
         checkpoint_id=checkpoint_id,
     )

@@ -27,6 +27,7 @@ from flowyarn.errors import StateError
 from flowyarn.io.base import Committer, Sink
 from flowyarn.io.resnapshot import ReplaceableSink, Resnapshot
 from flowyarn.io.retry import Backoff, retry
+from flowyarn.system.deprecation import adopt_old_names
 from flowyarn.system.pause_detector import before_writing
 from flowyarn_engine.coordination.contract import OperatorCoordinator
 from flowyarn_engine.coordination.resnapshot import PendingCopy, snapshot_enumerators
@@ -137,7 +138,7 @@ class SinkCoordinator(OperatorCoordinator):
         self._is_savepoint = savepoint
         if savepoint:
             self._savepoint_committables += committables
-        if self._sink.holds_back:
+        if self._sink.defers_commits:
             # Skip duplicates. A task includes a checkpoint's committables again in its next
             # checkpoint if it has not yet been notified that the first one completed.
             repeated = frozenset(previous)
@@ -215,13 +216,13 @@ class SinkCoordinator(OperatorCoordinator):
             if self.blob.bounded and not (self._is_savepoint and self._has_backlog()):
                 self._replace_at_end_of_input()
         if self._deferred and not finished:
-            self._thread.do(self._thread.hurry)
+            self._thread.do(self._thread.skip_slow_work)
         self._commit(self._deferred)
         self._deferred = []
         # This sink commits only at the end of the input, but the job is stopping early and retains
         # no checkpoint. Pass to `clean_up` only the writer state that can still be restored, which
         # is the state in savepoints.
-        if self._sink.shows_at_end and not (finished or self.context.keeps_checkpoints):
+        if self._sink.commits_at_end_of_input and not (finished or self.context.keeps_checkpoints):
             self._checkpoint_committables = [
                 *_results(self._checkpoint_committables),
                 *self._savepoint_committables,
@@ -371,6 +372,7 @@ class _CommitterThread:
     def _get_committer(self) -> Committer:
         if self._committer is None:
             self._committer = self._sink.create_committer()
+            adopt_old_names(self._committer)
             assert self._committer is not None, f"{type(self._sink).__name__} has no committer"
         return self._committer
 
@@ -379,9 +381,9 @@ class _CommitterThread:
         if self._committer is not None:
             self._committer.finish()
 
-    def hurry(self) -> None:
+    def skip_slow_work(self) -> None:
         """Ask the committer to skip slow work, because the job is stopping without finishing."""
-        self._get_committer().hurry()
+        self._get_committer().skip_slow_work()
 
     def clean_up(self, name: str, referenced: Sequence[bytes], run: str) -> None:
         """Let the sink remove leftover output of the job's current and earlier runs.

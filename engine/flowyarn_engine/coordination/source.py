@@ -22,6 +22,7 @@ from flowyarn.io.resnapshot import SnapshotEnumerator
 from flowyarn.records.batch import MAX_WATERMARK
 from flowyarn.system.clock import Clock, SystemClock
 from flowyarn.system.cloudpickle_io import dumps, loads
+from flowyarn.system.deprecation import RenamedAttributes
 from flowyarn_engine.coordination.alignment import AlignmentGroup
 from flowyarn_engine.coordination.contract import CoordinatorContext, OperatorCoordinator
 from flowyarn_engine.coordination.resnapshot import snapshot_enumerators
@@ -29,8 +30,10 @@ from flowyarn_engine.operators.non_retryable import restoring
 from flowyarn_engine.operators.sources import events
 
 
-class SourceCoordinator(OperatorCoordinator):
+class SourceCoordinator(OperatorCoordinator, RenamedAttributes):
     """Runs a `SplitEnumerator` and serves as its context."""
+
+    _deprecated_names = {"makes_watermarks": "generates_watermarks"}
 
     def __init__(
         self, blob: OperatorBlob, context: CoordinatorContext, clock: Clock | None = None
@@ -48,7 +51,7 @@ class SourceCoordinator(OperatorCoordinator):
         self.batch = context.batch
         self.clock: Clock = clock or SystemClock()
         strategy = blob.spec.watermark_strategy
-        self.makes_watermarks = strategy is not None and strategy.makes_watermarks
+        self.generates_watermarks = strategy is not None and strategy.generates_watermarks
         self._alignment = None if strategy is None else strategy.alignment
         self._limit_ms = MAX_WATERMARK
         self._has_idle_timeout = strategy is not None and strategy.idle_timeout_ms is not None

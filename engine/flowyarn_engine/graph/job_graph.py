@@ -174,7 +174,7 @@ class _Builder(Struct, dict=True):
             transformation.spec.sink.check_job(self.stream_graph.configuration)
             bounded = is_bounded(
                 [transformation],
-                check_source_functions=not transformation.spec.sink.commits_at_once,
+                check_source_functions=not transformation.spec.sink.supports_auto_commit,
             )
         return OperatorBlob(
             spec=self._mirror_specs.get(node.id, transformation.spec),

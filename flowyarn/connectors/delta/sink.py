@@ -74,9 +74,9 @@ class DeltaSink(ReplaceableSink):
     """
 
     two_phase = True
-    commits_at_once = False
-    takes_columns = True
-    only_reads = True
+    supports_auto_commit = False
+    prefers_columns = True
+    supports_object_reuse = True
     #: Whether a new CDC snapshot may be upserted into a table that already has rows.
     keeps_existing_rows = False
 

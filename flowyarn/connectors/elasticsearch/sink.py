@@ -59,7 +59,7 @@ class ElasticsearchSink(Sink):
         writing: The writer options, including the emitter and the flush limits.
     """
 
-    only_reads = True
+    supports_object_reuse = True
 
     def __init__(self, cluster: Cluster, writing: WriterOptions) -> None:
         self._cluster = cluster

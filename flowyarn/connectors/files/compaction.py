@@ -147,7 +147,7 @@ class FileCommitter(PartFileCommitter):
             retries = pool.map(join, groups(small.values(), strategy))
             return [*left, *(file for group_files in retries for file in group_files)]
 
-    def hurry(self) -> None:
+    def skip_slow_work(self) -> None:
         """Disable compaction, so that the remaining files are published as they are."""
         self._compaction = None
 

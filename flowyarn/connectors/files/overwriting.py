@@ -97,7 +97,7 @@ class _Committer(Committer):
     def __init__(self, files: Committer, number: str) -> None:
         self._files = files
         self._number = number
-        self.hurry = files.hurry  # type: ignore[method-assign]
+        self.skip_slow_work = files.skip_slow_work  # type: ignore[method-assign]
         self.close = files.close  # type: ignore[method-assign]
 
     def commit(self, committables: Sequence[Any]) -> Sequence[Any]:

@@ -318,8 +318,8 @@ class _CommittingSink(Sink):
     """
 
     two_phase = True
-    takes_columns = True
-    only_reads = True
+    prefers_columns = True
+    supports_object_reuse = True
 
     def __init__(
         self, files: FileSink, row_type: RowTypeInfo, policies: Sequence[CommitPolicy]
@@ -327,7 +327,7 @@ class _CommittingSink(Sink):
         self._files = files
         self._type = row_type
         self._policies = policies
-        self.holds_back = files.holds_back
+        self.defers_commits = files.defers_commits
 
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
@@ -337,7 +337,7 @@ class _CommittingSink(Sink):
         Raises:
             ConfigurationError: If the stream is unbounded and checkpointing is disabled.
         """
-        if context.at_once:
+        if context.auto_commit:
             raise ConfigurationError(
                 "sink.partition-commit requires checkpointing for unbounded streams",
                 hint="set execution.checkpointing.interval, for example to 1 min",
@@ -412,7 +412,7 @@ class _Committer(Committer):
     def __init__(self, files: Committer, policies: Sequence[CommitPolicy]) -> None:
         self._files = files
         self._policies = policies
-        self.hurry = files.hurry  # type: ignore[method-assign]
+        self.skip_slow_work = files.skip_slow_work  # type: ignore[method-assign]
         self.close = files.close  # type: ignore[method-assign]
 
     def commit(self, committables: Sequence[Any]) -> Sequence[Any]:

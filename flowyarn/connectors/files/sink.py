@@ -94,7 +94,7 @@ class FileSink(Sink, SupportsPreprocessing):
     """
 
     two_phase = True
-    only_reads = True
+    supports_object_reuse = True
 
     def __init__(
         self,
@@ -118,8 +118,8 @@ class FileSink(Sink, SupportsPreprocessing):
                 check_interval_ms = min(age_ms, BUCKET_CHECK_INTERVAL_MS)
         self.check_interval_ms = check_interval_ms
         self.compaction = compaction
-        self.holds_back = compaction is not None
-        self.takes_columns = isinstance(form, BulkWriterFactory) and (
+        self.defers_commits = compaction is not None
+        self.prefers_columns = isinstance(form, BulkWriterFactory) and (
             form.also_by_columns or not form.by_rows
         )
 
@@ -144,7 +144,7 @@ class FileSink(Sink, SupportsPreprocessing):
             ConfigurationError: If compaction is enabled for an unbounded stream without
                 checkpointing.
         """
-        if self.compaction is not None and context.at_once:
+        if self.compaction is not None and context.auto_commit:
             raise ConfigurationError(
                 "FileSink.enable_compact requires checkpointing for unbounded streams",
                 hint="call env.enable_checkpointing(60_000)",

@@ -357,12 +357,14 @@ class _MessageLines(FileFormat):
         return self._messages.date_time_separator(options)
 
     def reader(self, options: Mapping[str, str], fields: Sequence[RowField]) -> StreamFormat:
-        return MessageLineFormat(self._messages.reading(options, fields), formats.row_type(fields))
+        return MessageLineFormat(
+            self._messages.create_deserializer(options, fields), formats.row_type(fields)
+        )
 
     def writers(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo
     ) -> BulkWriterFactory:
-        return MessageLineWriters(self._messages.writing(options, fields, row, ""), row)
+        return MessageLineWriters(self._messages.create_serializer(options, fields, row, ""), row)
 
 
 def _file_format(descriptor: FormatDescriptor) -> FileFormat:

@@ -68,9 +68,9 @@ class IcebergSink(ReplaceableSink):
     """
 
     two_phase = True
-    commits_at_once = False
-    takes_columns = True
-    only_reads = True
+    supports_auto_commit = False
+    prefers_columns = True
+    supports_object_reuse = True
 
     def __init__(
         self,

@@ -57,7 +57,7 @@ class JdbcSink(Sink):
             missing.
     """
 
-    takes_columns = True
+    prefers_columns = True
 
     def __init__(
         self,
@@ -86,10 +86,10 @@ class JdbcSink(Sink):
         self._database = Database(connection, OutputError)
         self._execution = execution
         self._exactly_once = exactly_once
-        # `only_reads` declares that input records need not be copied for this sink. The sink
-        # buffers field values until a batch is full, so that is safe only for immutable values,
-        # such as numbers and strings.
-        self.only_reads = not any(
+        # `supports_object_reuse` declares that input records need not be copied for this sink. The
+        # sink buffers field values until a batch is full, so that is safe only for immutable
+        # values, such as numbers and strings.
+        self.supports_object_reuse = not any(
             isinstance(field_type, ListTypeInfo | _ArrayTypeInfo)
             for field_type in type_info.get_field_types()
         )

@@ -151,7 +151,7 @@ class JdbcWriter(BatchWriter):
         The attempt is made only for an unbounded stream without checkpointing, whose buffered
         records would not be replayed. The connection is closed even if the attempt fails.
         """
-        if self._context.at_once and self._waiting and self._connection is not None:
+        if self._context.auto_commit and self._waiting and self._connection is not None:
             try:
                 self._write(self._waiting)
             except Exception as error:

@@ -62,7 +62,7 @@ class KafkaSink(Sink, SupportsPreprocessing):
             are invalid for exactly-once delivery.
     """
 
-    only_reads = True
+    supports_object_reuse = True
 
     def __init__(
         self,

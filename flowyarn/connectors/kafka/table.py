@@ -291,7 +291,7 @@ class KafkaTable(Connector):
                 value_names.append(column.name)
                 key = str(column.metadata).removeprefix(_VALUE_PREFIX)
                 metadata.append(RowField(key, column.data_type))
-        schema = value_format.reading_with_metadata(form.options, values, metadata)
+        schema = value_format.create_deserializer_with_metadata(form.options, values, metadata)
         key_reader = None
         if keys:
             key_form = table.format_of(KEY_FORMAT.key)
@@ -554,7 +554,7 @@ def _offsets(
 
 
 def _reading(form: FormatDescriptor, fields: Sequence[RowField]) -> DeserializationSchema:
-    return formats.message_format(form).reading(form.options, fields)
+    return formats.message_format(form).create_deserializer(form.options, fields)
 
 
 class _NullableValue(ValueOnly):
@@ -734,7 +734,7 @@ class _ProjectingSerializer(SerializationSchema):
         written = [column.name for column in columns]
         row = Types.ROW_NAMED(written, [types[place] for place in self._places])
         message_format = formats.message_format(form)
-        self._schema = message_format.writing(form.options, columns, row, subject)
+        self._schema = message_format.create_serializer(form.options, columns, row, subject)
         self._is_changelog = message_format.is_changelog
         self._all = self._places == list(range(len(names))) and written == list(names)
         self._names = written

@@ -250,7 +250,7 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         if self._pending_splits and self._by_time:
             limit_ms = self._pending_splits[0].earliest_ms - 1
             # use only the files' minimum timestamps, as Flink does
-            if not self._context.makes_watermarks:
+            if not self._context.generates_watermarks:
                 self._reached_ms = max(self._reached_ms, limit_ms)
         elif self._pending_splits and not self._pending_splits[0].begins_commit:
             limit_ms = NO_TIMESTAMP

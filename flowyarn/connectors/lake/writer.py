@@ -153,7 +153,7 @@ class LakeWriter(SinkWriter):
     """
 
     def __init__(self, layout: Layout, context: SinkWriterContext) -> None:
-        if context.at_once:
+        if context.auto_commit:
             raise ConfigurationError(
                 f"writing an unbounded stream to {layout.name} requires checkpointing, because "
                 "rows are committed at checkpoints",

@@ -289,7 +289,7 @@ class RedisSink(Sink):
             `RedisCommandDescription`.
     """
 
-    only_reads = True
+    supports_object_reuse = True
 
     def __init__(
         self, flink_jedis_config_base: FlinkJedisPoolConfig, redis_sink_mapper: RedisMapper

@@ -18,6 +18,7 @@ from flowyarn.common.serialization import DeserializationSchema, SerializationSc
 from flowyarn.common.typeinfo import RowTypeInfo
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataType, DataTypes, RowField
+from flowyarn.system.deprecation import RenamedAttributes
 from flowyarn.system.plugins import Plugins
 from flowyarn.system.text import nearest
 from flowyarn.table.alternatives import alternative_to
@@ -81,7 +82,7 @@ class Format:
         return None
 
 
-class MessageFormat(Format, ABC):
+class MessageFormat(Format, RenamedAttributes, ABC):
     """A format that encodes each row as a message, for systems such as Kafka.
 
     Attributes:
@@ -91,12 +92,18 @@ class MessageFormat(Format, ABC):
         metadata_types: The metadata that the format can read from a message, with its types.
     """
 
+    _deprecated_names = {
+        "reading": "create_deserializer",
+        "reading_with_metadata": "create_deserializer_with_metadata",
+        "writing": "create_serializer",
+    }
+
     is_changelog = False
     reads_tombstones = False
     metadata_types: Mapping[str, DataType] = {}
 
     @abstractmethod
-    def reading(
+    def create_deserializer(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
         """Return a schema that deserializes messages into rows.
@@ -106,13 +113,13 @@ class MessageFormat(Format, ABC):
             fields: The columns to read.
         """
 
-    def reading_with_metadata(
+    def create_deserializer_with_metadata(
         self,
         options: Mapping[str, str],
         fields: Sequence[RowField],
         metadata: Sequence[RowField],
     ) -> DeserializationSchema:
-        """Return a schema like `reading`, whose rows end with metadata fields.
+        """Return a schema like `create_deserializer`, whose rows end with metadata fields.
 
         A format that declares `metadata_types` must override this method.
 
@@ -122,10 +129,10 @@ class MessageFormat(Format, ABC):
             metadata: The metadata to append. Each name is a key of `metadata_types`.
         """
         assert not metadata, f"{type(self).__name__} does not read metadata"
-        return self.reading(options, fields)
+        return self.create_deserializer(options, fields)
 
     @abstractmethod
-    def writing(
+    def create_serializer(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
         """Return a schema that serializes rows into messages.
@@ -168,7 +175,7 @@ class FileFormat(Format, ABC):
     def writers(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo
     ) -> BulkWriterFactory:
-        """Return a factory for file writers. See `MessageFormat.writing` for the arguments."""
+        """Return a writer factory. See `MessageFormat.create_serializer` for the arguments."""
 
 
 @cache

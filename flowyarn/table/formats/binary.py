@@ -56,12 +56,12 @@ class Avro(MessageFormat, FileFormat):
 
     options = (AVRO_ENCODING, AVRO_CODEC, LEGACY_TIMESTAMP_MAPPING)
 
-    def reading(
+    def create_deserializer(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
         return AvroRowDecoder(fields, None, _has_json_messages(options))
 
-    def writing(
+    def create_serializer(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
         return AvroRowEncoder(fields, None, subject, _has_json_messages(options))
@@ -108,12 +108,12 @@ class AvroConfluent(MessageFormat):
         "properties.*": _CLIENT_HINT,
     }
 
-    def reading(
+    def create_deserializer(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
         return AvroRowDecoder(fields, _registry(options))
 
-    def writing(
+    def create_serializer(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
         subject = option_value(options, SUBJECT) or option_value(options, OLD_SUBJECT) or subject
@@ -130,17 +130,17 @@ class DebeziumAvroConfluent(AvroConfluent):
 
     is_changelog = True
 
-    def reading(
+    def create_deserializer(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
-        events = super().reading(options, DEBEZIUM.fields(fields, is_written=False))
+        events = super().create_deserializer(options, DEBEZIUM.fields(fields, is_written=False))
         return _DebeziumDeserializer(events, row_type(fields))
 
-    def writing(
+    def create_serializer(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
         event_fields = DEBEZIUM.fields(fields, is_written=True)
-        events = super().writing(options, event_fields, row_type(event_fields), subject)
+        events = super().create_serializer(options, event_fields, row_type(event_fields), subject)
         return ChangeSerializer(DEBEZIUM, events)
 
 

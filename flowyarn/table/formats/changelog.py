@@ -64,12 +64,12 @@ class _ChangeFormat(TextFormat):
     def __init__(self) -> None:
         self.metadata_types = {key: field.data_type for key, field in self._metadata.items()}
 
-    def reading(
+    def create_deserializer(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
-        return self.reading_with_metadata(options, fields, ())
+        return self.create_deserializer_with_metadata(options, fields, ())
 
-    def reading_with_metadata(
+    def create_deserializer_with_metadata(
         self, options: Mapping[str, str], fields: Sequence[RowField], metadata: Sequence[RowField]
     ) -> DeserializationSchema:
         metadata_columns = [
@@ -83,7 +83,7 @@ class _ChangeFormat(TextFormat):
             options,
         )
 
-    def writing(
+    def create_serializer(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
         if option_value(options, SCHEMA_INCLUDE):

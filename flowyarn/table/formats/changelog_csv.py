@@ -35,7 +35,7 @@ class ChangelogCsv(MessageFormat):
     options = (COLUMN_DELIMITER,)
     is_changelog = True
 
-    def reading(
+    def create_deserializer(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
         for field in fields:
@@ -49,7 +49,7 @@ class ChangelogCsv(MessageFormat):
             raise SqlError(f"changelog-csv.{COLUMN_DELIMITER.key} must not be empty")
         return _Deserializer(fields, delimiter)
 
-    def writing(
+    def create_serializer(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
         raise SqlError("the changelog-csv format can only be read", hint="write debezium-json")

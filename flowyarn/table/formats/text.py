@@ -115,7 +115,7 @@ class Json(TextFormat, FileFormat):
         *JSON_ENCODING_OPTIONS,
     )
 
-    def reading(
+    def create_deserializer(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> JsonRowDeserializationSchema:
         return JsonRowDeserializationSchema(
@@ -125,13 +125,13 @@ class Json(TextFormat, FileFormat):
             option_value(options, TIMESTAMP_STANDARD),
         )
 
-    def writing(
+    def create_serializer(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> JsonRowSerializationSchema:
         return JsonRowSerializationSchema(row, json_encoding(options))
 
     def reader(self, options: Mapping[str, str], fields: Sequence[RowField]) -> StreamFormat:
-        return JsonReaderFormat.for_schema(self.reading(options, fields))
+        return JsonReaderFormat.for_schema(self.create_deserializer(options, fields))
 
     def projected_reader(
         self, options: Mapping[str, str], fields: Sequence[RowField], names: Collection[str]
@@ -144,7 +144,7 @@ class Json(TextFormat, FileFormat):
     def writers(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo
     ) -> BulkWriterFactory:
-        return JsonBulkWriters.for_schema(self.writing(options, fields, row, ""))
+        return JsonBulkWriters.for_schema(self.create_serializer(options, fields, row, ""))
 
 
 class Csv(TextFormat, FileFormat):
@@ -163,12 +163,12 @@ class Csv(TextFormat, FileFormat):
         SCIENTIFIC_DECIMALS,
     )
 
-    def reading(
+    def create_deserializer(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
         return CsvRowDeserializationSchema(_csv_settings(options, fields, row_type(fields)))
 
-    def writing(
+    def create_serializer(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
         return CsvRowSerializationSchema(_csv_settings(options, fields, row))
@@ -300,18 +300,18 @@ class Raw(TextFormat, FileFormat):
     options = (CHARSET, ENDIANNESS)
     reads_tombstones = True
 
-    def reading(
+    def create_deserializer(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
         return _RawDeserializer(row_type(fields), options)
 
-    def writing(
+    def create_serializer(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
         return _RawSerializer(fields, options)
 
     def reader(self, options: Mapping[str, str], fields: Sequence[RowField]) -> StreamFormat:
-        row, schema = row_type(fields), self.reading(options, fields)
+        row, schema = row_type(fields), self.create_deserializer(options, fields)
         if row.get_field_types() != [Types.STRING()]:
             return MessageLineFormat(schema, row)
         return LineRowFormat(schema, row, _charset(options))
@@ -320,7 +320,7 @@ class Raw(TextFormat, FileFormat):
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo
     ) -> BulkWriterFactory:
         if row.get_field_types() != [Types.STRING()]:
-            return MessageLineWriters(self.writing(options, fields, row, ""), row)
+            return MessageLineWriters(self.create_serializer(options, fields, row, ""), row)
         return LineRowWriters(row, _charset(options))
 
 

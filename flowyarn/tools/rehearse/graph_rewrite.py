@@ -173,7 +173,7 @@ class Rows(Sink):
             index to the path.
     """
 
-    only_reads = True
+    supports_object_reuse = True
 
     def __init__(self, path: str) -> None:
         self._path = path

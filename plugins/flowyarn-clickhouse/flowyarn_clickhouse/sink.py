@@ -41,8 +41,8 @@ class ClickHouseSink(Sink):
         flush_interval_ms: The interval between periodic flushes, in milliseconds.
     """
 
-    takes_columns = True
-    only_reads = True
+    prefers_columns = True
+    supports_object_reuse = True
 
     def __init__(
         self,

@@ -36,7 +36,7 @@ class MongoSink(Sink):
         flush_interval_ms: The interval between periodic flushes, in milliseconds.
     """
 
-    only_reads = True
+    supports_object_reuse = True
 
     def __init__(
         self,

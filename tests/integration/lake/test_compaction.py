@@ -73,7 +73,7 @@ class Mirror:
             subtask_index=0,
             input_type=TYPE,
             checkpointed=False,
-            at_once=False,
+            auto_commit=False,
             restored_checkpoint_id=self._checkpoint_id - 1,
             checkpoint_id=self._checkpoint_id,
         )

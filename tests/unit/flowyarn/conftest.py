@@ -26,7 +26,7 @@ class EnumeratorContext:
     def __init__(self, parallelism=1, batch=False):
         self.parallelism = parallelism
         self.batch = batch
-        self.makes_watermarks = True
+        self.generates_watermarks = True
         self.clock = ManualClock()
         self.watermarks = []
         self.assigned = []
@@ -181,7 +181,7 @@ class WriterContext:
         self.input_type = input_type
         self.bounded = bounded
         self.checkpointed = checkpointed
-        self.at_once = not (bounded or checkpointed)
+        self.auto_commit = not (bounded or checkpointed)
         self.commit_requested = False
         self.restored_checkpoint_id = restored
         self.checkpoint_id = 0

@@ -381,10 +381,10 @@ class RowProcessOperator(FunctionOperator[S]):
             return  # the watermark did not advance; overdue timers fire when it next does
         timers.watermark = watermark
         if isinstance(timers, KeyedTimerService):
-            timers.over = self._is_end_of_batch_input(watermark)
+            timers.end_of_input = self._is_end_of_batch_input(watermark)
             if timers.event:
                 yield from self._fire(timers.event, watermark, TimeDomain.EVENT_TIME, out)
-            if timers.over and timers.processing:
+            if timers.end_of_input and timers.processing:
                 yield from self._fire(timers.processing, watermark, TimeDomain.PROCESSING_TIME, out)
 
     def _fire(

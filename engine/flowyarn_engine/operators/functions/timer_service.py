@@ -76,13 +76,13 @@ class KeyedTimerService(UnkeyedTimerService):
         self._backend = backend
         self.event = backend.timer_queue(EVENT_TIMERS)
         self.processing = backend.timer_queue(PROCESSING_TIMERS)
-        self.over = False
+        self.end_of_input = False
         #: The earliest time for which a callback is scheduled, in ms.
         self._scheduled_ms: float = _NEVER
 
     def register_event_time_timer(self, timestamp: int) -> None:
         """Register a timer that fires when the watermark reaches `timestamp`."""
-        if not self.over:
+        if not self.end_of_input:
             if timestamp > MAX_WATERMARK:
                 raise _timestamp_out_of_range(timestamp)
             if type(timestamp) is not int:
@@ -91,7 +91,7 @@ class KeyedTimerService(UnkeyedTimerService):
 
     def register_processing_time_timer(self, timestamp: int) -> None:
         """Register a timer that fires when processing time reaches `timestamp`."""
-        if not self.over:
+        if not self.end_of_input:
             if timestamp > MAX_WATERMARK:
                 raise _timestamp_out_of_range(timestamp)
             self.processing.add(int(timestamp), self._backend.key)
@@ -108,11 +108,11 @@ class KeyedTimerService(UnkeyedTimerService):
     def begin_key(self) -> None:
         """Reset the watermark for the next key, after the previous key's timers have fired."""
         self.watermark = NO_TIMESTAMP
-        self.over = False
+        self.end_of_input = False
 
     def add(self, event_time: bool, timestamp_ms: int, key: Any, namespace: Any) -> None:
         """Register a timer for a key and namespace."""
-        if self.over:
+        if self.end_of_input:
             return
         if event_time:
             self.event.add(timestamp_ms, key, namespace)

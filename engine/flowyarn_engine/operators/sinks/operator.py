@@ -35,6 +35,7 @@ from flowyarn.io.base import Committer, Sink, SinkWriter
 from flowyarn.metrics import MetricGroup
 from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import Clock
+from flowyarn.system.deprecation import RenamedAttributes
 from flowyarn.system.pause_detector import before_writing
 from flowyarn_engine.operators.operator import (
     CheckpointRequest,
@@ -93,8 +94,10 @@ def events_of(committables: Sequence[bytes]) -> Iterator[bytes]:
     yield LAST + pickle.dumps(part)
 
 
-class _WriterContext:
+class _WriterContext(RenamedAttributes):
     """A `SinkWriterContext` that wraps an operator context and manages the writer's timers."""
+
+    _deprecated_names = {"at_once": "auto_commit"}
 
     def __init__(self, context: OperatorContext) -> None:
         self._context = context
@@ -102,7 +105,7 @@ class _WriterContext:
         task = context.task
         self.bounded = context.blob.bounded
         self.checkpointed = task.checkpointed
-        self.at_once = not (self.bounded or self.checkpointed)
+        self.auto_commit = not (self.bounded or self.checkpointed)
         self.job_id = task.job_id
         self.sink_id = sink_id(task.job_id, context.operator_id)
         self.attempt_id = task.attempt_id
@@ -167,10 +170,10 @@ class SinkWriterOperator(Operator[SinkSpec]):
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
         self._sink: Sink = self.spec.sink
-        self.takes_columns = self._sink.takes_columns
-        self.only_reads = self._sink.only_reads or reuses_objects(context)
+        self.takes_columns = self._sink.prefers_columns
+        self.only_reads = self._sink.supports_object_reuse or reuses_objects(context)
         self._writer_context = _WriterContext(context)
-        self.completes = self._sink.two_phase and self._writer_context.at_once
+        self.completes = self._sink.two_phase and self._writer_context.auto_commit
         self._uninterrupted = _UninterruptedCalls()
         self._writer: SinkWriter | None = None
         self._watermark = NO_TIMESTAMP

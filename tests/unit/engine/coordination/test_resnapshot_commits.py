@@ -112,7 +112,7 @@ class Attempt:
             subtask_index=0,
             input_type=TYPE,
             checkpointed=True,
-            at_once=False,
+            auto_commit=False,
             restored_checkpoint_id=number - 1,
             checkpoint_id=number,
         )

@@ -41,7 +41,7 @@ class World(Committer):
         self.done += committables
         return ()
 
-    def hurry(self):
+    def skip_slow_work(self):
         self.done.append("in a hurry")
 
     def close(self):
@@ -232,7 +232,7 @@ def test_cancelled_job_commits_checkpointed_output_before_removing_uncommitted_o
 
 
 class Collecting(Into):
-    holds_back = True
+    defers_commits = True
 
     def defer_commit(self, committables, checkpoint_id):
         return [one > str(checkpoint_id) for one in committables]
@@ -243,7 +243,7 @@ def test_cancellation_keeps_only_pending_output_of_a_retained_checkpoint_or_save
     keeps_checkpoints,
 ):
     class AtTheEnd(Into):
-        shows_at_end = True
+        commits_at_end_of_input = True
 
     def state(name):
         return OF_STATE + encode(name)

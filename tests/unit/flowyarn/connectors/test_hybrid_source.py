@@ -24,7 +24,7 @@ class Wire:
 
     source_id = "job-source"
     batch = False
-    makes_watermarks = False
+    generates_watermarks = False
     send_watermark = None
     configuration = {}
     output_type = None

@@ -200,5 +200,5 @@ def test_csv_from_columns_matches_csv_from_rows(options: dict[str, str]) -> None
     columns = RecordBatch.from_rows(rows, type_info=type_info).columns()
     for start in range(0, ROUNDS, 3):  # small slices are often ASCII, which has its own code
         writer.write_batch(columns[start : start + 3])
-    lines = Csv().writing(options, fields, type_info, "").serialize_all(rows)
+    lines = Csv().create_serializer(options, fields, type_info, "").serialize_all(rows)
     assert file.getvalue().split(b"\n") == b"\n".join([*lines, b""]).split(b"\n")

@@ -30,7 +30,7 @@ class Letters(Connector):
     def write(self, rows, table, name):
         form = table.format_of()
         fields, kind = table.schema.written_fields, rows.get_type()
-        schema = message_format(form).writing(form.options, fields, kind, name)
+        schema = message_format(form).create_serializer(form.options, fields, kind, name)
         return rows.sink_to(Letterbox(table.options["path"], schema))
 
 
@@ -54,10 +54,10 @@ class Writer(SinkWriter):
 class Shouted(MessageFormat):
     options = ("mark",)
 
-    def reading(self, options, fields):
+    def create_deserializer(self, options, fields):
         raise NotImplementedError
 
-    def writing(self, options, fields, row, subject):
+    def create_serializer(self, options, fields, row, subject):
         return Shouting(options.get("mark", "!"))
 
 

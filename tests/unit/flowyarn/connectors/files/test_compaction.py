@@ -253,7 +253,7 @@ def test_compaction_supports_delimiter_and_custom_compactor(tmp_path, writer_con
 def test_identical_file_compactor_leaves_files_unchanged(tmp_path, writer_context):
     sink = sink_of(tmp_path, strategy(size=1000), FileCompactor.identical_file_compactor())
     committables = prepared(sink, writer_context, ["a1"])
-    assert not sink.holds_back
+    assert not sink.defers_commits
     sink.create_committer().commit(committables)
     assert [some for _, some in shown(tmp_path)] in ([["a1.0"], ["a1.1"]], [["a1.1"], ["a1.0"]])
 
@@ -261,7 +261,7 @@ def test_identical_file_compactor_leaves_files_unchanged(tmp_path, writer_contex
 def test_cancelled_job_commits_pending_files_uncompacted(tmp_path, writer_context):
     sink = sink_of(tmp_path, strategy(size=1000))
     committer = sink.create_committer()
-    committer.hurry()
+    committer.skip_slow_work()
     committer.commit(prepared(sink, writer_context, ["a1"]))
     assert sorted(some for _, some in shown(tmp_path)) == [["a1.0"], ["a1.1"]]
 

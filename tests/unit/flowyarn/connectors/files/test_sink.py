@@ -319,7 +319,7 @@ def test_bulk_format_sink_rolls_part_files_only_on_checkpoint(tmp_path, writer_c
     schema = CsvSchema.builder().add_string_column("a").add_number_column("b").build()
     builder = FileSink.for_bulk_format(str(tmp_path), CsvBulkWriters.for_schema(schema))
     sink = builder.build()
-    assert sink.takes_columns
+    assert sink.prefers_columns
     writer = sink.create_writer(writer_context())
     writer.write_batch(batch({"a": "x", "b": 1}, ("y", 2)), 0)
     typed = RecordBatch.from_rows([("z", 3)], type_info=Types.TUPLE([Types.STRING(), Types.INT()]))

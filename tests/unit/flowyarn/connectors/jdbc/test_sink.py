@@ -32,8 +32,8 @@ INSERT = "INSERT INTO t VALUES (?, ?)"
 class Context:
     """A fake `SinkWriterContext` whose timers the test fires manually."""
 
-    def __init__(self, at_once: bool = False) -> None:
-        self.at_once = at_once
+    def __init__(self, auto_commit: bool = False) -> None:
+        self.auto_commit = auto_commit
         self.clock = ManualClock()
         self.timers: list[tuple[int, Callable[[], None]]] = []
         self.user_code = nullcontext
@@ -150,14 +150,14 @@ def test_writer_rejects_record_of_wrong_type(table: Table) -> None:
             writer.write_batch(RecordBatch.from_rows([Row(1, "1"), wrong]), NO_TIMESTAMP)
 
 
-@pytest.mark.parametrize("at_once", [True, False])
+@pytest.mark.parametrize("auto_commit", [True, False])
 def test_writer_flushes_on_close_only_in_unbounded_jobs_without_checkpointing(
-    table: Table, at_once: bool
+    table: Table, auto_commit: bool
 ) -> None:
-    writer = table.writer(Context(at_once))
+    writer = table.writer(Context(auto_commit))
     writer.write_batch(batch(1), NO_TIMESTAMP)
     writer.close()
-    assert table.numbers() == ([1] if at_once else [])
+    assert table.numbers() == ([1] if auto_commit else [])
 
 
 def test_instant_is_converted_to_utc_datetime(table: Table) -> None:

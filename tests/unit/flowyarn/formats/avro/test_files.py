@@ -63,7 +63,7 @@ def test_file_sink_writes_avro_files(tmp_path, writer_context):
     builder = FileSink.for_bulk_format(str(tmp_path), AvroBulkWriters.for_generic_record(schema))
     builder.with_bucket_assigner(BucketAssigner.base_path_bucket_assigner())
     sink = pickle.loads(pickle.dumps(builder.build()))
-    assert not sink.takes_columns
+    assert not sink.prefers_columns
     writer = sink.create_writer(writer_context())
     writer.write_batch(RecordBatch.from_rows(RECORDS), 0)
     writer.write_batch(RecordBatch.from_rows([Row(id="r", value=None, tags=[])]), 0)

@@ -23,7 +23,7 @@ LENIENT = {"ignore-parse-errors": "true"}
 
 def schema_of(data_type, options, name="json"):
     fields = [RowField("v", data_type), RowField("id", INT)]
-    return message_format(FormatDescriptor(name)).reading(options, fields)
+    return message_format(FormatDescriptor(name)).create_deserializer(options, fields)
 
 
 def read(data_type, text, options):

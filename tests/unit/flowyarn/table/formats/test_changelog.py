@@ -25,7 +25,7 @@ def changes(name: str, message: Any, ignores: bool = False, **options: str) -> l
     """Deserialize a message into tuples of the short row kind and the field values."""
     if ignores:
         options["ignore-parse-errors"] = "true"
-    reading = message_format(FormatDescriptor(name)).reading(options, FIELDS)
+    reading = message_format(FormatDescriptor(name)).create_deserializer(options, FIELDS)
     schema = pickle.loads(pickle.dumps(reading))
     schema.open()
     rows = schema.deserialize(json.dumps(message).encode())
@@ -76,7 +76,9 @@ def test_invalid_change_event_raises_unless_errors_are_ignored(message: Any, rea
 
 @pytest.mark.parametrize("name", ["debezium-json", "canal-json", "maxwell-json", "ogg-json"])
 def test_cdc_format_round_trips(name: str) -> None:
-    schema = message_format(FormatDescriptor(name)).writing({}, FIELDS, row_type(FIELDS), "")
+    schema = message_format(FormatDescriptor(name)).create_serializer(
+        {}, FIELDS, row_type(FIELDS), ""
+    )
     schema.open()
     for kind, expected in zip(RowKind, ("+I", "-D", "+I", "-D"), strict=True):
         row = Row.of_kind(kind, 1, "b")
@@ -100,7 +102,7 @@ def test_debezium_payload_requires_schema_include() -> None:
 
 @pytest.mark.parametrize("kind", RowKind)
 def test_changelog_json_preserves_row_kind(kind: RowKind) -> None:
-    schema = message_format(FormatDescriptor("changelog-json")).writing(
+    schema = message_format(FormatDescriptor("changelog-json")).create_serializer(
         {}, FIELDS, row_type(FIELDS), ""
     )
     schema.open()
@@ -135,8 +137,8 @@ def subjects(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
 def test_debezium_avro_round_trips(subjects: dict[str, Any], prefix: str) -> None:
     form = message_format(FormatDescriptor("debezium-avro-confluent"))
     options = {f"{prefix}url": "http://127.0.0.1:1", f"{prefix}subject": "changes"}
-    writing = form.writing(options, FIELDS, row_type(FIELDS), "t-value")
-    reading = form.reading(options, FIELDS)
+    writing = form.create_serializer(options, FIELDS, row_type(FIELDS), "t-value")
+    reading = form.create_deserializer(options, FIELDS)
     writing.open()
     reading.open()
     for kind, expected in zip(RowKind, ("+I", "-D", "+I", "-D"), strict=True):
@@ -149,4 +151,4 @@ def test_debezium_avro_round_trips(subjects: dict[str, Any], prefix: str) -> Non
 def test_confluent_avro_sink_requires_subject() -> None:
     form = message_format(FormatDescriptor("avro-confluent"))
     with pytest.raises(SqlError, match="requires the format option 'subject'"):
-        form.writing({"url": "http://127.0.0.1:1"}, FIELDS, row_type(FIELDS), "")
+        form.create_serializer({"url": "http://127.0.0.1:1"}, FIELDS, row_type(FIELDS), "")

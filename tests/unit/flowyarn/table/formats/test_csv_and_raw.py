@@ -27,7 +27,7 @@ def columns(*types: DataType) -> list[RowField]:
 
 
 def read_messages(lines: list[bytes], options: dict[str, str], *types: DataType) -> list[Any]:
-    rows = Csv().reading(options, columns(*types)).deserialize_all(lines)
+    rows = Csv().create_deserializer(options, columns(*types)).deserialize_all(lines)
     return [tuple(row) for row in rows if row is not None]
 
 
@@ -105,7 +105,7 @@ def test_csv_field_delimiter_accepts_java_escapes(read: Any, option: str, delimi
 
 def test_csv_rejects_field_delimiter_with_several_characters() -> None:
     with pytest.raises(SqlError, match="must be a single character"):
-        Csv().reading({"field-delimiter": "||"}, columns(INT))
+        Csv().create_deserializer({"field-delimiter": "||"}, columns(INT))
 
 
 @pytest.mark.parametrize(
@@ -125,8 +125,8 @@ def test_raw_encodes_numbers_in_both_byte_orders(
 ) -> None:
     fields, data = columns(data_type), bytes.fromhex(big_endian)
     for options, message in (({}, data), ({"endianness": "little-endian"}, data[::-1])):
-        serializer = Raw().writing(options, fields, row_type(fields), "")
+        serializer = Raw().create_serializer(options, fields, row_type(fields), "")
         assert serializer.serialize_all([Row(value), Row(None)]) == [message, None]
-        assert list(Raw().reading(options, fields).deserialize(message)) == [value]
+        assert list(Raw().create_deserializer(options, fields).deserialize(message)) == [value]
     with pytest.raises(InputError, match="must have a size of"):
-        Raw().reading({}, fields).deserialize(data + b"\0")
+        Raw().create_deserializer({}, fields).deserialize(data + b"\0")

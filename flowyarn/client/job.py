@@ -114,9 +114,9 @@ def _check_dead_letters(graph: JobGraph) -> None:
     """
     configuration = Configuration(dict(graph.configuration))
     keeps = configuration.get(options.KEEP_FAILED_CALLS)
-    if configuration.get(options.FAILED_RECORDS) and not keeps:
+    if configuration.get(options.DEAD_LETTER_MAX_RECORDS) and not keeps:
         raise ConfigurationError(
-            f"{options.FAILED_RECORDS.key} would lose the records",
+            f"{options.DEAD_LETTER_MAX_RECORDS.key} would lose the records",
             detail=f"{options.KEEP_FAILED_CALLS.key} is false",
             hint="remove one of the two options",
         )
@@ -153,7 +153,7 @@ def _resolve_checkpoint_paths(graph: JobGraph) -> None:
         StateError: If the program lacks classes that the restored state needs.
     """
     configuration = Configuration(dict(graph.configuration))
-    for option in (options.CHECKPOINT_DIR, options.SAVEPOINT_DIR, options.FAILED_RECORDS_DIR):
+    for option in (options.CHECKPOINT_DIR, options.SAVEPOINT_DIR, options.DEAD_LETTER_DIR):
         directory = configuration.get(option)
         if directory:
             graph.configuration[option.key] = absolute(directory)

@@ -395,7 +395,7 @@ CLAIM_MODE: ConfigOption[str] = _option(
 # ------------------------------------------------------------------ Dead-letter queue and debugging
 _section = "Dead-letter queue and debugging"
 
-FAILED_RECORDS: ConfigOption[int] = _option(
+DEAD_LETTER_MAX_RECORDS: ConfigOption[int] = _option(
     "task.dead-letter.max-records", _INTEGER, 0, minimum=0,
     description="Maximum number of records that each subtask may send to the dead-letter queue. If "
     "a user function raises an exception, the record is stored in this queue and the job "
@@ -403,8 +403,8 @@ FAILED_RECORDS: ConfigOption[int] = _option(
     "queue. Applies to `map`, `filter`, `flat_map` and process functions, including their timers. "
     "Use `flow debug` to inspect the records.",
 )
-FAILED_RECORDS_DIR: ConfigOption[str | None] = _option(
-    "task.failed-records.dir", _STRING, None,
+DEAD_LETTER_DIR: ConfigOption[str | None] = _option(
+    "task.dead-letter.dir", _STRING, None, old=("task.failed-records.dir",),
     description="Directory of the dead-letter queue, as a path or URL that all machines can "
     "access. flowyarn never deletes the records in it. Defaults to the subdirectory `dead-letters` "
     "of `execution.checkpointing.dir` or `high-availability.storageDir`. If neither is set, the "

@@ -1,6 +1,6 @@
 """The durable store of dead-letter records. flowyarn never expires or evicts them.
 
-    <task.failed-records.dir>/<job name>-<job id>/
+    <task.dead-letter.dir>/<job name>-<job id>/
         <operator id>-<subtask>-<checkpoint id>-<attempt id>-<first number>-<count>.records
         job.zip
 
@@ -58,7 +58,7 @@ class DeadLetterStore:
 
     @classmethod
     def of_job(cls, root: str, job_name: str, job_id: str, mode: int = PRIVATE) -> DeadLetterStore:
-        """Return the store of a job below `task.failed-records.dir`."""
+        """Return the store of a job below `task.dead-letter.dir`."""
         return cls(join(root, f"{_escaped(job_name)}-{job_id}"), mode)
 
     @classmethod

@@ -105,7 +105,7 @@ def namesakes_with_dead_letters(directory: Path) -> list[str]:
     # `job_graph` file may be missing.
     with suppress(OSError, FlowyarnError):
         graph = JobGraph.FromString((directory / "job_graph").read_bytes())
-        if root := graph.configuration.get(options.FAILED_RECORDS_DIR.key):
+        if root := Configuration(dict(graph.configuration)).get(options.DEAD_LETTER_DIR):
             stores = DeadLetterStore.search(root, graph.name)
             return [store.path for store in stores if not store.path.endswith(graph.job_id)]
     return []

@@ -49,9 +49,13 @@ from flowyarn_engine.taskmanager.failures.error_report import users_call
 from flowyarn_engine.taskmanager.snapshot.state_reader import read_state
 
 #: Job options that are ignored when the operator runs locally. `ROCKSDB_LOCAL_DIR` and `TMP_DIRS`
-#: are directories on the cluster's machines. `FAILED_RECORDS` would dead-letter a failing record
-#: instead of raising the error.
-_IGNORED_OPTIONS: Final = (options.ROCKSDB_LOCAL_DIR, options.TMP_DIRS, options.FAILED_RECORDS)
+#: are directories on the cluster's machines. `DEAD_LETTER_MAX_RECORDS` would dead-letter a failing
+#: record instead of raising the error.
+_IGNORED_OPTIONS: Final = (
+    options.ROCKSDB_LOCAL_DIR,
+    options.TMP_DIRS,
+    options.DEAD_LETTER_MAX_RECORDS,
+)
 #: Advancing the clock by this many milliseconds (a century) fires all processing-time windows.
 _CENTURY_MS: Final = 100 * 365 * 24 * 3600 * 1000
 

@@ -79,13 +79,28 @@ def test_records_survive_checkpoint_clean_up(tmp_path: Path) -> None:
 def test_job_fails_if_the_dead_letter_directory_cannot_be_written(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(JobFailedError, match="cannot write 1 dead-letter records"):
-        run("payments", [1, 0], ENABLED | {"task.failed-records.dir": str(tmp_path / "file")})
+        run("payments", [1, 0], ENABLED | {"task.dead-letter.dir": str(tmp_path / "file")})
+
+
+def test_deprecated_directory_key_works_with_a_warning(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    run("payments", [1, 0], ENABLED | {"task.failed-records.dir": str(tmp_path / "records")})
+    assert len(DeadLetterStore.search(str(tmp_path / "records"), "payments")) == 1
+    assert "task.failed-records.dir is deprecated: use task.dead-letter.dir" in caplog.text
+
+
+def test_directory_in_a_job_graph_of_0_1_0_overrides_the_cluster() -> None:
+    graph = JobGraph(configuration=ENABLED | {"task.failed-records.dir": "/of-job"})
+    cluster = Configuration({"task.dead-letter.dir": "/of-cluster"})
+    set_dead_letter_options(cluster, graph, DefaultStorage("/checkpoints", shared=True))
+    assert graph.configuration["task.dead-letter.dir"] == "/of-job"
 
 
 @pytest.mark.slow
 def test_large_record_is_stored_without_truncation(tmp_path: Path) -> None:
     record = [{"n": n} for n in range(120_000)]
-    run("payments", [record], ENABLED | {"task.failed-records.dir": str(tmp_path / "records")})
+    run("payments", [record], ENABLED | {"task.dead-letter.dir": str(tmp_path / "records")})
     [store] = DeadLetterStore.search(str(tmp_path / "records"), "payments")
     [(_, line)] = store.records()
     assert read_literals(line.decode())["arguments"] == [record]
@@ -161,7 +176,7 @@ def test_default_dead_letter_directory_must_be_accessible_from_all_machines(
             set_dead_letter_options(Configuration(cluster), graph, storage)
     else:
         set_dead_letter_options(Configuration(cluster), graph, storage)
-        assert graph.configuration["task.failed-records.dir"] == f"{expected}/dead-letters"
+        assert graph.configuration["task.dead-letter.dir"] == f"{expected}/dead-letters"
 
 
 @pytest.mark.parametrize("on_cluster", [False, pytest.param(True, marks=pytest.mark.extended)])

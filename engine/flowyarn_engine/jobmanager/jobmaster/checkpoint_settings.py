@@ -220,20 +220,23 @@ def set_dead_letter_options(
             directory.
     """
     job = Configuration(dict(graph.configuration))
-    if not job.get(options.FAILED_RECORDS):
+    if not job.get(options.DEAD_LETTER_MAX_RECORDS):
         return
     merged = Configuration(cluster)
     merged.add_all(job)
+    # A job graph of 0.1.0 has the deprecated key, which the cluster's current key would hide.
+    if job_directory := job.get(options.DEAD_LETTER_DIR):
+        merged.set(options.DEAD_LETTER_DIR, job_directory)
     directory = configured_dead_letter_directory(merged) or default.dead_letters
     if not directory and default.shared and is_local(default.directory):
         directory = local_dead_letter_directory()
     if not directory:
         raise ConfigurationError(
-            f"{options.FAILED_RECORDS.key} requires a directory that is accessible from all "
-            "machines",
-            hint=f"set {options.FAILED_RECORDS_DIR.key} or {options.CHECKPOINT_DIR.key}",
+            f"{options.DEAD_LETTER_MAX_RECORDS.key} requires a directory that is accessible from "
+            "all machines",
+            hint=f"set {options.DEAD_LETTER_DIR.key} or {options.CHECKPOINT_DIR.key}",
         )
-    graph.configuration[options.FAILED_RECORDS_DIR.key] = directory
+    graph.configuration[options.DEAD_LETTER_DIR.key] = directory
     permissions = options.CHECKPOINT_PERMISSIONS
     graph.configuration[permissions.key] = merged.get(permissions)
 
@@ -244,7 +247,7 @@ def configured_dead_letter_directory(configuration: Configuration) -> str | None
     Without an explicit setting, a subdirectory of the checkpoint directory or of the
     high-availability storage directory is used.
     """
-    if directory := configuration.get(options.FAILED_RECORDS_DIR):
+    if directory := configuration.get(options.DEAD_LETTER_DIR):
         return absolute(directory)
     parent = configuration.get(options.CHECKPOINT_DIR) or configuration.get(options.HA_STORAGE_DIR)
     return join(absolute(parent), DEAD_LETTERS) if parent else None
@@ -261,5 +264,5 @@ def local_dead_letter_directory() -> str:
     except RuntimeError as error:
         raise ConfigurationError(
             "there is no home directory for dead-letter records",
-            hint=f"set {options.FAILED_RECORDS_DIR.key}",
+            hint=f"set {options.DEAD_LETTER_DIR.key}",
         ) from error

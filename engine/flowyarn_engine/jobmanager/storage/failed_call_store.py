@@ -30,6 +30,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import FlowyarnError
 from flowyarn.io.filesystems import join, reading
@@ -111,7 +112,8 @@ class FailedCalls:
         if graph.job_id in self._uploads:
             return
         configuration = graph.configuration
-        root = configuration[options.FAILED_RECORDS_DIR.key]
+        root = Configuration(dict(configuration)).get(options.DEAD_LETTER_DIR)
+        assert root is not None, "the JobManager sets the default"
         mode = int(configuration[options.CHECKPOINT_PERMISSIONS.key], 8)
         store = DeadLetterStore.of_job(root, graph.name, graph.job_id, mode)
         _write(directory / _DEAD_LETTERS, store.path.encode())

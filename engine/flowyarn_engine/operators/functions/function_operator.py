@@ -206,7 +206,7 @@ class FunctionOperator(Operator[S]):
         self.keyed = any(reader is not None for reader in self.key_readers)
         self.dead_letters_enabled = (
             self.can_dead_letter
-            and Configuration(context.configuration).get(options.FAILED_RECORDS) > 0
+            and Configuration(context.configuration).get(options.DEAD_LETTER_MAX_RECORDS) > 0
             and not any(map(is_ours, self.spec.functions))
         )
         # If the previous attempt failed in a user function, the function may fail on the same

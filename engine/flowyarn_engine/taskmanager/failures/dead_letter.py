@@ -50,7 +50,7 @@ class DeadLetterReporter:
     @cached_property
     def _store(self) -> DeadLetterStore:
         configuration = Configuration(self._context.configuration)
-        root = configuration.get(options.FAILED_RECORDS_DIR)
+        root = configuration.get(options.DEAD_LETTER_DIR)
         assert root is not None, "the JobManager sets the default"
         mode = int(configuration.get(options.CHECKPOINT_PERMISSIONS), 8)
         return DeadLetterStore.of_job(root, self._task.job_name, self._task.job_id, mode)
@@ -104,7 +104,7 @@ class DeadLetterReporter:
             raise OutputError(
                 f"cannot write {len(calls)} dead-letter records to {self._store.path}",
                 detail=str(error),
-                hint=f"set {options.FAILED_RECORDS_DIR.key} to a directory that all "
+                hint=f"set {options.DEAD_LETTER_DIR.key} to a directory that all "
                 "TaskManagers can write to",
             ) from error
         self._written += len(calls)

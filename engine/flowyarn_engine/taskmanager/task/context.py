@@ -88,7 +88,7 @@ class SlotServices:
         self.work_dir = work_dir
         self.send = send
         self.managed_memory_bytes = managed_memory_bytes
-        self.dead_letter_max = Configuration(configuration).get(options.FAILED_RECORDS)
+        self.dead_letter_max = Configuration(configuration).get(options.DEAD_LETTER_MAX_RECORDS)
         self._job_dir = job_dir
         self._has_warned = False
 

@@ -49,12 +49,13 @@ def test_only_the_latest_failed_function_calls_of_the_latest_jobs_are_retained(
     assert archive_of(job().job_id) is None and archive_of(job(3).job_id) is not None
 
 
+@pytest.mark.parametrize("key", ["task.dead-letter.dir", "task.failed-records.dir"])
 def test_dead_letter_count_sums_the_last_reports_of_current_subtasks(
-    run_directory: Path, tmp_path: Path
+    run_directory: Path, tmp_path: Path, key: str
 ) -> None:
     def graph(parallelism: int) -> JobGraph:
         graph = job(parallelism=parallelism)
-        graph.configuration[options.FAILED_RECORDS_DIR.key] = str(tmp_path / "records")
+        graph.configuration[key] = str(tmp_path / "records")
         graph.configuration[options.CHECKPOINT_PERMISSIONS.key] = "700"
         return graph
 

@@ -2,7 +2,7 @@
 
     scripts/bench nexmark-sql [--variant flat] [--only q5 ...] [--on flowyarn flink]
 
-The queries are in queries.sql. To run the Nexmark project's own texts, pass the directory with its
+The queries are in queries.sql. To run the Nexmark project's own files, pass the directory with its
 q0.sql to q22.sql as `--queries DIRECTORY`. Their results are checked against those of queries.sql.
 
 The variants are:

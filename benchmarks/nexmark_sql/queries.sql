@@ -3,6 +3,7 @@
 --
 -- Each query has the result and the operators of the Nexmark project's version, so that the
 -- measurements are comparable with other published ones. Do not replace a query with a cheaper one.
+-- In particular, q5, q14 and q21 repeat computations that an engine may or may not share.
 
 -- q0: Forwards the bids unchanged, which measures the cost of the source and the runtime.
 SELECT auction, bidder, price, `dateTime`, extra FROM bid;
@@ -14,10 +15,9 @@ SELECT auction, bidder, 0.908 * price AS euros, `dateTime`, extra FROM bid;
 SELECT auction, price FROM bid WHERE MOD(auction, 123) = 0;
 
 -- q3: Lists the auctions of category 10 whose seller lives in California, Idaho or Oregon.
-WITH offers AS (SELECT id AS auction_id, seller FROM auction WHERE category = 10),
-residents AS (SELECT id, name, city, state FROM person WHERE state IN ('CA', 'ID', 'OR'))
-SELECT name, city, state, auction_id
-FROM offers JOIN residents ON seller = id;
+SELECT name, city, state, lot.id
+FROM auction AS lot JOIN person ON seller = person.id
+WHERE category = 10 AND (state = 'CA' OR state = 'ID' OR state = 'OR');
 
 -- q4: Averages the closing prices of each category. The closing price of an auction is the highest
 -- bid that was placed while the auction was open.
@@ -35,10 +35,14 @@ WITH popularity AS (
     FROM TABLE(HOP(TABLE bid, DESCRIPTOR(`dateTime`), INTERVAL '2' SECOND, INTERVAL '10' SECOND))
     GROUP BY auction, window_start, window_end
 ),
+-- Flink shares the two aggregates only if their counts have the same name.
+tallies AS (
+    SELECT COUNT(*) AS bids, window_start AS peak_start, window_end AS peak_end
+    FROM TABLE(HOP(TABLE bid, DESCRIPTOR(`dateTime`), INTERVAL '2' SECOND, INTERVAL '10' SECOND))
+    GROUP BY auction, window_start, window_end
+),
 peaks AS (
-    SELECT MAX(bids) AS most_bids, window_start AS peak_start, window_end AS peak_end
-    FROM popularity
-    GROUP BY window_start, window_end
+    SELECT MAX(bids) AS most_bids, peak_start, peak_end FROM tallies GROUP BY peak_start, peak_end
 )
 SELECT auction, bids
 FROM popularity JOIN peaks ON window_start = peak_start AND window_end = peak_end
@@ -107,14 +111,13 @@ FROM arrivals JOIN side_input FOR SYSTEM_TIME AS OF arrivals.arrival
 
 -- q14: Selects the bids between 1 and 50 million euros, labels them with the time of day, and counts
 -- a letter in their padding with a user-defined function.
-WITH converted AS (SELECT *, 0.908 * price AS euros, HOUR(`dateTime`) AS clock FROM bid)
-SELECT auction, bidder, euros,
-    CASE WHEN clock BETWEEN 8 AND 18 THEN 'dayTime'
-        WHEN clock <= 6 OR clock >= 20 THEN 'nightTime'
+SELECT auction, bidder, 0.908 * price AS euros,
+    CASE WHEN HOUR(`dateTime`) BETWEEN 8 AND 18 THEN 'dayTime'
+        WHEN HOUR(`dateTime`) < 7 OR HOUR(`dateTime`) > 19 THEN 'nightTime'
         ELSE 'otherTime' END AS time_of_day,
     `dateTime`, extra, count_char(extra, 'c') AS letters
-FROM converted
-WHERE euros > 1000000 AND euros < 50000000;
+FROM bid
+WHERE 0.908 * price > 1000000 AND 0.908 * price < 50000000;
 
 -- q15: For each day, counts the bids, the distinct bidders and the distinct auctions, in total and
 -- in three price bands.
@@ -184,22 +187,19 @@ WITH ranking AS (
 SELECT * FROM ranking WHERE place <= 10;
 
 -- q20: Adds the details of the auction to each bid in category 10.
-WITH lots AS (SELECT * FROM auction WHERE category = 10)
-SELECT bid.*, itemName, description, initialBid, reserve, lots.`dateTime` AS opened, expires,
-    seller, category, lots.extra AS lot_extra
-FROM bid JOIN lots ON bid.auction = id;
+SELECT bid.*, itemName, description, initialBid, reserve, lot.`dateTime` AS opened, expires,
+    seller, category, lot.extra AS lot_extra
+FROM bid JOIN auction AS lot ON bid.auction = id
+WHERE category = 10;
 
 -- q21: Adds a channel id to each bid, and drops the bids that have none. Four well-known channels
 -- have fixed ids, and the others have theirs in a parameter of the URL.
-WITH parsed AS (
-    SELECT *, LOWER(channel) AS site, REGEXP_EXTRACT(url, '(&|^)channel_id=([^&]*)', 2) AS url_id
-    FROM bid
-)
 SELECT auction, bidder, price, channel,
-    CASE site WHEN 'apple' THEN '0' WHEN 'google' THEN '1' WHEN 'facebook' THEN '2'
-        WHEN 'baidu' THEN '3' ELSE url_id END AS channel_id
-FROM parsed
-WHERE url_id IS NOT NULL OR site IN ('apple', 'baidu', 'facebook', 'google');
+    CASE LOWER(channel) WHEN 'apple' THEN '0' WHEN 'google' THEN '1' WHEN 'facebook' THEN '2'
+        WHEN 'baidu' THEN '3' ELSE REGEXP_EXTRACT(url, '(&|^)channel_id=([^&]*)', 2) END
+FROM bid
+WHERE REGEXP_EXTRACT(url, '(&|^)channel_id=([^&]*)', 2) IS NOT NULL
+    OR LOWER(channel) IN ('apple', 'baidu', 'facebook', 'google');
 
 -- q22: Splits the URL of each bid, and returns the first three directories of its path.
 SELECT auction, bidder, price, channel, SPLIT_INDEX(url, '/', 3) AS top,

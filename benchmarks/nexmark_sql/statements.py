@@ -160,6 +160,9 @@ def read_file(query: str, directory: Path) -> list[str]:
 
 def _sink(query: str, output: Path) -> str:
     columns = ", ".join(f"c{index} {name}" for index, name in enumerate(_SINK_TYPES[query]))
+    if _SINK_TYPES[query] == _BID:
+        # Other names would add a projection to the plan.
+        columns = _COLUMNS["bid"]
     if query != FILE_QUERY:
         return f"CREATE TABLE sink ({columns}) WITH ('connector' = 'blackhole')"
     return f"""CREATE TABLE sink ({columns}, dt STRING, hm STRING) PARTITIONED BY (dt, hm) WITH (

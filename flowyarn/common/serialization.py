@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 from flowyarn.common.java_format import to_java_string
 from flowyarn.common.typeinfo import TypeInformation, Types
+from flowyarn.system.deprecation import RenamedAttributes
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -367,7 +368,7 @@ class BulkWriter(ABC):
         raise AssertionError(f"{type(self).__name__} does not write columns")
 
     def write_rows(self, rows: list[Any]) -> None:
-        """Write a list of records. Replaces `write_batch` if the factory sets `by_rows`."""
+        """Write a list of records. Replaces `write_batch` if the factory has `accepts_rows`."""
         raise AssertionError(f"{type(self).__name__} does not write rows")
 
     @abstractmethod
@@ -378,17 +379,19 @@ class BulkWriter(ABC):
         """
 
 
-class BulkWriterFactory(ABC):
+class BulkWriterFactory(RenamedAttributes, ABC):
     """Base class for factories that create a `BulkWriter` for each new file.
 
     Attributes:
-        by_rows: Whether the writers accept lists of records instead of Arrow record batches.
-        also_by_columns: Whether writers that accept lists of records also accept Arrow record
-            batches. If so, a columnar batch is written without creating its records.
+        accepts_rows: Whether the writers accept lists of records instead of Arrow record batches.
+        also_accepts_columns: Whether writers that accept lists of records also accept Arrow
+            record batches. If so, a columnar batch is written without creating its records.
     """
 
-    by_rows: bool = False
-    also_by_columns: bool = False
+    _deprecated_names = {"by_rows": "accepts_rows", "also_by_columns": "also_accepts_columns"}
+
+    accepts_rows: bool = False
+    also_accepts_columns: bool = False
 
     @abstractmethod
     def create(self, stream: BinaryIO, type_info: TypeInformation) -> BulkWriter:

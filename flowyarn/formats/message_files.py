@@ -78,7 +78,7 @@ class _Reader(FileSplitReader):
 class MessageLineWriters(RowDataBulkWriterFactory):
     """A factory for writers that write each message as a line, and None as an empty line."""
 
-    by_rows = True
+    accepts_rows = True
 
     def __init__(self, schema: SerializationSchema, row_type: RowTypeInfo) -> None:
         super().__init__(row_type)

@@ -55,7 +55,7 @@ class LineRowFormat(MessageLineFormat):
 class LineRowWriters(RowDataBulkWriterFactory):
     """Factory for writers that write each string as a line, and NULL as an empty line."""
 
-    by_rows = True
+    accepts_rows = True
 
     def __init__(self, row_type: RowTypeInfo, charset: str) -> None:
         super().__init__(row_type)

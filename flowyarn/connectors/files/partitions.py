@@ -185,7 +185,7 @@ class PartitionBuckets(BucketAssigner):
             numbers[code] = directories.setdefault(self.directory_of(values), len(directories))
         return list(directories), numbers[codes]
 
-    def spread(
+    def group_by_bucket(
         self, batch: RecordBatch, processing_time_ms: int
     ) -> Iterable[tuple[str, RecordBatch]]:
         """Yield each directory with its records, in order and without the partition columns."""

@@ -55,6 +55,7 @@ from flowyarn.io.part_file import (
     remove_hidden,
 )
 from flowyarn.records.batch import RecordBatch
+from flowyarn.system.deprecation import adopt_old_names
 
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
@@ -120,7 +121,7 @@ class FileSink(Sink, SupportsPreprocessing):
         self.compaction = compaction
         self.defers_commits = compaction is not None
         self.prefers_columns = isinstance(form, BulkWriterFactory) and (
-            form.also_by_columns or not form.by_rows
+            form.also_accepts_columns or not form.accepts_rows
         )
 
     def get_transformer(self) -> StreamTransformer | None:
@@ -149,6 +150,8 @@ class FileSink(Sink, SupportsPreprocessing):
                 "FileSink.enable_compact requires checkpointing for unbounded streams",
                 hint="call env.enable_checkpointing(60_000)",
             )
+        for part in (self.form, self.buckets, self.rolling):
+            adopt_old_names(part)
         return _FileWriter(self, context)
 
     def create_committer(self) -> Committer:
@@ -471,7 +474,7 @@ class _BulkPart(_Part):
 
     def write(self, batch: RecordBatch) -> None:
         is_columnar = batch.has_columns and not batch.has_rows and batch.type_info == self._type
-        if self._factory.by_rows and not (self._factory.also_by_columns and is_columnar):
+        if self._factory.accepts_rows and not (self._factory.also_accepts_columns and is_columnar):
             write = partial(self._writer.write_rows, batch.rows())
         else:
             if not batch.has_columns or batch.type_info != self._type:
@@ -517,13 +520,13 @@ class _FileWriter(SinkWriter):
         if not len(batch):
             return
         now_ms = self._clock.now_ms()
-        for bucket, part_of_batch in self._sink.buckets.spread(batch, now_ms):
+        for bucket, part_of_batch in self._sink.buckets.group_by_bucket(batch, now_ms):
             part = self._parts.get(bucket)
             if part is None:
                 part = self._parts[bucket] = self._open_part(*self._names(bucket), now_ms)
             part.write(part_of_batch)
             part.written_ms = now_ms
-            if self._sink.rolling.full(part.length):
+            if self._sink.rolling.should_roll_on_size(part.length):
                 self._roll(bucket)
 
     def _names(self, bucket: str) -> tuple[str, str]:
@@ -546,7 +549,9 @@ class _FileWriter(SinkWriter):
         """Roll the part files that have reached a time limit of the rolling policy."""
         now_ms = self._clock.now_ms()
         for bucket, part in list(self._parts.items()):
-            if self._sink.rolling.old(now_ms - part.created_ms, now_ms - part.written_ms):
+            if self._sink.rolling.should_roll_on_time(
+                now_ms - part.created_ms, now_ms - part.written_ms
+            ):
                 self._roll(bucket)
         self._context.call_later(self._sink.check_interval_ms, self._check)
 

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from flowyarn.errors import ConfigurationError
 from flowyarn.records.batch import RecordBatch
+from flowyarn.system.deprecation import RenamedAttributes
 
 #: Maps Java date format patterns to Python strftime directives.
 _JAVA_LETTERS: Final = {
@@ -28,8 +29,10 @@ _JAVA_LETTERS: Final = {
 }
 
 
-class BucketAssigner(ABC):
+class BucketAssigner(RenamedAttributes, ABC):
     """Assigns each record to a bucket, which is a directory under the base path."""
+
+    _deprecated_names = {"spread": "group_by_bucket"}
 
     @abstractmethod
     def get_bucket_id(self, element: Any, processing_time_ms: int) -> str:
@@ -40,7 +43,7 @@ class BucketAssigner(ABC):
             processing_time_ms: The current processing time, in milliseconds since the epoch.
         """
 
-    def spread(
+    def group_by_bucket(
         self, batch: RecordBatch, processing_time_ms: int
     ) -> Iterable[tuple[str, RecordBatch]]:
         """Group the records of a batch by bucket, preserving their order within each bucket.
@@ -117,14 +120,16 @@ class _TimeBuckets(BucketAssigner):
         seconds = processing_time_ms / 1000
         return datetime.datetime.fromtimestamp(seconds, self._zone).strftime(self._format)
 
-    def spread(
+    def group_by_bucket(
         self, batch: RecordBatch, processing_time_ms: int
     ) -> Iterable[tuple[str, RecordBatch]]:
         return [(self.get_bucket_id(None, processing_time_ms), batch)]
 
 
-class RollingPolicy:
+class RollingPolicy(RenamedAttributes):
     """Decides when the file sink closes the current part file and starts a new one."""
+
+    _deprecated_names = {"full": "should_roll_on_size", "old": "should_roll_on_time"}
 
     #: Whether part files roll on every checkpoint.
     on_checkpoint = False
@@ -132,7 +137,7 @@ class RollingPolicy:
     #: rolling.
     age_ms_min: int | None = None
 
-    def full(self, length: int) -> bool:
+    def should_roll_on_size(self, length: int) -> bool:
         """Return whether a part file should roll because of its size.
 
         Args:
@@ -140,7 +145,7 @@ class RollingPolicy:
         """
         return False
 
-    def old(self, age_ms: int, inactive_ms: int) -> bool:
+    def should_roll_on_time(self, age_ms: int, inactive_ms: int) -> bool:
         """Return whether a part file should roll because of its age or inactivity.
 
         Args:
@@ -193,10 +198,10 @@ class DefaultRollingPolicy(RollingPolicy):
         self.inactivity_interval_ms = inactivity_interval
         self.age_ms_min = min(rollover_interval, inactivity_interval)
 
-    def full(self, length: int) -> bool:
+    def should_roll_on_size(self, length: int) -> bool:
         return length >= self.part_size
 
-    def old(self, age_ms: int, inactive_ms: int) -> bool:
+    def should_roll_on_time(self, age_ms: int, inactive_ms: int) -> bool:
         return age_ms >= self.rollover_interval_ms or inactive_ms >= self.inactivity_interval_ms
 
 

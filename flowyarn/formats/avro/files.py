@@ -184,7 +184,7 @@ class AvroBulkWriters:
 class AvroWriterFactory(BulkWriterFactory):
     """A factory for writers of generic records. `codec` is Avro's name of a compression codec."""
 
-    by_rows = True
+    accepts_rows = True
 
     def __init__(self, schema: AvroSchema, codec: str) -> None:
         _require_codec(codec)

@@ -180,7 +180,7 @@ class _AvroParquetReader(ParquetReader):
 class AvroParquetWriterFactory(BulkWriterFactory):
     """Factory for writers that write generic records to Parquet files."""
 
-    by_rows = True
+    accepts_rows = True
 
     def __init__(self, schema: AvroSchema) -> None:
         self._schema = schema

@@ -54,7 +54,7 @@ class AvroRowFormat(StreamFormat):
 class AvroRowWriters(RowDataBulkWriterFactory):
     """Factory for writers that write Rows to Avro files. See `schema_of` for `local_timestamps`."""
 
-    by_rows = True
+    accepts_rows = True
 
     def __init__(self, fields: Sequence[RowField], codec: str, local_timestamps: bool) -> None:
         super().__init__(DataTypes.ROW(list(fields)).to_type_info())

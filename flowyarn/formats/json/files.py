@@ -86,8 +86,8 @@ class JsonLineReader(FileSplitReader):
 class JsonWriterFactory(BulkWriterFactory):
     """A factory for writers that write one JSON object per line."""
 
-    by_rows = True
-    also_by_columns = True
+    accepts_rows = True
+    also_accepts_columns = True
 
     def __init__(self, schema: JsonRowSerializationSchema) -> None:
         self._schema = schema

@@ -7,11 +7,14 @@ from pathlib import Path
 import pytest
 
 from flowyarn.common import Encoder, WatermarkStrategy
+from flowyarn.common.serialization import BulkWriterFactory
 from flowyarn.datastream import SourceFunction
 from flowyarn.datastream.connectors.file_system import (
+    BucketAssigner,
     ConcatFileCompactor,
     FileCompactStrategy,
     FileSink,
+    RollingPolicy,
 )
 from flowyarn.datastream.functions import KeyedProcessFunction
 from flowyarn.datastream.operator_specs import SinkSpec
@@ -198,6 +201,22 @@ def test_writer_context_provides_at_once():
         OperatorHarness(SinkSpec(sink=Old())).open()
 
 
+def test_file_sink_calls_the_old_method_of_an_unpickled_bucket_assigner(tmp_path):
+    class Old(BucketAssigner):
+        def get_bucket_id(self, element, processing_time_ms):
+            return "unused"
+
+    def spread(self, batch, processing_time_ms):
+        raise ValueError("the old method was called")
+
+    Old.spread = spread
+    builder = FileSink.for_row_format(str(tmp_path), Encoder.simple_string_encoder())
+    with warns("spread", "group_by_bucket"):
+        harness = OperatorHarness(SinkSpec(sink=builder.with_bucket_assigner(Old()).build())).open()
+    with pytest.raises(Exception, match="the old method was called"):
+        harness.process_elements("a")
+
+
 def test_timer_service_provides_over():
     class Report(KeyedProcessFunction):
         def process_element(self, value, ctx):
@@ -230,7 +249,18 @@ def test_other_old_names_of_the_api():
 
 @pytest.mark.parametrize(
     "cls",
-    [Committer, Expression, MessageFormat, Sink, SourceFunction, TimerService, WatermarkStrategy],
+    [
+        BucketAssigner,
+        BulkWriterFactory,
+        Committer,
+        Expression,
+        RollingPolicy,
+        MessageFormat,
+        Sink,
+        SourceFunction,
+        TimerService,
+        WatermarkStrategy,
+    ],
 )
 def test_changelog_names_each_replacement(cls):
     lines = CHANGELOG.read_text().splitlines()

@@ -2,7 +2,7 @@
 
     words_<n>.txt          n million Zipf-distributed words (50,000 distinct), ten per line
     readings_<n>.csv       n million sensor readings: id,timestamp in ms,temperature
-    readings_<n>.parquet   the same readings as Parquet
+    auctions_<n>.txt       n million Nexmark events
 
 There are 10,000 sensors. Event time advances by 1 ms every ten records, and records are up to 2 s
 out of order. The same arguments produce the same bytes on every machine.
@@ -10,13 +10,11 @@ out of order. The same arguments produce the same bytes on every machine.
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.csv
-import pyarrow.parquet
 
 DIRECTORY = Path(__file__).parent / "data"
 VOCABULARY = 50_000
@@ -62,11 +60,11 @@ def words(millions: float) -> Path:
     return path
 
 
-def readings(millions: float) -> tuple[Path, Path]:
-    """Return the CSV and Parquet paths of `millions` million readings, created if needed."""
-    csv, parquet = (DIRECTORY / f"readings_{millions:g}.{kind}" for kind in ("csv", "parquet"))
-    if csv.exists() and parquet.exists():
-        return csv, parquet
+def readings(millions: float) -> Path:
+    """Return the path of a CSV file with `millions` million readings, creating it if needed."""
+    path = DIRECTORY / f"readings_{millions:g}.csv"
+    if path.exists():
+        return path
     DIRECTORY.mkdir(exist_ok=True)
     rng = np.random.default_rng(11)
     count = round(millions * MILLION)
@@ -80,13 +78,11 @@ def readings(millions: float) -> tuple[Path, Path]:
             "temp": np.round(20 + 10 * rng.standard_normal(count), 3),
         }
     )
-    part = csv.with_suffix(".part")
-    pa.parquet.write_table(table, part, row_group_size=131_072, compression="snappy")
-    part.rename(parquet)
+    part = path.with_suffix(".part")
     options = pa.csv.WriteOptions(include_header=False, quoting_style="none")
     pa.csv.write_csv(table, part, write_options=options)
-    part.rename(csv)
-    return csv, parquet
+    part.rename(path)
+    return path
 
 
 def auctions(millions: float) -> Path:
@@ -135,6 +131,10 @@ def auctions(millions: float) -> Path:
     return path
 
 
-if __name__ == "__main__":
-    for size in [float(argument) for argument in sys.argv[1:]] or [1.0]:
-        print(words(size), *readings(size))
+def head(path: Path, lines: int) -> Path:
+    """Return the path of a file that contains the first `lines` lines of `path`."""
+    target = path.with_name(f"{path.stem}_head{lines}{path.suffix}")
+    if not target.exists():
+        with path.open() as source:
+            target.write_text("".join(source.readline() for _ in range(lines)))
+    return target

@@ -1,1 +1,1 @@
-"""Measurement and rendering of the benchmark page: `scripts/bench report`."""
+"""The benchmark page, and the conditions that are recorded for it."""

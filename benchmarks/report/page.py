@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from string import Template
 
-from .charts import Bar, chart, factor
-from .results import (
+from benchmarks.report.charts import Bar, chart, factor
+from benchmarks.results import (
     BASELINE,
     BYTEWAX,
     DUCKDB,
@@ -22,7 +22,7 @@ from .results import (
     FLOWYARN,
     PYFLINK,
     REGRESSION_RATIO,
-    ReportError,
+    BenchmarkError,
     Section,
     Series,
     regressed_jobs,
@@ -103,7 +103,10 @@ def render(sections: Mapping[str, Section], root: Path) -> None:
     comparisons = list(_comparisons(sections))
     cpu = [c for c in comparisons if c.metric == "cpu" and _LAYOUTS[c.section].is_throughput]
     summary = _summary_table(cpu)
-    fields = {name.replace("-", "_"): tables(name, section) for name, section in sections.items()}
+    fields = {
+        name.replace("-", "_"): f"{tables(name, section)}\n\n{_origin(section)}"
+        for name, section in sections.items()
+    }
     fields.setdefault("regression", "This run did not include a baseline.")
     fields |= {
         "provenance": _provenance(list(sections.values())),
@@ -132,6 +135,13 @@ def tables(name: str, section: Section) -> str:
         metrics = ("p50", "p99", "cores")
         rows = [[s.case, *(_cell(s, metric) for metric in metrics)] for s in section.series]
         return _table(["Rate", "Median (ms)", "99th percentile (ms)", "Cores in use"], rows)
+    if name not in _LAYOUTS:
+        rows = [
+            [series.case, series.system, metric, _cell(series, metric)]
+            for series in section.series
+            for metric in series.values
+        ]
+        return _table(["Case", "System", "Metric", "Value"], rows)
     layout = _LAYOUTS[name]
     parts = [_metric_table(section, layout, metric) for metric in layout.units]
     if layout.is_throughput:
@@ -236,6 +246,8 @@ def _inputs(section: Section, systems: Sequence[str]) -> str:
     lines = []
     for system in systems:
         series = [s for s in section.series if s.system == system]
+        if not series:
+            continue
         sizes = [s.records for s in series if s.records]
         runs = [len(s.values["cpu"]) for s in series if not s.error]
         facts = [f"{_span(sizes)} records"] if sizes else []
@@ -261,12 +273,13 @@ def _regression(section: Section) -> str:
     return f"{verdict}\n\n{_table(titles, rows)}"
 
 
+def _origin(section: Section) -> str:
+    return f"Measured at commit `{section.commit[:8]}` on {section.date}."
+
+
 def _provenance(sections: Sequence[Section]) -> str:
-    dates = " and ".join(sorted({section.date for section in sections}))
-    text = (
-        f"All results were measured at commit `{sections[0].commit[:8]}` on {dates}, on one "
-        f"machine ({sections[0].setup['Machine']})."
-    )
+    machines = " or ".join(sorted({section.setup["Machine"] for section in sections}))
+    text = f"Each section states the commit at which it was measured, on one machine ({machines})."
     if any(section.is_quick for section in sections):
         text += " **This run used `--quick`. Its inputs are too small to support any conclusion.**"
     return text
@@ -276,7 +289,8 @@ def _conditions(sections: Mapping[str, Section]) -> str:
     setup: dict[str, set[str]] = {}
     for section in sections.values():
         for component, description in section.setup.items():
-            setup.setdefault(component, set()).add(description)
+            if description:  # a suite installs only the systems that it runs
+                setup.setdefault(component, set()).add(description)
     versions = [[component, " and ".join(sorted(names))] for component, names in setup.items()]
     loads = [
         [f"`{name}`", f"{section.duration_s / 60:.1f}", f"{section.busy_cores:.2f}"]
@@ -294,7 +308,7 @@ def _with_blocks(path: Path, **blocks: str) -> str:
         start, end = f"<!-- benchmarks: {name} -->", "<!-- benchmarks: end -->"
         match = re.search(f"{start}(.*?){end}", text, re.DOTALL)
         if not match:
-            raise ReportError(f"{path} has no block between {start} and {end}")
+            raise BenchmarkError(f"{path} has no block between {start} and {end}")
         text = text[: match.start(1)] + content + text[match.end(1) :]
     return text
 

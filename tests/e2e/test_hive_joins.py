@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 import pickle
 import posixpath
 from collections.abc import Mapping
@@ -17,7 +16,9 @@ from hive import MetastoreServer, add_partition, register, storage
 from processes import await_condition
 from server_pool import ServerPool
 
-_BENCHMARKS = Path(__file__).parents[2] / "benchmarks"
+from benchmarks.suites.tpch import data as tpch_data
+from benchmarks.suites.tpch import reference as tpch_reference
+
 _HIVE_TYPES = {"INTEGER": "int", "VARCHAR": "string"}
 
 _PROGRAM = """
@@ -150,14 +151,11 @@ def test_join_of_hive_tables_on_two_task_managers_matches_duckdb(
 
 
 @pytest.mark.extended
-def test_tpch_q5_on_two_task_managers_matches_duckdb(
-    warehouse: _Warehouse, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_tpch_q5_on_two_task_managers_matches_duckdb(warehouse: _Warehouse) -> None:
     """The query joins six tables at scale 1, in TaskManagers of the default size."""
-    monkeypatch.syspath_prepend(_BENCHMARKS)
-    data = importlib.import_module("tpc_data").dataset("tpch", 1)
+    data = tpch_data.dataset(1)
     for name, file in data.tables("q5").items():
         warehouse.add_table(name, file)
 
     rows = warehouse.rows(data.flink_text("q5"), task_manager_mib=1728)
-    assert importlib.import_module("tpc_reference").answer(data, "q5").difference(rows) is None
+    assert tpch_reference.answer(data, "q5").difference(rows) is None

@@ -1,23 +1,24 @@
-"""The queries of `scripts/bench nexmark-sql`, compared with DuckDB, and the benchmark's verdicts.
+"""The queries of `scripts/bench sql-flat`, compared with DuckDB, and the benchmark's verdicts.
 
 q12 is omitted, because its windows fire only after up to 10 s of processing time.
 """
 
 from __future__ import annotations
 
-import importlib
 import os
 import pickle
 import subprocess
 import sys
-from argparse import Namespace
 from pathlib import Path
 
 import pytest
 
-from benchmarks.nexmark_sql import reference, statements
-from benchmarks.nexmark_sql.events import Events
-from benchmarks.nexmark_sql.report import Report, Result
+from benchmarks import ROOT
+from benchmarks.options import Options
+from benchmarks.results import Section, Series
+from benchmarks.suites import nexmark_sql
+from benchmarks.suites.nexmark_sql import reference, statements
+from benchmarks.suites.nexmark_sql.events import Events
 from flowyarn.common import Row
 from flowyarn.datastream import SinkFunction, StreamExecutionEnvironment
 from flowyarn.table import DataTypes, EnvironmentSettings, StreamTableEnvironment
@@ -25,7 +26,6 @@ from flowyarn.table.udf import udf
 
 pytestmark = pytest.mark.slow
 
-_BENCHMARKS = Path(__file__).parents[2] / "benchmarks"
 _MODES = {
     "streaming": EnvironmentSettings.in_streaming_mode,
     "batch": EnvironmentSettings.in_batch_mode,
@@ -76,10 +76,9 @@ def test_query_results_match_duckdb(mode: str, query: str, events: Events, tmp_p
 
 
 def _run_benchmark(cache: Path, *options: str) -> subprocess.CompletedProcess[str]:
-    sizes = ["--events=1000", "--check-events=1000"]
     return subprocess.run(
-        [sys.executable, "-m", "nexmark_sql", "--on=flowyarn", *sizes, *options],
-        cwd=_BENCHMARKS,
+        [sys.executable, "-m", "benchmarks", "sql-flat", "--quick", "--systems=flowyarn", *options],
+        cwd=ROOT,
         env={**os.environ, "XDG_CACHE_HOME": str(cache)},
         capture_output=True,
         text=True,
@@ -87,14 +86,11 @@ def _run_benchmark(cache: Path, *options: str) -> subprocess.CompletedProcess[st
     )
 
 
-def test_benchmark_saves_its_measurements(tmp_path: Path) -> None:
-    saved = tmp_path / "results.json"
-
-    process = _run_benchmark(tmp_path, "--only=q10", "--rounds=1", f"--save={saved}")
+def test_benchmark_prints_its_measurements(tmp_path: Path) -> None:
+    process = _run_benchmark(tmp_path, "--only=q10")
 
     assert process.returncode == 0, process.stdout + process.stderr
-    result = Report.load([saved]).results["flowyarn"]["q10"]
-    assert (result.is_checked, len(result.rounds_us)) == (True, 1)
+    assert "1 run per case, 1 of 1 results verified" in process.stdout
 
 
 def test_query_file_is_split_and_its_variables_are_resolved(events: Events, tmp_path: Path) -> None:
@@ -122,14 +118,13 @@ def test_benchmark_runs_and_checks_the_files_of_a_query_directory(tmp_path: Path
             "CREATE VIEW bids AS SELECT * FROM bid;\n"
             "INSERT INTO ignored SELECT auction, bidder, price, `dateTime`, extra FROM bids;"
         )
-    saved = tmp_path / "results.json"
-    options = [f"--queries={tmp_path}", "--rounds=1", f"--save={saved}"]
 
-    _run_benchmark(tmp_path, *options, "--only", "q0", "q1")
+    process = _run_benchmark(tmp_path, f"--queries={tmp_path}", "--only", "q0", "q1")
 
-    results = Report.load([saved]).results["flowyarn"]
-    assert (results["q0"].is_checked, len(results["q0"].rounds_us)) == (True, 1)
-    assert "missing rows" in str(results["q1"].error)
+    assert process.returncode == 1
+    assert "q0 on flowyarn: done" in process.stdout
+    assert "1 run per case, 1 of 2 results verified" in process.stdout
+    assert "missing rows" in process.stdout.partition("FAILED: sql-flat, q1: wrong")[2]
 
 
 @pytest.mark.parametrize(
@@ -151,32 +146,32 @@ def test_benchmark_rejects_an_unusable_query_directory(
     assert message.format(tmp_path) in process.stderr
 
 
-def test_benchmark_grows_the_input_after_a_later_fast_round(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.syspath_prepend(_BENCHMARKS)
-    main = importlib.import_module("benchmarks.nexmark_sql.__main__")
-    benchmark = main._Benchmark(Namespace(variant="flat", events=None, rounds=3), None)
+def test_benchmark_grows_the_input_after_a_later_fast_round() -> None:
+    benchmark = nexmark_sql._Benchmark(Options(rounds=3), nexmark_sql._VARIANTS["flat"], None)
     costs_us = iter([0.7, 0, 0.5, 0, *[0.3, 0] * 3])  # the second run of a round is tiny
-    benchmark._cost = lambda engine, query, count: (next(costs_us) * count / 1e6, 0)
-    result = Result(1_000_000)
+    benchmark._cpu_s = lambda engine, query, count: next(costs_us) * count / 1e6
+    series = Series("q0", "flowyarn", {"cpu": []}, 1_000_000)
 
-    benchmark._measure(None, "q0", 0, result)
+    benchmark._measure(None, series)
 
-    assert (result.events, result.rounds_us) == (5_000_000, pytest.approx([0.3] * 3, rel=0.01))
+    assert (series.records, series.values["cpu"]) == (5_000_000, pytest.approx([0.3] * 3, rel=0.01))
 
 
 @pytest.mark.parametrize(
     ("q5_us", "other_us", "flink_us", "problem_count"),
     [(3.9, 1.0, 2.0, 0), (4.1, 1.0, 2.0, 1), (0.9, 0.1, 0.2, 0), (1.7, 1.7, 2.0, 1)],
 )
-def test_report_lists_missed_targets(
+def test_benchmark_lists_missed_targets(
     q5_us: float, other_us: float, flink_us: float, problem_count: int
 ) -> None:
-    def results(us: float) -> dict[str, Result]:
-        return {query: Result(rounds_us=[us]) for query in statements.QUERIES}
+    series = [
+        Series(query, system, {"cpu": [us]})
+        for query in statements.QUERIES
+        for system, us in {
+            "flowyarn": q5_us if query == "q5" else other_us,
+            "Flink": flink_us,
+        }.items()
+    ]
+    section = Section(series, "a" * 40, False, False, "2030-01-01", 60, {}, 0, [])
 
-    flowyarn = results(other_us) | {"q5": Result(rounds_us=[q5_us])}
-    report = Report("flat", {"flowyarn": flowyarn, "flink": results(flink_us)})
-
-    assert len(report.problems()) == problem_count
+    assert len(list(nexmark_sql.missed_targets(section, "flat"))) == problem_count

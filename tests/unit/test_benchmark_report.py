@@ -11,9 +11,9 @@ from xml.etree import ElementTree
 import pytest
 
 from benchmarks.report import page
-from benchmarks.report.results import (
+from benchmarks.results import (
     SECTIONS,
-    ReportError,
+    BenchmarkError,
     Section,
     Series,
     check_publishable,
@@ -106,15 +106,23 @@ def test_saved_results_render_the_same_files(sections: dict[str, Section], root:
         assert any((top / page.PAGE.parent / link).exists() for top in (root, _ROOT)), link
 
 
-def test_incomplete_mixed_or_dirty_results_are_rejected(sections: dict[str, Section]) -> None:
+def test_page_states_the_commit_of_each_section(sections: dict[str, Section], root: Path) -> None:
+    sections["tpch"] = replace(sections["tpch"], commit="c" * 40)
+    check_publishable(sections)
+    page.render(sections, root)
+    text = (root / page.PAGE).read_text()
+    [tpch] = [part for part in text.split("\n## ") if part.startswith("TPC-H")]
+    assert "Measured at commit `cccccccc` on 2030-01-01." in tpch
+    assert text.count("Measured at commit `aaaaaaaa`") == len(sections) - 1
+
+
+def test_incomplete_or_dirty_results_are_rejected(sections: dict[str, Section]) -> None:
     del sections["regression"]
     check_publishable(sections)
     tpch = sections.pop("tpch")
-    with pytest.raises(ReportError, match="no results: tpch"):
+    with pytest.raises(BenchmarkError, match="no results: tpch"):
         check_publishable(sections)
-    with pytest.raises(ReportError, match="different commits.*tpch at cccccccc"):
-        check_publishable(sections | {"tpch": replace(tpch, commit="c" * 40)})
-    with pytest.raises(ReportError, match="uncommitted changes: tpch"):
+    with pytest.raises(BenchmarkError, match="uncommitted changes: tpch"):
         check_publishable(sections | {"tpch": replace(tpch, is_dirty=True)})
 
 

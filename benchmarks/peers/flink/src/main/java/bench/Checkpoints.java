@@ -2,7 +2,6 @@ package bench;
 
 import java.io.FileWriter;
 import java.io.PrintWriter;
-import java.lang.management.ManagementFactory;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -35,7 +34,7 @@ public final class Checkpoints {
     public static void main(String[] args) throws Exception {
         String directory = args[0];
         long keys = Long.parseLong(args[2]);
-        var options = Bench.onLoopback();
+        var options = Harness.onLoopback();
         options.set(RestOptions.BIND_PORT, args[1]);
         options.set(RestOptions.PORT, Integer.parseInt(args[1]));
         options.set(RestartStrategyOptions.RESTART_STRATEGY, "fixed-delay");
@@ -92,13 +91,12 @@ public final class Checkpoints {
         }
     }
 
-    /** Counts the records per key and logs progress and pauses. */
+    /** Counts the records per key and logs progress. */
     public static final class Count extends KeyedProcessFunction<Long, Long, Long> {
         private final String directory;
         private transient ValueState<Long> state;
         private transient PrintWriter log;
         private transient long recordCount;
-        private transient double lastSampleSeconds;
 
         Count(String directory) {
             this.directory = directory;
@@ -109,34 +107,25 @@ public final class Checkpoints {
             state = getRuntimeContext().getState(new ValueStateDescriptor<>("count", Long.class));
             int attempt = getRuntimeContext().getTaskInfo().getAttemptNumber();
             log = new PrintWriter(new FileWriter(directory + "/log/" + attempt), true);
-            lastSampleSeconds = Double.POSITIVE_INFINITY;
         }
 
         @Override
         public void processElement(Long key, Context context, Collector<Long> out) throws Exception {
-            if (recordCount % 128 == 0) {
-                sample();
+            if (recordCount % 16384 == 0) {
+                logProgress();
             }
             recordCount++;
             Long count = state.value();
             state.update(count == null ? 1 : count + 1);
         }
 
-        private void sample() throws Exception {
-            double now = System.nanoTime() / 1e9;
-            if (now - lastSampleSeconds > 0.002) {
-                log.println("gap " + now + " " + (now - lastSampleSeconds));
+        private void logProgress() throws Exception {
+            log.println(System.nanoTime() / 1e9 + " " + recordCount);
+            if (Files.deleteIfExists(Path.of(directory, "fail"))) {
+                Files.writeString(Path.of(directory, "failing"), "" + System.nanoTime() / 1e9);
+                Files.move(Path.of(directory, "failing"), Path.of(directory, "failed"));
+                throw new IllegalStateException("injected failure");
             }
-            if (recordCount % 16384 == 0) {
-                double cpu = ManagementFactory.getThreadMXBean().getCurrentThreadCpuTime() / 1e9;
-                log.println("seen " + now + " " + recordCount + " " + cpu);
-                if (Files.deleteIfExists(Path.of(directory, "fail"))) {
-                    Files.writeString(Path.of(directory, "failing"), "" + System.nanoTime() / 1e9);
-                    Files.move(Path.of(directory, "failing"), Path.of(directory, "failed"));
-                    throw new IllegalStateException("injected failure");
-                }
-            }
-            lastSampleSeconds = now;
         }
     }
 }

@@ -36,19 +36,19 @@ import org.apache.flink.streaming.api.windowing.windows.TimeWindow;
 import org.apache.flink.util.Collector;
 
 /**
- * Runs the Nexmark queries of benchmarks/nexmark.py on Flink's MiniCluster.
+ * Runs the Nexmark queries of the {@code nexmark} suite on Flink's MiniCluster.
  *
- * <p>Usage: Nexmark QUERY PARALLELISM FILE REPEATS TINY (see Bench), or Nexmark print QUERY FILE
+ * <p>Usage: Nexmark QUERY FILE REPEATS TINY (see Harness), or Nexmark print QUERY FILE
  */
 public final class Nexmark {
     private Nexmark() {}
 
     public static void main(String[] args) throws Exception {
-        Bench.launch(args, Nexmark::run);
+        Harness.launch(args, Nexmark::run);
     }
 
-    private static void run(String query, int parallelism, String file, boolean print) throws Exception {
-        var env = StreamExecutionEnvironment.createLocalEnvironment(parallelism, Bench.onLoopback());
+    private static void run(String query, String file, boolean print) throws Exception {
+        var env = StreamExecutionEnvironment.createLocalEnvironment(1, Harness.onLoopback());
         env.getConfig().enableObjectReuse();
         DataStream<String> lines = env.fromSource(
                 FileSource.forRecordStreamFormat(new TextLineInputFormat(), new Path(file)).build(),

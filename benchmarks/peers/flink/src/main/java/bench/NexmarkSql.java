@@ -127,6 +127,6 @@ public final class NexmarkSql {
     }
 
     private static double cpuSeconds() throws IOException {
-        return Tpc.cpuSeconds() - ManagementFactory.getThreadMXBean().getCurrentThreadCpuTime() / 1e9;
+        return Harness.cpuSeconds() - ManagementFactory.getThreadMXBean().getCurrentThreadCpuTime() / 1e9;
     }
 }

@@ -1,1 +1,0 @@
-"""The Nexmark benchmark in SQL. Run it with `scripts/bench nexmark-sql`."""

@@ -1,0 +1,41 @@
+"""The list of suites. Each suite is a module with `run(options) -> Iterator[Series]`.
+
+A module may also define `missed_targets(section) -> Iterator[str]`.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class Suite(NamedTuple):
+    """A suite's module in this package, its description and its default number of rounds.
+
+    Attributes:
+        arguments: Further arguments of the module's `run`.
+    """
+
+    module: str
+    summary: str
+    rounds: int = 3
+    arguments: tuple[str, ...] = ()
+
+
+SUITES = {
+    "datastream": Suite("datastream", "CPU time of small DataStream jobs on files"),
+    "nexmark": Suite("nexmark", "CPU time of Nexmark in the DataStream API"),
+    "sql-flat": Suite("nexmark_sql", "CPU time of Nexmark SQL on three tables", 3, ("flat",)),
+    "sql-nested": Suite("nexmark_sql", "CPU time of Nexmark SQL on one table", 1, ("nested",)),
+    "sql-kafka": Suite("nexmark_sql", "CPU time of Nexmark SQL on Kafka", 1, ("kafka",)),
+    "sql-rocksdb": Suite("nexmark_sql", "CPU time of Nexmark SQL with RocksDB", 1, ("rocksdb",)),
+    "tpch": Suite("tpch", "CPU time of TPC-H in batch mode", 1),
+    "latency": Suite("latency", "Latency of a keyed sum across two slot processes"),
+    "recovery": Suite("recovery", "Time of recovery, checkpoints, failover and rescaling"),
+    "startup": Suite("startup", "Wall time of a local job on ten lines"),
+    "yarn": Suite("yarn", "Time until a job runs on YARN"),
+    "regression": Suite("regression", "CPU time of DataStream jobs relative to --baseline", 5),
+    "overhead": Suite("overhead", "CPU time of jobs relative to plain Python loops", 5),
+    "scale": Suite("scale", "CPU time of the JobManager with up to 10,000 subtasks", 1),
+    "large-state": Suite("large_state", "Recovery and rescaling with 10 GB of state", 1),
+    "mirror": Suite("mirror", "CPU time of reading an Iceberg table after 1,440 commits", 21),
+}

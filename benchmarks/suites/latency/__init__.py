@@ -1,0 +1,40 @@
+"""Latency of a source, a map, a keyed sum and a sink across two slot processes.
+
+The first 40% of a run is warm-up. The CPU time of a run without records is subtracted.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from benchmarks import measure
+from benchmarks.options import Options
+from benchmarks.results import FLOWYARN, Series
+
+
+def run(options: Options) -> Iterator[Series]:
+    """Measure the latency in milliseconds and the cores in use at two rates."""
+    seconds = 1 if options.quick else 6
+    for rate in map(int, options.cases(["1000", "20000"]) if options.includes(FLOWYARN) else ()):
+        values: dict[str, list[float]] = {"p50": [], "p99": [], "cores": []}
+        for _ in range(options.rounds):
+            startup_s = _run_job(rate, 0)[1]
+            latencies, cpu_s = _run_job(rate, seconds)
+            assert len(latencies) == rate * seconds, len(latencies)
+            steady = sorted(latencies[len(latencies) * 4 // 10 :])
+            values["p50"].append(steady[len(steady) // 2] / 1e6)
+            values["p99"].append(steady[len(steady) * 99 // 100] / 1e6)
+            values["cores"].append((cpu_s - startup_s) / seconds)
+        yield Series(f"{rate:,} records per second", FLOWYARN, values)
+
+
+def _run_job(rate: int, seconds: int) -> tuple[list[int], float]:
+    """Return the latencies in nanoseconds and the CPU seconds of one job."""
+    with tempfile.NamedTemporaryFile() as result:
+        program = Path(__file__).with_name("job.py")
+        cost = measure.run([sys.executable, program, str(rate), str(seconds), result.name])
+        return json.loads(result.read() or "[]"), cost.cpu_s

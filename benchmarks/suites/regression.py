@@ -1,0 +1,76 @@
+"""CPU time of the `datastream` and `nexmark` programs, relative to an earlier commit."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import statistics
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from benchmarks import ROOT, data, measure
+from benchmarks.options import Options
+from benchmarks.results import (
+    BASELINE,
+    FLOWYARN,
+    REGRESSION_RATIO,
+    BenchmarkError,
+    Series,
+    paired_ratios,
+)
+from benchmarks.suites import datastream, nexmark
+from benchmarks.suites.nexmark.queries import QUERIES
+
+_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "flowyarn", "baseline")
+
+
+def run(options: Options) -> Iterator[Series]:
+    """Run each program in alternating pairs, with more pairs if it appears to have regressed."""
+    assert options.baseline
+    names = options.cases([*datastream.JOBS, *QUERIES], quick=[*datastream.JOBS, "q5"])
+    scale = 0.02 if options.quick else 1
+    packages = _install(options.baseline)
+    for name in names:
+        if job := datastream.JOBS.get(name):
+            title, program, path = job.title, datastream.PROGRAM, job.input(job.millions * scale)
+        else:
+            title, program, path = f"Nexmark {name}", nexmark.PROGRAM, data.auctions(scale)
+        pair = [Series(title, system, {"cpu": []}) for system in (FLOWYARN, BASELINE)]
+        with tempfile.TemporaryDirectory() as directory:
+            copy = Path(directory, program.name)
+            copy.write_text(_adapted(program.read_text(), packages))
+            versions = [(program, {}), (copy, {"PYTHONPATH": str(packages)})]
+            for number in range(3 * options.rounds):
+                if number == options.rounds and (
+                    options.quick or statistics.median(paired_ratios(*pair)) < REGRESSION_RATIO
+                ):
+                    break
+                for index in (0, 1) if number % 2 else (1, 0):
+                    script, environment = versions[index]
+                    cost = measure.run([sys.executable, script, name, path], **environment)
+                    pair[index].values["cpu"].append(cost.cpu_s)
+        yield from pair
+
+
+def _install(commit: str) -> Path:
+    """Build a commit once, and return the directory to put on PYTHONPATH."""
+    packages = _CACHE / f"{commit}-{sys.implementation.cache_tag}"
+    if not packages.exists():
+        part = packages.with_suffix(".part")
+        shutil.rmtree(part, ignore_errors=True)
+        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target"]
+        subprocess.run([*pip, str(part), f"git+{ROOT.as_uri()}@{commit}"], check=True)
+        # pip skips the optional extension silently, which would make the baseline slower.
+        if any(ROOT.glob("flowyarn/*/kernel.*.so")) != any(part.glob("flowyarn/*/kernel.*.so")):
+            raise BenchmarkError("only one of the two commits has the compiled extension")
+        part.rename(packages)
+    return packages
+
+
+def _adapted(program: str, packages: Path) -> str:
+    """Point a program's text to the baseline's module of `DiscardingSink`."""
+    [path] = packages.glob("flowyarn/*/discard.py")
+    return program.replace("flowyarn.io.discard", f"flowyarn.{path.parent.name}.discard")

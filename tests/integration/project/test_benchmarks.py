@@ -1,0 +1,65 @@
+"""Tests of how the benchmarks measure process trees, and of their command line."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from benchmarks import ROOT
+from benchmarks.suites import SUITES
+
+pytestmark = pytest.mark.slow
+
+#: Measuring forks, so it runs in a process without the test runner's threads.
+_MEASURE_ORPHAN = """
+import subprocess, sys
+from benchmarks import measure
+
+orphan = '''
+import os, time
+if os.fork() == 0:
+    while time.process_time() < 0.3:
+        pass
+    print("done")
+'''
+with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as server:
+    cost = measure.run([sys.executable, "-c", orphan])
+    assert server.poll() is None
+    assert measure.memory_mib(server.pid) > 0
+    assert measure.cpu_s(server.pid) < 0.3
+assert cost.output == "done\\n" and cost.cpu_s >= 0.3, cost
+"""
+
+
+def _python(*arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run([sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True)
+
+
+def test_measurement_counts_orphans_and_does_not_wait_for_other_children() -> None:
+    process = _python("-c", _MEASURE_ORPHAN)
+    assert process.returncode == 0, process.stderr
+
+
+def test_command_without_arguments_lists_the_suites_of_the_readme() -> None:
+    names = [line.split()[0] for line in _python("-m", "benchmarks").stdout.splitlines()]
+    readme = (ROOT / "benchmarks" / "README.md").read_text()
+    assert names == list(SUITES)
+    assert [name for name in names if f"`{name}`" not in readme] == []
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("absent", "unknown suite 'absent'"),
+        ("regression", "requires --baseline"),
+        ("report tpch --only q1", "does not support --only"),
+        ("scale --quick --only 7", "unknown case '7'"),
+        ("scale --quick --systems flink", "select nothing"),
+    ],
+)
+def test_usage_error_exits_with_status_2(arguments: str, message: str) -> None:
+    process = _python("-m", "benchmarks", *arguments.split())
+    assert process.returncode == 2
+    assert message in process.stderr

@@ -42,9 +42,9 @@ _OTHER_CHANNELS = 10_000
 _EVENTS_PER_BLOCK = 1_000_000
 _ROWS_PER_GROUP = 1 << 17
 
-_FIRST_NAMES = "Peter Paul Luke John Saul Vicky Kate Julie Sarah Deiter Walter"
-_LAST_NAMES = "Shultz Abrams Spencer White Bartels Walton Smith Jones Noris"
-_CITIES = "Phoenix Oakland Fresno Boise Portland Bend Redmond Seattle Kent Cheyenne"
+_FIRST_NAMES = "Amara Bela Chen Dara Emil Farid Gita Hanna Ingve Joakim Kamala"
+_LAST_NAMES = "Okafor Moreau Lindahl Rossi Novotny Tanaka Silva Haddu Weber"
+_CITIES = "Ashland Modesto Eugene Nampa Prescott Yuma Spokane Laramie Cody Richland"
 _STATES = "AZ CA ID OR WA WY"
 
 _Numbers = NDArray[np.int64]
@@ -131,7 +131,7 @@ class _Generator:
         ]
         directories = [self._words(len(names), 3, 4) for _ in range(3)]
         self._channels = pa.array(names)
-        self._urls = _joined("/", "https://www.nexmark.com", *directories, pa.array(pages))
+        self._urls = _joined("/", "https://www.example.com", *directories, pa.array(pages))
 
     def tables(self, numbers: _Numbers, is_nested: bool) -> dict[str, pa.Table]:
         types = _EVENT_TYPES[numbers % _CYCLE]

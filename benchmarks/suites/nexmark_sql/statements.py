@@ -43,11 +43,8 @@ _WATERMARK = "WATERMARK FOR `dateTime` AS `dateTime` - INTERVAL '4' SECOND"
 _NESTED_COLUMNS = f"""
     event_type INT,
     {", ".join(f"{name} ROW<{_COLUMNS[name]}>" for name in TABLES)},
-    `dateTime` AS CASE
-        WHEN event_type = 0 THEN person.`dateTime`
-        WHEN event_type = 1 THEN auction.`dateTime`
-        ELSE bid.`dateTime`
-    END"""
+    `dateTime` AS CASE event_type
+        WHEN 0 THEN person.`dateTime` WHEN 1 THEN auction.`dateTime` ELSE bid.`dateTime` END"""
 
 _LONG, _STRING, _EUROS = "BIGINT", "STRING", "DECIMAL(23, 3)"
 _AUCTION = [_LONG, _STRING, _STRING, _LONG, _LONG, _TIME, _TIME, _LONG, _LONG, _STRING]

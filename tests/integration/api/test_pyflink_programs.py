@@ -114,11 +114,11 @@ def test_scalar_and_table_functions(run: Run, tmp_path: Path) -> None:
 
 
 def test_state_and_timers(run: Run, tmp_path: Path) -> None:
-    run("fraud_detector.py", tmp_path / "alerts")
-    assert lines_below(tmp_path / "alerts") == [
-        "account 1: 501.0",
-        "account 1: 999.5",
-        "account 2: harmless",
+    run("open_valves.py", tmp_path / "valves")
+    assert lines_below(tmp_path / "valves") == [
+        "valve 1: 12.5",
+        "valve 1: 4.0",
+        "valve 2: left open",
     ]
 
 
@@ -142,10 +142,10 @@ def test_side_outputs(run: Run) -> None:
 def test_stream_to_table_round_trip(run: Run) -> None:
     found = run("stream_and_table.py")
     assert [line for line in found if line.startswith(("now", "was"))] == [
-        "now Alice 12 2024-05-01",
-        "now Bob 10 2024-05-01",
-        "was Alice 12 2024-05-01",
-        "now Alice 112 2024-05-01",
+        "now Alice 37 2024-05-01",
+        "now Bob 8 2024-05-01",
+        "was Alice 37 2024-05-01",
+        "now Alice 82 2024-05-01",
     ]
     assert [line for line in found if line.startswith("10:")] == ["10:00 2", "10:02 1"]
 
@@ -156,10 +156,10 @@ def test_pandas_functions(run: Run) -> None:
 
 
 def test_aggregate_function_with_two_sinks(run: Run, tmp_path: Path) -> None:
-    run("weighted_average.py", tmp_path)
-    assert lines_below(tmp_path / "averages") == [
-        '{"pupil":"Ann","average":4.25}',
-        '{"pupil":"Ben","average":4.0}',
+    run("grade_points.py", tmp_path)
+    assert lines_below(tmp_path / "shares") == [
+        '{"pupil":"Ann","share":0.75}',
+        '{"pupil":"Ben","share":1.0}',
     ]
     assert lines_below(tmp_path / "best") == [
         '{"subject":"art","best":4}',

@@ -503,9 +503,9 @@ def test_retract_and_append_streams_cast_numbers_to_the_declared_types(
 def test_upsert_stream_is_normalized_to_full_changelog(streams: StreamTableEnvironment) -> None:
     given = streams._env.from_collection(
         [
-            Row.of_kind(RowKind.INSERT, "Alice", 12),
-            Row.of_kind(RowKind.UPDATE_AFTER, "Alice", 100),
-            Row.of_kind(RowKind.DELETE, "Alice", 0),
+            Row.of_kind(RowKind.INSERT, "pump", 4),
+            Row.of_kind(RowKind.UPDATE_AFTER, "pump", 9),
+            Row.of_kind(RowKind.DELETE, "pump", 0),
         ],
         Types.ROW([Types.STRING(), Types.INT()]),
     )
@@ -513,10 +513,10 @@ def test_upsert_stream_is_normalized_to_full_changelog(streams: StreamTableEnvir
     table = streams.from_changelog_stream(given, schema, ChangelogMode.upsert())
     with table.execute().collect() as rows:
         assert [(row.get_row_kind(), *row) for row in rows] == [
-            (RowKind.INSERT, "Alice", 12),
-            (RowKind.UPDATE_BEFORE, "Alice", 12),
-            (RowKind.UPDATE_AFTER, "Alice", 100),
-            (RowKind.DELETE, "Alice", 100),
+            (RowKind.INSERT, "pump", 4),
+            (RowKind.UPDATE_BEFORE, "pump", 4),
+            (RowKind.UPDATE_AFTER, "pump", 9),
+            (RowKind.DELETE, "pump", 9),
         ]
 
 

@@ -12,9 +12,9 @@ t_env = StreamTableEnvironment.create(stream_execution_environment=env)
 
 purchases = env.from_collection(
     [
-        Row("Alice", 12, datetime.datetime(2024, 5, 1, 10, 0, 0)),
-        Row("Bob", 10, datetime.datetime(2024, 5, 1, 10, 0, 30)),
-        Row("Alice", 100, datetime.datetime(2024, 5, 1, 10, 2, 0)),
+        Row("Alice", 37, datetime.datetime(2024, 5, 1, 10, 0, 0)),
+        Row("Bob", 8, datetime.datetime(2024, 5, 1, 10, 0, 30)),
+        Row("Alice", 45, datetime.datetime(2024, 5, 1, 10, 2, 0)),
     ],
     type_info=Types.ROW_NAMED(
         ["name", "score", "at"], [Types.STRING(), Types.INT(), Types.SQL_TIMESTAMP()]

@@ -1,4 +1,4 @@
-"""Tests of `CheckpointedFunction`, based on the examples in Flink's documentation."""
+"""Tests of `CheckpointedFunction` and `CheckpointListener`."""
 
 from __future__ import annotations
 
@@ -16,73 +16,64 @@ from flowyarn.datastream.state import ListStateDescriptor
 from flowyarn.testing import OperatorHarness
 from flowyarn_engine.operators.operator import PollStatus
 
-BUFFERED = ListStateDescriptor("buffered-elements", Types.INT())
+NUMBERS = ListStateDescriptor("numbers", Types.INT())
 WRITTEN: list[int] = []
 
 
-class BufferingSink(SinkFunction, CheckpointedFunction):
-    """A sink that writes its buffer when it contains `threshold` records."""
+class SubtotalSink(SinkFunction, CheckpointedFunction):
+    """A sink that writes the sum of the preceding records for each 0."""
 
-    def __init__(self, threshold):
-        self.threshold = threshold
-        self.buffered = []
+    def initialize_state(self, context):
+        self.state = context.get_operator_state_store().get_list_state(NUMBERS)
+        self.terms = list(self.state.get()) if context.is_restored() else []
+
+    def snapshot_state(self, context):
+        self.state.update(self.terms)
 
     def invoke(self, value, context):
-        self.buffered.append(value)
-        if len(self.buffered) >= self.threshold:
-            WRITTEN.extend(self.buffered)
-            self.buffered.clear()
+        self.terms.append(value)
+        if value == 0:
+            WRITTEN.append(sum(self.terms))
+            self.terms.clear()
+
+
+def test_sink_restores_its_pending_records():
+    WRITTEN.clear()
+    with OperatorHarness(LegacySinkSpec(function=SubtotalSink())) as harness:
+        harness.process_elements(1, 2, 0, 4, 8)
+        kept = harness.snapshot()
+        harness.process_elements(16)
+        harness.restore(kept)
+        harness.process_elements(32, 0)
+    assert WRITTEN == [3, 44]
+
+
+class Countdown(RichParallelSourceFunction, CheckpointedFunction):
+    """A source that emits each number below 50,000 exactly once, in descending order."""
 
     def initialize_state(self, context):
-        self.state = context.get_operator_state_store().get_list_state(BUFFERED)
-        if context.is_restored():
-            self.buffered.extend(self.state.get())
+        self.state = context.get_operator_state_store().get_list_state(NUMBERS)
+        self.remaining = min(self.state, default=50_000)
 
     def snapshot_state(self, context):
-        self.state.update(self.buffered)
-
-
-def test_buffering_sink_restores_its_buffer():
-    WRITTEN.clear()
-    with OperatorHarness(LegacySinkSpec(function=BufferingSink(3))) as harness:
-        harness.process_elements(1, 2, 3, 4)
-        kept = harness.snapshot()
-        harness.process_elements(5)
-        harness.restore(kept)
-        harness.process_elements(6, 7)
-    assert WRITTEN == [1, 2, 3, 4, 6, 7]
-
-
-class CounterSource(RichParallelSourceFunction, CheckpointedFunction):
-    """A source that emits each number exactly once."""
-
-    offset = 0
+        self.state.update([self.remaining])
 
     def run(self, ctx):
-        lock = ctx.get_checkpoint_lock()
-        while self.offset < 50_000:
-            with lock:
-                ctx.collect(self.offset)
-                self.offset += 1
-
-    def initialize_state(self, context):
-        self.state = context.get_operator_state_store().get_list_state(BUFFERED)
-        for offset in self.state:
-            self.offset = offset
-
-    def snapshot_state(self, context):
-        self.state.update([self.offset])
+        for number in reversed(range(self.remaining)):
+            with ctx.get_checkpoint_lock():
+                ctx.collect(number)
+                self.remaining = number
 
 
-def test_counter_source_resumes_from_checkpointed_offset():
-    with OperatorHarness(LegacySourceSpec(function=CounterSource())) as harness:
+def test_source_resumes_from_checkpointed_position():
+    with OperatorHarness(LegacySourceSpec(function=Countdown())) as harness:
         status, polls = PollStatus.MORE, 0
         while status != PollStatus.END:
             status = harness.chain.poll(1024)
             polls += 1
             if polls % 3 == 0 and status != PollStatus.END:
                 harness.restore(harness.snapshot())
-        assert harness.records == list(range(50_000))
+        assert harness.records == list(reversed(range(50_000)))
 
 
 class RecordingListener(MapFunction, CheckpointListener):
@@ -109,7 +100,7 @@ class Largest(ProcessFunction, CheckpointedFunction):
 
     def initialize_state(self, context):
         store = context.get_operator_state_store()
-        self.state = store.get_union_list_state(BUFFERED)
+        self.state = store.get_union_list_state(NUMBERS)
         self.largest = max(self.state.get(), default=0)
 
     def snapshot_state(self, context):

@@ -1,4 +1,4 @@
-"""Tests of the NFA against Flink's documentation and against a brute-force matcher."""
+"""Tests of the NFA with examples and against a brute-force matcher."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def begin(letters: str, skip=None) -> Pattern:
 
 
 class TestContiguity:
-    A = "a c b1 b2"
+    A = "b0 a x y b1 x b2"
 
     def test_next_pattern_requires_strict_contiguity(self):
         assert found(begin("a").next("b").where(like("b")), self.A) == []
@@ -82,49 +82,41 @@ class TestTimeBetween:
 
 
 class TestLoops:
-    EVENTS = "a b1 d1 b2 d2 b3 c"
+    EVENTS = "a x b1 b2 y b3 x b4 c"
+    LOOPED = ("b1", "b2", "b3", "b4")
 
     def ends(self, inner, events=EVENTS):
         pattern = inner(begin("a").followed_by_any("b").where(like("b")).one_or_more())
         return set(found(pattern.followed_by("c").where(like("c")), events))
 
     def test_loop_has_relaxed_contiguity_by_default(self):
-        assert self.ends(lambda p: p) == {
-            "a b1 c",
-            "a b1 b2 c",
-            "a b1 b2 b3 c",
-            "a b2 c",
-            "a b2 b3 c",
-            "a b3 c",
-        }
+        runs = [self.LOOPED[start:end] for start, end in itertools.combinations(range(5), 2)]
+        assert self.ends(lambda p: p) == {f"a {' '.join(events)} c" for events in runs}
 
     def test_loop_with_allow_combinations_matches_every_subsequence_of_its_events(self):
         assert self.ends(Pattern.allow_combinations) == {
-            "a b1 c",
-            "a b1 b2 c",
-            "a b1 b3 c",
-            "a b1 b2 b3 c",
-            "a b2 c",
-            "a b2 b3 c",
-            "a b3 c",
+            f"a {' '.join(events)} c"
+            for length in range(1, 5)
+            for events in itertools.combinations(self.LOOPED, length)
         }
 
     @pytest.mark.parametrize(
         ("inner", "expected"),
         [
-            (Pattern.consecutive, "A1|A1 A2|A1 A2 A3"),
-            (lambda p: p, "A1|A1 A2|A1 A2 A3|A1 A2 A3 A4"),
+            (Pattern.consecutive, "r1|r1 r2"),
+            (lambda p: p, "r1|r1 r2|r1 r2 r3|r1 r2 r3 r4"),
         ],
     )
     def test_consecutive_loop_ends_at_the_first_non_matching_event(self, inner, expected):
-        loop = inner(begin("C").followed_by("A").where(like("A")).one_or_more())
-        pattern = loop.followed_by("B").where(like("B"))
-        matches = set(found(pattern, "C D A1 A2 A3 D A4 B"))
-        assert matches == {f"C {one} B" for one in expected.split("|")}
+        loop = inner(begin("s").followed_by("r").where(like("r")).one_or_more())
+        pattern = loop.followed_by("e").where(like("e"))
+        matches = set(found(pattern, "s x y r1 r2 x r3 r4 y e"))
+        assert matches == {f"s {one} e" for one in expected.split("|")}
 
     def test_until_condition_stops_the_loop(self):
         pattern = begin("a").one_or_more().until(like("b"))
-        assert set(found(pattern, "a1 c a2 b a3")) == {"a1 a2", "a1", "a2", "a3"}
+        matches = set(found(pattern, "a1 b a2 x y a3 b a4"))
+        assert matches == {"a1", "a2", "a2 a3", "a3", "a4"}
 
     def test_times_quantifier_matches_the_specified_number_of_repetitions(self):
         twice = begin("a").times(2)
@@ -293,55 +285,44 @@ class TestSkip:
     @pytest.mark.parametrize(
         ("skip", "expected"),
         [
-            (AfterMatchSkipStrategy.no_skip(), ["b1 b2 b3 c", "b2 b3 c", "b3 c"]),
-            (AfterMatchSkipStrategy.skip_to_next(), ["b1 b2 b3 c", "b2 b3 c", "b3 c"]),
-            (AfterMatchSkipStrategy.skip_past_last_event(), ["b1 b2 b3 c"]),
-            (AfterMatchSkipStrategy.skip_to_first("b"), ["b1 b2 b3 c", "b2 b3 c", "b3 c"]),
-            (AfterMatchSkipStrategy.skip_to_last("b"), ["b1 b2 b3 c", "b3 c"]),
+            (AfterMatchSkipStrategy.no_skip(), [1, 2, 3, 4]),
+            (AfterMatchSkipStrategy.skip_to_next(), [1, 2, 3, 4]),
+            (AfterMatchSkipStrategy.skip_past_last_event(), [1]),
+            (AfterMatchSkipStrategy.skip_to_first("r"), [1, 2, 3, 4]),
+            (AfterMatchSkipStrategy.skip_to_last("r"), [1, 4]),
         ],
     )
-    def test_each_skip_strategy_keeps_the_documented_matches_of_a_leading_loop(
-        self, skip, expected
-    ):
-        pattern = begin("b", skip).one_or_more().consecutive().next("c").where(like("c"))
-        assert found(pattern, "b1 b2 b3 c") == expected
+    def test_skip_strategy_selects_the_start_events_of_a_leading_loop(self, skip, expected):
+        pattern = begin("r", skip).one_or_more().consecutive().next("e").where(like("e"))
+        events = ["x", "r1", "r2", "r3", "r4", "e"]
+        assert run(pattern, events)[0] == [" ".join(events[start:]) for start in expected]
 
     @pytest.mark.parametrize(
         ("skip", "expected"),
         [
-            (
-                AfterMatchSkipStrategy.no_skip(),
-                ["a b c1 c2 c3 d", "b c1 c2 c3 d", "c1 c2 c3 d"],
-            ),
-            (AfterMatchSkipStrategy.skip_to_first("c*"), ["a b c1 c2 c3 d", "c1 c2 c3 d"]),
+            (AfterMatchSkipStrategy.no_skip(), [0, 1, 2, 3]),
+            (AfterMatchSkipStrategy.skip_to_first("tail"), [0, 2]),
         ],
     )
     def test_skip_to_first_strategy_discards_matches_that_start_before_its_target(
         self, skip, expected
     ):
-        pattern = (
-            begin("abc", skip)
-            .next("bc")
-            .where(like("b", "c"))
-            .next("c*")
-            .where(like("c"))
-            .one_or_more()
-            .greedy()
-            .next("d")
-            .where(like("d"))
-        )
-        assert found(pattern, "a b c1 c2 c3 d") == expected
+        head = begin("pq", skip).times(2).consecutive()
+        pattern = head.next("tail").where(like("q")).one_or_more().greedy()
+        events = ["p1", "p2", "q1", "q2", "q3", "q4", "e"]
+        matches = run(pattern.next("e").where(like("e")), events)[0]
+        assert matches == [" ".join(events[start:]) for start in expected]
 
     @pytest.mark.parametrize(
         ("skip", "expected"),
         [
-            (AfterMatchSkipStrategy.no_skip(), ["a b1", "a b1 b2", "a b1 b2 b3"]),
-            (AfterMatchSkipStrategy.skip_to_next(), ["a b1"]),
+            (AfterMatchSkipStrategy.no_skip(), ["s1 r1", "s1 r1 r2", "s1 r1 r2 r3", "s2 r3"]),
+            (AfterMatchSkipStrategy.skip_to_next(), ["s1 r1", "s2 r3"]),
         ],
     )
     def test_skip_to_next_strategy_keeps_only_one_match_per_start_event(self, skip, expected):
-        pattern = begin("a", skip).next("b").where(like("b")).one_or_more()
-        assert found(pattern, "a b1 b2 b3") == expected
+        pattern = begin("s", skip).next("r").where(like("r")).one_or_more()
+        assert found(pattern, "s1 r1 r2 s2 r3") == expected
 
     def test_complete_match_is_held_back_while_an_earlier_partial_match_could_discard_it(self):
         skip = AfterMatchSkipStrategy.skip_past_last_event()

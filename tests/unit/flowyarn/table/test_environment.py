@@ -256,8 +256,8 @@ def test_invalid_statement_raises_descriptive_error(statement, message):
         ("X'4142'", b"AB"),
         ("3 BETWEEN SYMMETRIC 5 AND 2", True),
         ("3 BETWEEN ASYMMETRIC 5 AND 2", False),
-        ("(TIME '2:55:00', INTERVAL '1' HOUR) OVERLAPS (TIME '3:30:00', TIME '4:00:00')", True),
-        ("(TIME '9:00:00', TIME '10:00:00') OVERLAPS (TIME '10:15:00', INTERVAL '3' HOUR)", False),
+        ("(TIME '6:40:00', INTERVAL '2' HOUR) OVERLAPS (TIME '8:05:00', TIME '9:20:00')", True),
+        ("(TIME '1:10:00', TIME '5:45:00') OVERLAPS (TIME '5:50:00', INTERVAL '4' HOUR)", False),
     ],
 )
 def test_sql_expression_returns_expected_value(expression, value):

@@ -15,23 +15,20 @@ from pyflink.table.expressions import col
 from pyflink.table.udf import udaf
 
 
-class WeightedAvg(AggregateFunction):
+class PassedShare(AggregateFunction):
+    """The share of credits that were earned with a grade of at least 4."""
+
     def create_accumulator(self):
-        # Row(sum, count)
-        return [0, 0]
+        return [0, 0]  # the failed and the passed credits
 
-    def get_value(self, accumulator):
-        if accumulator[1] == 0:
-            return None
-        return accumulator[0] / accumulator[1]
+    def accumulate(self, credits, grade, amount):
+        credits[int(grade >= 4)] += amount
 
-    def accumulate(self, accumulator, value, weight):
-        accumulator[0] += value * weight
-        accumulator[1] += weight
+    def retract(self, credits, grade, amount):
+        self.accumulate(credits, grade, -amount)
 
-    def retract(self, accumulator, value, weight):
-        accumulator[0] -= value * weight
-        accumulator[1] -= weight
+    def get_value(self, credits):
+        return credits[1] / sum(credits) if any(credits) else None
 
     def get_result_type(self):
         return DataTypes.DOUBLE()
@@ -53,7 +50,7 @@ def sink(folder, schema):
 def main(folder):
     t_env = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     t_env.get_config().set("parallelism.default", "1")
-    t_env.create_temporary_function("weighted_avg", udaf(WeightedAvg()))
+    t_env.create_temporary_function("passed_share", udaf(PassedShare()))
 
     grades = t_env.from_elements(
         [
@@ -67,24 +64,24 @@ def main(folder):
                 DataTypes.FIELD("pupil", DataTypes.STRING()),
                 DataTypes.FIELD("subject", DataTypes.STRING()),
                 DataTypes.FIELD("grade", DataTypes.BIGINT()),
-                DataTypes.FIELD("weight", DataTypes.BIGINT()),
+                DataTypes.FIELD("credits", DataTypes.BIGINT()),
             ]
         ),
     )
     t_env.create_temporary_view("grades", grades)
-    averages = Schema.new_builder().column("pupil", "STRING").column("average", "DOUBLE").build()
+    shares = Schema.new_builder().column("pupil", "STRING").column("share", "DOUBLE").build()
     best = (
         Schema.new_builder()
         .column("subject", DataTypes.STRING())
         .column("best", DataTypes.BIGINT())
         .build()
     )
-    t_env.create_temporary_table("averages", sink(os.path.join(folder, "averages"), averages))
+    t_env.create_temporary_table("shares", sink(os.path.join(folder, "shares"), shares))
     t_env.create_temporary_table("best", sink(os.path.join(folder, "best"), best))
 
     statements = t_env.create_statement_set()
     statements.add_insert_sql(
-        "INSERT INTO averages SELECT pupil, weighted_avg(grade, weight) FROM grades GROUP BY pupil"
+        "INSERT INTO shares SELECT pupil, passed_share(grade, credits) FROM grades GROUP BY pupil"
     )
     statements.add_insert(
         "best", grades.group_by(col("subject")).select(col("subject"), col("grade").max)

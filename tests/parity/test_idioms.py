@@ -1,4 +1,4 @@
-"""Programs from Flink's documentation, and idioms that are common in PyFlink programs."""
+"""Idioms that are common in PyFlink programs."""
 
 from __future__ import annotations
 
@@ -20,49 +20,48 @@ from flowyarn.util.java_utils import get_j_env_configuration
 pytestmark = pytest.mark.slow
 
 
-class CarTime(TimestampAssigner):
+class ReadingTime(TimestampAssigner):
     def extract_timestamp(self, value, record_timestamp):
         return value[3]
 
 
-def test_top_speed_windowing_example_emits_the_highest_recent_speed_of_a_car(env, collect) -> None:
-    """Every 50 m, emit the highest speed of the last 10 s."""
-    cars = [(1, 50, 0, 0), (1, 60, 40, 3000), (1, 40, 60, 6000), (1, 30, 90, 14_000)]
-    cars += [(1, 20, 120, 15_000), (2, 99, 0, 0)]
-    strategy = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_assigner(CarTime())
-    fastest = (
-        env.from_collection(cars, Types.TUPLE([Types.INT()] * 4))
+def test_delta_trigger_fires_a_global_window_without_its_evicted_records(env, collect) -> None:
+    """After every 20 liters that a pump delivers, emit its highest pressure of the last 5 s."""
+    readings = [(7, 3, 0, 0), (7, 9, 15, 1000), (7, 4, 25, 4000), (7, 6, 35, 8000)]
+    readings += [(7, 2, 50, 8500), (8, 11, 0, 0)]
+    strategy = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_assigner(ReadingTime())
+    peaks = (
+        env.from_collection(readings, Types.TUPLE([Types.INT()] * 4))
         .assign_timestamps_and_watermarks(strategy)
-        .set_parallelism(1)  # keeps each car's records in order
-        .key_by(lambda car: car[0])
+        .set_parallelism(1)  # keeps each pump's records in order
+        .key_by(lambda reading: reading[0])
         .window(GlobalWindows.create())
-        .evictor(TimeEvictor.of(Time.seconds(10)))
-        .trigger(DeltaTrigger.of(50, lambda old, new: new[2] - old[2]))
+        .evictor(TimeEvictor.of(Time.seconds(5)))
+        .trigger(DeltaTrigger.of(20, lambda old, new: new[2] - old[2]))
         .max_by(1)
     )
-    assert collect(fastest) == [(1, 40, 60, 6000), (1, 60, 40, 3000)]
+    assert collect(peaks) == [(7, 6, 35, 8000), (7, 9, 15, 1000)]
 
 
-class CountWindowAverage(FlatMapFunction):
+class Sentences(FlatMapFunction):
     def open(self, runtime_context):
-        descriptor = ValueStateDescriptor("average", Types.PICKLED_BYTE_ARRAY())
+        descriptor = ValueStateDescriptor("words", Types.PICKLED_BYTE_ARRAY())
         ttl = StateTtlConfig.new_builder(Duration.of_hours(1)).build()
         descriptor.enable_time_to_live(ttl)
-        self.sum = runtime_context.get_state(descriptor)
+        self.words = runtime_context.get_state(descriptor)
 
     def flat_map(self, value):
-        count, total = self.sum.value() or (0, 0)
-        count, total = count + 1, total + value[1]
-        self.sum.update((count, total))
-        if count >= 2:
-            self.sum.clear()
-            yield value[0], total // count
+        speaker, word = value
+        self.words.update((*(self.words.value() or ()), word))
+        if word.endswith("."):
+            yield speaker, " ".join(self.words.value())
+            self.words.clear()
 
 
-def test_count_window_average_example_emits_the_average_of_every_two_values(env, collect) -> None:
-    pairs = env.from_collection([(1, 3), (1, 5), (1, 7), (1, 4), (1, 2)])
-    averages = pairs.key_by(lambda row: row[0]).flat_map(CountWindowAverage())
-    assert collect(averages) == [(1, 4), (1, 5)]
+def test_flat_map_function_keeps_pickled_state_with_a_ttl(env, collect) -> None:
+    words = env.from_collection([(1, word) for word in ("Come", "in.", "Sit", "down.", "Now")])
+    sentences = words.key_by(lambda pair: pair[0]).flat_map(Sentences())
+    assert collect(sentences) == [(1, "Come in."), (1, "Sit down.")]
 
 
 def test_file_sink_accepts_legacy_class_names(env, tmp_path) -> None:
@@ -119,10 +118,10 @@ def test_rows_written_to_a_filesystem_table_are_read_back_unchanged(
     tables = StreamTableEnvironment.create(env)
     columns = f"(a BIGINT, b STRING) WITH ('connector'='filesystem', 'path'='{tmp_path}/t'"
     tables.execute_sql(f"CREATE TABLE results {columns}, 'format'='{form}')")
-    greetings = tables.from_elements([(1, "Hi"), (2, "Hello")], ["a", "b"])
-    greetings.execute_insert("results").wait()
+    regions = tables.from_elements([(1, "north"), (2, "south")], ["a", "b"])
+    regions.execute_insert("results").wait()
     rows = collect(tables.to_data_stream(tables.from_path("results")))
-    assert [(row.a, row.b) for row in rows] == [(1, "Hi"), (2, "Hello")]
+    assert [(row.a, row.b) for row in rows] == [(1, "north"), (2, "south")]
 
 
 def test_raw_format_reads_and_writes_lines(env, collect, tmp_path) -> None:

@@ -1,7 +1,7 @@
 """Interfaces for functions that manage operator state or react to checkpoints.
 
 Import them from `flowyarn.datastream.functions` and use them as mixins, as in `class
-BufferingSink(SinkFunction, CheckpointedFunction)`.
+MySink(SinkFunction, CheckpointedFunction)`.
 """
 
 from __future__ import annotations

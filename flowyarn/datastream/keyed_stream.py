@@ -143,14 +143,14 @@ class KeyedStream(DataStream[T]):
         return self._operator("FlatMap", specs.FlatMapSpec(function=func), output)
 
     def filter(self, func: Callable[[T], Any] | FilterFunction) -> DataStream[T]:
-        """Keep only the records that satisfy a predicate.
+        """Drop the records for which a predicate is false.
 
         Args:
-            func: A callable or `FilterFunction` that returns true to keep a record. A
+            func: The predicate, as a callable or a `FilterFunction`. A
                 `FilterFunction` can access keyed state.
 
         Returns:
-            A non-keyed stream of the matching records, with the same type as this stream.
+            A non-keyed stream of the remaining records. Their type is unchanged.
 
         Raises:
             ArgumentTypeError: If `func` is neither a callable nor a `FilterFunction`.

@@ -256,21 +256,21 @@ class DataStream(StreamSettings, Generic[T]):
         return self._operator("FlatMap", specs.FlatMapSpec(function=func), output)
 
     def filter(self, func: Callable[[T], Any] | FilterFunction) -> DataStream[T]:
-        """Keep only the records that satisfy a predicate.
+        """Drop the records for which a predicate is false.
 
         Args:
-            func: A callable or `FilterFunction` that returns true to keep a record.
+            func: The predicate, as a callable or a `FilterFunction`.
 
         Returns:
-            A stream of the matching records, with the same type as this stream.
+            A stream of the remaining records. Their type is unchanged.
 
         Raises:
             ArgumentTypeError: If `func` is neither a callable nor a `FilterFunction`.
 
         Example:
-            >>> numbers = env.from_collection([1, 2, 3, 4])
-            >>> list(numbers.filter(lambda n: n % 2 == 0).execute_and_collect())
-            [2, 4]
+            >>> levels = env.from_collection(["INFO", "ERROR", "DEBUG"])
+            >>> list(levels.filter(lambda level: level != "DEBUG").execute_and_collect())
+            ['INFO', 'ERROR']
         """
         check_function(func, FilterFunction)
         return self._operator("Filter", specs.FilterSpec(function=func), self._same_type())

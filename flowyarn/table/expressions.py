@@ -554,7 +554,7 @@ def _json_part(value: Any) -> Expression:
 
 
 def map_from_arrays(key: Any, value: Any) -> Expression:
-    """Return a MAP built from an array of keys and an array of values.
+    """Return a MAP that pairs the elements of two arrays by position.
 
     Args:
         key: The array of keys.

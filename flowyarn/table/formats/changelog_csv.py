@@ -1,4 +1,4 @@
-"""The `changelog-csv` format of Flink's examples, with messages such as `INSERT|Alice|12`."""
+"""The `changelog-csv` format of Flink's examples, with messages such as `INSERT|Ada|10`."""
 
 from __future__ import annotations
 

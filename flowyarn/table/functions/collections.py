@@ -286,7 +286,7 @@ def map_entries(values: dict[Any, Any]) -> list[tuple[Any, Any]]:
     lambda types: DataTypes.MAP(types[0].parameters[0], types[1].parameters[0]),
 )
 def map_from_arrays(keys: list[Any], values: list[Any]) -> dict[Any, Any]:
-    """Create a map from an array of keys and an array of values."""
+    """Pair each key with the value at its position."""
     if len(keys) != len(values):
         raise SqlError(
             f"MAP_FROM_ARRAYS requires arrays of equal length, got {len(keys)} and {len(values)}"

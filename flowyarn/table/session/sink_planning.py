@@ -1,4 +1,4 @@
-"""Planning of INSERT: casts rows to the sink's schema and adapts them to its changelog mode."""
+"""INSERT planning, which converts a query to the column types and changelog mode of a sink."""
 
 from __future__ import annotations
 

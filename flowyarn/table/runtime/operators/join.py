@@ -161,7 +161,7 @@ class TemporalRowTimeJoin(QueryFunction, KeyedCoProcessFunction):
         return results
 
     def _version_start_times(self, time_ms: int) -> list[int]:
-        """Return the start times of the versions up to `time_ms`, in ascending order."""
+        """Return the sorted start times that are not later than `time_ms`."""
         return sorted([start_ms for start_ms in self._versions if start_ms <= time_ms])
 
     def _joined(self, records: list[Record], time_ms: int) -> list[Record]:

@@ -148,11 +148,11 @@ def read_file(query: str, directory: Path) -> list[str]:
     path = directory / f"{query}.sql"
     if not path.is_file():
         raise FileNotFoundError(f"query file {path} does not exist")
-    texts = _split(path.read_text())
-    if not texts or not _INSERT.match(texts[-1]):
+    statements = _split(path.read_text())
+    if not statements or not _INSERT.match(statements[-1]):
         raise ValueError(f"query file {path} must end with an INSERT INTO statement")
     # Each engine registers its own `count_char`.
-    return [text for text in texts if not re.match(r"(?i)CREATE\s+FUNCTION", text)]
+    return [text for text in statements if not re.match(r"(?i)CREATE\s+FUNCTION", text)]
 
 
 def _sink(query: str, output: Path) -> str:

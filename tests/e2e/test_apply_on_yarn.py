@@ -12,6 +12,7 @@ from hadoop import User
 EXAMPLE = Path(__file__).parents[2] / "examples" / "jobs"
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(1200)
 def test_flow_apply_makes_the_jobs_of_a_session_match_jobs_yaml(user: User) -> None:
     shop = user.work / "shop"

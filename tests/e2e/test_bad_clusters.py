@@ -112,6 +112,7 @@ def elsewhere(user: User, tmp_path: Path) -> Path:
     return Path(shutil.copytree(user.hadoop.conf_dir, tmp_path / "conf"))
 
 
+@pytest.mark.extended(after=1)
 def test_unreachable_hdfs_is_reported(
     user: User, command: tuple[object, ...], elsewhere: Path
 ) -> None:
@@ -143,6 +144,7 @@ def dfsadmin(user: User, *arguments: object) -> None:
     assert ran.returncode == 0, ran.stderr
 
 
+@pytest.mark.extended
 def test_client_waits_for_hdfs_to_leave_safe_mode(user: User) -> None:
     """HDFS is in safe mode for a while after startup, so the client waits instead of failing."""
     dfsadmin(user, "-safemode", "enter")
@@ -163,6 +165,7 @@ def test_missing_hdfs_home_directory_is_reported(user: User, command: tuple[obje
     assert "\nHint: this user has no home directory on HDFS" in said
 
 
+@pytest.mark.extended(after=1)
 def test_exceeded_hdfs_name_quota_is_reported(hadoop: Hadoop, command: tuple[object, ...]) -> None:
     frugal = hadoop.user("frugal")
     write_program(frugal)
@@ -180,6 +183,7 @@ def test_write_beyond_hdfs_space_quota_raises_quota_error(hadoop: Hadoop) -> Non
         hadoop.filesystem.pipe_file(path, b"some")
 
 
+@pytest.mark.extended
 def test_job_manager_requesting_more_memory_than_yarn_queue_has_is_rejected(user: User) -> None:
     """The small queue can never provide 2048 MiB, so waiting would not help."""
     session = ("yarn-session", "-d", "-jm", 2048, "-tm", 512, "-qu", "small")
@@ -188,6 +192,7 @@ def test_job_manager_requesting_more_memory_than_yarn_queue_has_is_rejected(user
     assert "queue small" in said
 
 
+@pytest.mark.extended
 def test_job_exceeding_yarn_queue_capacity_fails_after_slot_request_timeout(user: User) -> None:
     """The error reports the requested and the free memory."""
     command = ("flow", "run", "-m", "yarn-cluster", "-yqu", "small", "-yjm", 768, "-ytm", 512)

@@ -41,6 +41,7 @@ def assert_latest_application_succeeds(user: User) -> None:
     assert application["finalStatus"] == "SUCCEEDED", application["diagnostics"]
 
 
+@pytest.mark.extended
 def test_yarn_tutorial_prints_its_documented_output(reader: User, tmp_path: Path) -> None:
     run_page(
         DOCS / "tutorials" / "first-job-on-yarn.md",

@@ -59,6 +59,7 @@ def history_server(user: User, directory: str) -> Iterator[int]:
         assert server.returncode == 0, told
 
 
+@pytest.mark.extended
 def test_archived_job_is_visible_in_cli_and_history_server(
     user: User, directory: str, history_server: int
 ) -> None:

@@ -218,6 +218,7 @@ def test_checkpointed_job_survives_task_manager_failure(session: Session) -> Non
     )
 
 
+@pytest.mark.extended
 def test_job_rescales_stops_and_resumes_from_hdfs_savepoint(session: Session) -> None:
     files, user = session.hadoop.filesystem, session.user
     target = user.new_url()
@@ -278,6 +279,7 @@ def test_task_managers_start_on_demand_and_are_released_when_idle(session: Sessi
     )
 
 
+@pytest.mark.extended
 def test_session_recovers_after_application_master_is_killed(
     hadoop: Hadoop,
 ) -> None:

@@ -153,6 +153,7 @@ def test_stop_command_does_not_kill_unrelated_process_named_in_stale_pid_file(
         stranger.wait()
 
 
+@pytest.mark.extended(except_every=4)
 @pytest.mark.parametrize(
     ("line", "said"),
     [
@@ -248,6 +249,7 @@ def logs_of(user: User, application_id: str) -> str:
     return ran.stdout if ran.returncode == 0 and "LogType" in ran.stdout else ""
 
 
+@pytest.mark.extended
 def test_container_over_memory_limit_is_killed(user: User) -> None:
     eater = 'x = b"x" * (800 * 1024 ** 2)'
     app = run_in_container(

@@ -88,6 +88,7 @@ def test_flow_apply_resumes_a_job_whose_yarn_session_was_killed(user: User) -> N
     succeeded(user.yarn_session("-id", ledger.application_id, stdin="stop\n"))
 
 
+@pytest.mark.extended
 def test_containers_use_the_configured_environment_variables_and_port_ranges(
     user: User, tmp_path: Path
 ) -> None:
@@ -141,6 +142,7 @@ def test_containers_use_the_configured_environment_variables_and_port_ranges(
     assert "the job has no checkpoints to resume from" in report["diagnostics"]
 
 
+@pytest.mark.extended
 def test_error_identifies_the_node_whose_glibc_is_too_old(user: User) -> None:
     getconf = user.work / "getconf"
     getconf.write_text("#!/bin/sh\necho glibc 2.17\n")

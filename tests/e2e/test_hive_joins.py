@@ -130,6 +130,7 @@ def warehouse(user: User, metastore: MetastoreServer) -> _Warehouse:
     return _Warehouse(user, metastore, metastore.directory / "data" / "warehouse")
 
 
+@pytest.mark.extended
 def test_join_of_hive_tables_on_two_task_managers_matches_duckdb(
     warehouse: _Warehouse, tmp_path: Path
 ) -> None:

@@ -223,6 +223,7 @@ def test_log_lines_identify_their_container_host_and_file(session: Session) -> N
     assert re.fullmatch(r"tm-\d+@\S+ \.out \| \[second [0-9a-f]{8} slot 0\] .* 7 x{7}", line)
 
 
+@pytest.mark.extended
 def test_filter_options_select_log_lines(session: Session) -> None:
     session.collected()
     logs = session.logs

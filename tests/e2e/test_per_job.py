@@ -200,6 +200,7 @@ def test_stopping_detached_job_prints_savepoint_path(user: User) -> None:
     ended(user, application_id, "SUCCEEDED")
 
 
+@pytest.mark.extended
 def test_ctrl_c_cancels_job_with_shutdown_on_attached_exit(user: User) -> None:
     with started(
         user, "flow", "run", "-sae", "-m", "yarn-cluster", *SIZES, "endless.py"
@@ -212,6 +213,7 @@ def test_ctrl_c_cancels_job_with_shutdown_on_attached_exit(user: User) -> None:
         ended(user, newest(user)["id"], "KILLED")
 
 
+@pytest.mark.extended
 def test_ctrl_c_leaves_job_running_and_prints_cancel_command(user: User) -> None:
     command = ("run", "-m", "yarn-cluster", *SIZES, "endless.py")
     with started(user, "flow", *command) as running:
@@ -255,6 +257,7 @@ def test_application_mode_runs_main_in_application_master(user: User) -> None:
     assert re.fullmatch(r"CONTAINER_(E\d+_)?\d+_\d+_01_000001", lines[0]), lines
 
 
+@pytest.mark.extended
 def test_error_in_program_fails_the_yarn_application_in_application_mode(user: User) -> None:
     ran = user.flow("run-application", *SIZES, "boom.py")
     assert ran.returncode == 0, ran.stderr
@@ -264,6 +267,7 @@ def test_error_in_program_fails_the_yarn_application_in_application_mode(user: U
     assert len(results_of(user, app["id"])) == 1
 
 
+@pytest.mark.extended
 def test_client_reports_failure_after_application_master_crash(user: User) -> None:
     """With a single attempt, the application fails as soon as its ApplicationMaster dies."""
     command = ("run", "-Dyarn.application-attempts=1", "-m", "yarn-cluster", *SIZES, "endless.py")
@@ -278,6 +282,7 @@ def test_client_reports_failure_after_application_master_crash(user: User) -> No
         user.hadoop.clean([application_id], timeout=0)
 
 
+@pytest.mark.extended
 def test_client_stays_attached_across_application_attempts(user: User) -> None:
     """After the ApplicationMaster dies, the client sees the job finish in the next attempt."""
     restart = "-Drestart-strategy.type=fixed-delay"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+import pytest
 from hadoop import Hadoop, User
 
 NUMBERS, KEYS = 100_000, 8
@@ -51,6 +52,7 @@ OPTIONS = {
 }
 
 
+@pytest.mark.extended
 def test_autoscaler_adds_container_for_busy_job(hadoop: Hadoop, user: User) -> None:
     (user.work / "counts.py").write_text(PROGRAM)
     out = user.new_url()

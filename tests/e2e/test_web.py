@@ -79,6 +79,7 @@ def browser() -> Iterator[Browser]:
         yield browser
 
 
+@pytest.mark.extended
 def test_tracking_url_leads_to_web_ui(session: Session, browser: Browser) -> None:
     job_id = session.submit()
     browser.open(session.tracking_url)

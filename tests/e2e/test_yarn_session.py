@@ -257,6 +257,7 @@ def test_shipped_files_are_in_container_working_directory(alice: User, session: 
     assert (there / "one ü.txt").read_text() == "1"
 
 
+@pytest.mark.extended
 def test_attached_session_stops_on_ctrl_c(hadoop: Hadoop) -> None:
     """For other signals, see tests/unit/flowyarn/deployment/yarn/test_session.py."""
     user = hadoop.user(machine="attached")
@@ -272,6 +273,7 @@ def test_attached_session_stops_on_ctrl_c(hadoop: Hadoop) -> None:
         assert "no cluster is specified" in ran.stderr
 
 
+@pytest.mark.extended
 def test_attached_client_reports_killed_session(hadoop: Hadoop) -> None:
     user = hadoop.user(machine="bereft")
     with started(user, "yarn-session", *SIZES) as attached:
@@ -283,6 +285,7 @@ def test_attached_client_reports_killed_session(hadoop: Hadoop) -> None:
         assert f"error: {application_id} has ended (KILLED)" in said
 
 
+@pytest.mark.extended
 def test_yarn_properties_file_of_a_killed_session_is_reported_as_stale(hadoop: Hadoop) -> None:
     user = hadoop.user(machine="stale")
     Path(user.work, "squares.py").write_text(SQUARES)

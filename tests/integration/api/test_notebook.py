@@ -64,6 +64,7 @@ def kernel() -> Path:
     return python
 
 
+@pytest.mark.extended
 def test_notebook_displays_results_of_finished_interrupted_and_invalid_queries() -> None:
     path = os.pathsep.join(map(str, (HOME, HOME / "engine", sysconfig.get_path("purelib"))))
     ran = subprocess.run(

@@ -61,6 +61,7 @@ def test_mypy_reports_only_expected_errors(tmp_path: Path) -> None:
     assert found == expected, checked.stdout + checked.stderr
 
 
+@pytest.mark.extended
 @pytest.mark.external
 def test_pyright_reports_same_lines_as_mypy(tmp_path: Path) -> None:
     """Pyright matters because editors use it too."""

@@ -14,7 +14,7 @@ import pytest
 from flowyarn.common.configuration import Configuration
 from flowyarn.deployment.yarn.environment import ShippedEnvironment, ship_environment
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 LOOK = """
 import ctypes, hashlib, importlib, importlib.metadata, inspect, json, os, pkgutil, ssl, sqlite3, sys

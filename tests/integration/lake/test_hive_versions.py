@@ -34,20 +34,17 @@ from flowyarn_engine.entrypoint.yarn.metastore_token import keep_metastore_token
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.external,
+    pytest.mark.extended,  # in CI, other test modules cover 3.1.3, with and without Kerberos
     pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg"),
 ]
 
 VERSIONS = ("2.3.9", "3.1.3", "4.0.1")
 #: Lifetime of a token that is not renewed, in seconds.
 TOKEN_S = 8
-#: Other test modules cover 3.1.3. CI also runs the newest version, with Kerberos.
-IN_CI = (("4.0.1", True),)
 SERVERS = [
     pytest.param(
         (version, has_kerberos),
         id=f"{version}-{'kerberos' if has_kerberos else 'plain'}",
-        marks=() if (version, has_kerberos) in IN_CI else pytest.mark.extended,
     )
     for version in VERSIONS
     for has_kerberos in (False, True)
@@ -242,7 +239,7 @@ def test_client_skips_unavailable_servers(server: MetastoreServer) -> None:
         assert "default" in client.databases()
 
 
-@pytest.mark.parametrize("has_keytab", [False, pytest.param(True, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("has_keytab", [False, True])
 def test_metastore_delegation_token_expires_unless_job_manager_refreshes_it(
     has_keytab: bool,
     request: pytest.FixtureRequest,

@@ -43,6 +43,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
+@pytest.mark.extended
 def test_sdist_and_wheel_are_complete(released: Path) -> None:
     [sources], [wheel] = released.glob("*.tar.gz"), released.glob("*.whl")
     with tarfile.open(sources) as archive:
@@ -62,6 +63,7 @@ def test_sdist_and_wheel_are_complete(released: Path) -> None:
     assert packages == {"flowyarn", "flowyarn_engine"}
 
 
+@pytest.mark.extended
 def test_wheel_installed_with_pip_runs_an_example_locally_and_on_a_cluster(
     released: Path, tmp_path: Path
 ) -> None:

@@ -79,6 +79,7 @@ def _databases_after_printed_commands(told: str, directory: Path) -> str:
     return subprocess.check_output(["bash", "-ec", script], env=environ, text=True).strip()
 
 
+@pytest.mark.extended
 def test_single_command_starts_metastore_with_kerberos(tmp_path: Path) -> None:
     """Later commands use Kerberos without the `--kerberos` option."""
     name = "hive-metastore"

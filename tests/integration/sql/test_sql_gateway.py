@@ -167,6 +167,7 @@ def test_gateway_reports_invalid_query_and_unknown_session(gateway: Gateway) -> 
     raised.value.close()
 
 
+@pytest.mark.extended
 @pytest.mark.external
 def test_flink_jdbc_driver_runs_queries(gateway: Gateway) -> None:
     require_java()
@@ -224,6 +225,7 @@ def python_for_dbt() -> str | None:
     return next(runs, None)
 
 
+@pytest.mark.extended
 @pytest.mark.external
 def test_dbt_can_run_and_test_a_project_through_the_gateway(
     gateway: Gateway, tmp_path: Path

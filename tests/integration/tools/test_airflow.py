@@ -45,6 +45,7 @@ def airflow() -> Path:
     return python
 
 
+@pytest.mark.extended
 def test_airflow_dag_can_use_the_flowyarn_operators_and_sensor(
     tmp_path: Path, start_cluster: Callable[..., StandaloneCluster]
 ) -> None:

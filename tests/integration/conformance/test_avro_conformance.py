@@ -177,6 +177,7 @@ def file_table(directory: Path | str, columns: str, options: dict[str, str]) -> 
     )
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
@@ -215,6 +216,7 @@ def test_file_is_written(like_flink: LikeFlink, tmp_path: Path, options: dict[st
     like_flink(observe)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("codec", ["snappy", "zstandard", "deflate"])
 def test_file_of_flowyarn_is_read(like_flink: LikeFlink, tmp_path: Path, codec: str) -> None:

@@ -356,6 +356,7 @@ def _file_table(path: Path, columns: str, options: str = "") -> str:
     """
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("case", _FILE_OPTIONS)
 def test_csv_file_retains_all_types(like_flink: LikeFlink, case: str, tmp_path: Path) -> None:

@@ -113,6 +113,7 @@ CSV_FILES: dict[str, tuple[str, str, Mapping[str, str]]] = {
 }
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.parametrize("name", CSV_FILES)
 def test_csv_file(like_flink: LikeFlink, tmp_path: Path, name: str) -> None:
     columns, content, options = CSV_FILES[name]

@@ -111,6 +111,7 @@ DIFFERENCES: dict[str, Difference] = {
 }
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize("name", TABLES)
 def test_datagen_generates_values(like_flink: LikeFlink, name: str) -> None:

@@ -103,6 +103,7 @@ MAXWELL = (
 OGG = b'{"after":{"a":1,"b":"x"},"op_type":"I"}\n{"before":{"a":1,"b":"x"},"op_type":"D"}\n'
 
 
+@pytest.mark.extended(except_every=3)
 @cases(
     hidden_and_nested=Case(
         "csv", NAMED, numbered("a", ".b", "_c", "d/e/f", "_g/h", ".i/j", "d/_k", "l.tmp", "é x")
@@ -255,6 +256,7 @@ def test_read(like_flink: LikeFlink, tmp_path: Path, case: Case) -> None:
     like_flink(observe, case.differs)
 
 
+@pytest.mark.extended(except_every=2)
 @cases(
     debezium=Case("debezium-json", PAIR, {"a": DEBEZIUM}),
     canal=Case("canal-json", PAIR, {"a": CANAL}),
@@ -298,6 +300,7 @@ NULL_TEXT = "CAST(NULL AS STRING)"
 OLD = {"b=x/old": b"8\n", "b=z/old": b"9\n"}
 
 
+@pytest.mark.extended(except_every=3)
 @cases(
     csv=Case(
         "csv", PAIR, statement=f"INSERT INTO t VALUES (1, 'é,\"'), (2, {NULL_TEXT}), (3, 'a\nb')"
@@ -458,6 +461,7 @@ def test_write(like_flink: LikeFlink, tmp_path: Path, case: Case) -> None:
     like_flink(observe, case.differs)
 
 
+@pytest.mark.extended(except_every=2)
 @cases(
     avro=Case(
         "avro",

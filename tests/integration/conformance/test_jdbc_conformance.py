@@ -372,6 +372,7 @@ def spread(columns: list[Any]) -> tuple[dict[str, str], str, str, list[list[str]
     return options, stored, declared, rows
 
 
+@pytest.mark.extended(except_every=7)
 @cases(READS)
 def test_scan_converts_values(jdbc: Jdbc, case: list[Any]) -> None:
     options, stored, declared, rows = spread(case)
@@ -440,6 +441,7 @@ WRITES: Final[dict[str, list[Any]]] = {
 }
 
 
+@pytest.mark.extended(except_every=6)
 @cases(WRITES)
 def test_sink_converts_values(jdbc: Jdbc, case: list[Any]) -> None:
     options, stored, declared, rows = spread(case)
@@ -496,6 +498,7 @@ CONDITIONS: Final = (
 )
 
 
+@pytest.mark.extended(except_every=2)
 @cases(on_both({"always": {}, "never": {"filter.handling.policy": "never"}}))
 def test_filters_are_evaluated_by_the_database(jdbc: Jdbc, case: dict[str, str]) -> None:
     table = people(jdbc, case)
@@ -545,11 +548,13 @@ SCAN_OPTIONS: Final[dict[str, Mapping[str, str | None]]] = {
 }
 
 
+@pytest.mark.extended(except_every=6)
 @cases(SCAN_OPTIONS)
 def test_scan_options(jdbc: Jdbc, case: dict[str, str]) -> None:
     jdbc.compare_rows(people(jdbc, case), "SELECT id FROM t WHERE id <> 3")
 
 
+@pytest.mark.extended(except_every=3)
 @cases(
     {
         "pg-schema": ("{schema}.{name}", "id INT", {}),
@@ -583,6 +588,7 @@ def test_names(jdbc: Jdbc, case: tuple[str, str, dict[str, str]]) -> None:
     jdbc.compare_rows(jdbc.declare(case[0].format(**names), case[1], options), "SELECT * FROM t")
 
 
+@pytest.mark.extended(except_every=5)
 @cases(
     on_both(
         {
@@ -615,6 +621,7 @@ LOOKUPS: Final = on_both(
 )
 
 
+@pytest.mark.extended(except_every=6)
 @cases(LOOKUPS)
 def test_lookup_is_evaluated_by_the_database(jdbc: Jdbc, case: tuple[str, str]) -> None:
     jdbc.compare_rows(people(jdbc), lookup_query("k, id", *case, kind="LEFT"))
@@ -624,6 +631,7 @@ PARTIAL: Final = {"lookup.cache": "PARTIAL"}
 LEGACY: Final = {"lookup.cache.max-rows": "10", "lookup.cache.ttl": "1 h"}
 
 
+@pytest.mark.extended(except_every=3)
 @cases(
     {
         "pg-partial": {
@@ -654,6 +662,7 @@ ODD_COUNTS: Final = f"""SELECT k, CAST(COUNT(*) AS INT)
 KEY: Final = ", PRIMARY KEY (k) NOT ENFORCED"
 
 
+@pytest.mark.extended(except_every=5)
 @cases(
     on_both(
         {

@@ -267,6 +267,7 @@ INVALID_SOURCES: Final[dict[str, tuple[str, Options]]] = {
 }
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.parametrize("case", SOURCES)
 def test_source_options(like_flink: LikeFlink, kafka: KafkaServer, case: str) -> None:
     table = create(kafka, numbers_topic(kafka), *SOURCES[case])
@@ -387,6 +388,7 @@ READ_DIFFERENCES: Final = {
 }
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.parametrize("case", READS)
 def test_read(like_flink: LikeFlink, kafka: KafkaServer, case: str) -> None:
     columns, options, messages = READS[case]
@@ -549,6 +551,7 @@ def inserted(
     return ERROR if result == ERROR else messages_in(kafka, topic)
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.parametrize("case", WRITES)
 def test_write(like_flink: LikeFlink, kafka: KafkaServer, case: str) -> None:
     like_flink(

@@ -15,6 +15,7 @@ from tests.support.sql.trials import Trial, Wanted, judged
 pytestmark = pytest.mark.integration
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
     ("seed", "wanted"),
@@ -52,6 +53,7 @@ def test_random_queries_of_a_dimension_match_its_oracle(dimension: str, queries:
     assert [text for _, text in DIMENSIONS[dimension].differences(1, queries) if text] == []
 
 
+@pytest.mark.extended
 @pytest.mark.slow
 def test_each_optimizer_rule_leaves_random_results_unchanged() -> None:
     results = [item for seed in (1, 2) for item in DIMENSIONS["optimizer"].differences(seed, 40)]

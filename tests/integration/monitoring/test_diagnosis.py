@@ -208,6 +208,7 @@ def discard(stream: DataStream) -> None:
     stream.filter(lambda record: False).print()
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("count", [0, 50])
 def test_diagnosis_reports_windows_waiting_for_idle_source(start: Any, count: int) -> None:
     env = environment()
@@ -245,6 +246,7 @@ def test_diagnosis_reports_slow_sink(start: Any) -> None:
     assert finding_everywhere(start(env), sentence)["rule"] == "bottleneck"
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("window", ["TUMBLE", "HOP", "SESSION"])
 def test_diagnosis_reports_query_dropping_late_rows(
     start: Any, monkeypatch: pytest.MonkeyPatch, window: str
@@ -367,6 +369,7 @@ def test_diagnosis_reports_no_problems_for_a_healthy_job(start: Any) -> None:
     stay_healthy(start(env))
 
 
+@pytest.mark.extended
 def test_diagnosis_reports_no_problems_for_the_example_jobs(
     start: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -126,6 +126,7 @@ def cluster() -> Iterator[StandaloneCluster]:
     cluster.stop()
 
 
+@pytest.mark.extended
 def test_diagnosis_reports_cause_of_each_stalled_job(
     cluster: StandaloneCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -246,6 +246,7 @@ def test_sql_tab_shows_statement_and_operators_without_secrets(
     assert all("401" in text for text in browser.complaints()), "expected only HTTP 401 errors"
 
 
+@pytest.mark.extended
 def test_profile_tab_shows_flame_graph(browser: Browser, site: Site, endless: str) -> None:
     browser.open(f"{site.url}/#/jobs/{endless}")
     browser.click(".tabs a", "Profile")
@@ -282,6 +283,7 @@ def test_job_is_canceled_after_confirmation(browser: Browser, site: Site) -> Non
     browser.wait(lambda: not browser.all("#cancel"), "page without the button")
 
 
+@pytest.mark.extended
 def test_job_page_buttons_take_a_savepoint_rescale_the_job_and_stop_it(
     browser: Browser, site: Site, tmp_path: Path
 ) -> None:
@@ -307,6 +309,7 @@ def test_job_page_buttons_take_a_savepoint_rescale_the_job_and_stop_it(
     assert len(list(tmp_path.glob("savepoint-*"))) == 2
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("name", ["  ", "long " * 200, "日本語 \u202e🚀", "constructor"])
 def test_job_with_unusual_name_is_listed_and_displayed(
     browser: Browser, site: Site, name: str
@@ -324,6 +327,7 @@ def test_job_with_unusual_name_is_listed_and_displayed(
     browser.find("h1 .badge", "FINISHED")
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("address", ["jobs/%E0%A4", "constructor", "%", "jobs"])
 def test_malformed_url_shows_fallback_page(browser: Browser, site: Site, address: str) -> None:
     browser.open(f"{site.url}/#/{address}")
@@ -344,6 +348,7 @@ def test_task_managers_are_shown(browser: Browser, site: Site, endless: str) -> 
     browser.see("task_manager.py")
 
 
+@pytest.mark.extended
 def test_log_view_supports_follow_and_search(browser: Browser, site: Site) -> None:
     browser.open(f"{site.url}/#/logs")
     browser.see("JobManager is up")
@@ -384,6 +389,7 @@ def test_unknown_job_shows_not_found(browser: Browser, site: Site) -> None:
     assert complaints and all("404" in one for one in complaints), "expected only HTTP 404 errors"
 
 
+@pytest.mark.extended(except_every=7)
 @pytest.mark.parametrize("width", [900, 360])
 @pytest.mark.parametrize("page", ["", "jobs", "taskmanagers", "logs", "configuration"])
 def test_pages_do_not_overflow_narrow_window(

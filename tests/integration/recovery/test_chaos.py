@@ -123,6 +123,7 @@ def without_one_and_with_one_twice(file: Path) -> Iterator[bytes]:
         yield first + b"\n" + first + b"\n" + others
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("job", JOBS)
 @pytest.mark.slow
 def test_verifier_of_job_output_detects_one_lost_or_duplicated_record(

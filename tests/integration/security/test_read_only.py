@@ -48,6 +48,8 @@ CASE = {
     **{"operator": "step", "function": ("step", 0), "names": ("value",), "arguments": [1]},
 }
 COMMANDS = ("info", "rehearse", "debug", "apply")
+#: Systems whose connector is also tested with another system.
+VARIANTS = ("iceberg-hive", "iceberg-rest", "jdbc-mariadb", "upsert-kafka", "opensearch")
 
 
 @pytest.fixture(scope="module")
@@ -109,6 +111,10 @@ def system_cases() -> Iterator[Any]:
         for command in (*COMMANDS, "explain"):
             is_slow = server is None and (name, command) != ("iceberg-jdbc", "apply")
             marks = [pytest.mark.slow] if is_slow else []
+            # CI tests every command on one system, and every connector with the command that runs
+            # the whole job.
+            if name in VARIANTS or (name != "iceberg-jdbc" and command != "rehearse"):
+                marks.append(pytest.mark.extended)
             # The name is wrapped in a list so that it is not mistaken for a server fixture.
             yield pytest.param([name], server, command, id=f"{name}-{command}", marks=marks)
 

@@ -352,6 +352,7 @@ class _Careless(http.client.HTTPConnection):
         return request.encode("latin-1")
 
 
+@pytest.mark.extended
 @pytest.mark.slow
 def test_fuzzed_requests_cause_no_server_errors(cluster: Cluster) -> None:
     """The requests are sent as the owner, so that they get past authentication."""

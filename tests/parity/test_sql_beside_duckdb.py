@@ -158,6 +158,7 @@ def test_over_window_functions_match_duckdb(
         assert [row[number] for row in found] == [row[number] for row in expected], call
 
 
+@pytest.mark.extended(except_every=2)
 @pytest.mark.parametrize("query", [*QUERIES, *JOINED])
 def test_batch_queries_match_duckdb(
     query: str, tables: TableEnvironment, duck: duckdb.DuckDBPyConnection

@@ -69,6 +69,7 @@ def test_entry_points_do_not_import_heavy_modules(code: str, forbidden: set[str]
     assert not loaded_by(code) & forbidden
 
 
+@pytest.mark.extended(except_every=4)
 @pytest.mark.parametrize(
     "module",
     sorted(

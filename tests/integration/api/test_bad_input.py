@@ -291,6 +291,7 @@ CAPTURED = {
 }
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CAPTURED)
 def test_unpicklable_function_error_names_captured_object(run: Commands, case: str) -> None:
@@ -303,6 +304,7 @@ def test_unpicklable_function_error_names_captured_object(run: Commands, case: s
     assert by_itself.out == ""
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 def test_record_not_matching_declared_type_is_reported(run: Commands, parallelism: str) -> None:
@@ -327,6 +329,7 @@ env.execute()
 """
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 def test_corrupt_csv_line_is_reported(run: Commands, parallelism: str) -> None:
@@ -337,6 +340,7 @@ def test_corrupt_csv_line_is_reported(run: Commands, parallelism: str) -> None:
     assert "Traceback" not in done.err
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("what", ["file.txt", "directory/"])
 def test_missing_input_path_is_reported(run: Commands, what: str) -> None:
@@ -346,6 +350,7 @@ def test_missing_input_path_is_reported(run: Commands, what: str) -> None:
     assert "Traceback" not in done.err
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 def test_unwritable_output_path_is_reported(run: Commands, parallelism: str) -> None:
@@ -421,6 +426,7 @@ def check_raised(run: Commands, place: str, *options: str) -> None:
         file.unlink()
 
 
+@pytest.mark.extended(except_every=4)
 @pytest.mark.slow
 @pytest.mark.parametrize("place", PLACES)
 def test_user_function_error_is_reported_when_job_runs_in_the_client_process(
@@ -429,6 +435,7 @@ def test_user_function_error_is_reported_when_job_runs_in_the_client_process(
     check_raised(run, place, "-t", "local")
 
 
+@pytest.mark.extended(except_every=4)
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.slow
 def test_user_function_error_is_reported_when_job_runs_on_a_cluster(
@@ -437,6 +444,7 @@ def test_user_function_error_is_reported_when_job_runs_on_a_cluster(
     check_raised(cluster, place, "-p", "2")
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("place", ["map", "key", "source", "sink"])
 @pytest.mark.slow
 def test_user_function_error_is_reported_when_job_runs_locally_in_parallel(

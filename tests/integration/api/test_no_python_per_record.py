@@ -147,6 +147,7 @@ def check(make: Callable[[int], DataStream]) -> None:
     assert on_top < CALLS_PER_RECORD_MAX, (many - few).most_common(10)
 
 
+@pytest.mark.extended(except_every=5)
 @pytest.mark.parametrize("make_source", [csv_source, parquet_source])
 @pytest.mark.parametrize(
     ("kind", "field"),
@@ -220,6 +221,7 @@ ROWS: dict[str, Callable[[str, int, float], Any]] = {
 }
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("kind", ["sum", "max", "min_by"])
 @pytest.mark.parametrize("record", ROWS)
 def test_aggregating_rows_needs_no_python_call_per_record(record, kind) -> None:
@@ -232,6 +234,7 @@ def test_aggregating_rows_needs_no_python_call_per_record(record, kind) -> None:
     check(make)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("record", ["Row", "namedtuple"])
 def test_multiple_aggregates_on_a_composite_key_need_no_python_call_per_record(record) -> None:
     def make(rows: int) -> DataStream:
@@ -257,6 +260,7 @@ class Keyed(MapFunction, FilterFunction, FlatMapFunction):
         return [value]
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.parametrize("step", ["map", "filter", "flat_map"])
 @pytest.mark.parametrize("function", [Keyed(), None])
 def test_user_functions_on_keyed_streams_need_no_framework_python_call_per_record(

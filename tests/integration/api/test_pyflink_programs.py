@@ -60,6 +60,7 @@ def values(kafka: KafkaServer, topic: str) -> list[Mapping[str, object]]:
     return [json.loads(text) for text in sorted(one.value().decode() for one in kafka.read(topic))]
 
 
+@pytest.mark.extended(after=1)
 def test_windows_over_kafka(run: Run, kafka: KafkaServer) -> None:
     source, sink = kafka.new_topic(), kafka.new_topic()
     views = [("ann", 1_000), ("ben", 2_000), ("ann", 59_999), ("ann", 60_000), ("ben", 58_000)]
@@ -73,6 +74,7 @@ def test_windows_over_kafka(run: Run, kafka: KafkaServer) -> None:
     ]
 
 
+@pytest.mark.extended(after=1)
 def test_kafka_tables_defined_with_ddl(run: Run, kafka: KafkaServer) -> None:
     orders, revenue = kafka.new_topic(), kafka.new_topic()
     sold = [("1", "tea", 2.5, 2, "10:00:00"), ("2", "tea", 3, 1, "10:59:59")]
@@ -91,6 +93,7 @@ def test_kafka_tables_defined_with_ddl(run: Run, kafka: KafkaServer) -> None:
     ]
 
 
+@pytest.mark.extended(after=1)
 def test_stateful_join_of_two_kafka_topics(run: Run, kafka: KafkaServer) -> None:
     topics = {name: kafka.new_topic(2) for name in ("ORDERS", "PAYMENTS", "PAID")}
     names = {1: "ann", 2: "ben", 3: "cid"}
@@ -106,6 +109,7 @@ def test_stateful_join_of_two_kafka_topics(run: Run, kafka: KafkaServer) -> None
     ]
 
 
+@pytest.mark.extended(after=1)
 def test_scalar_and_table_functions(run: Run, tmp_path: Path) -> None:
     log, words = tmp_path / "log.txt", tmp_path / "words"
     log.write_text("10.0.0.1 ERROR disk is full\n10.0.0.1 INFO all good\n10.0.0.2 ERROR no disk\n")
@@ -139,6 +143,7 @@ def test_side_outputs(run: Run) -> None:
     ]
 
 
+@pytest.mark.extended(after=1)
 def test_stream_to_table_round_trip(run: Run) -> None:
     found = run("stream_and_table.py")
     assert [line for line in found if line.startswith(("now", "was"))] == [
@@ -150,11 +155,13 @@ def test_stream_to_table_round_trip(run: Run) -> None:
     assert [line for line in found if line.startswith("10:")] == ["10:00 2", "10:02 1"]
 
 
+@pytest.mark.extended(after=1)
 def test_pandas_functions(run: Run) -> None:
     found = run("pandas_functions.py")
     assert found[-4:] == ["city,spread,driest", "Bern,9.0,40", "Rome,0.0,60", ""]
 
 
+@pytest.mark.extended(after=1)
 def test_aggregate_function_with_two_sinks(run: Run, tmp_path: Path) -> None:
     run("grade_points.py", tmp_path)
     assert lines_below(tmp_path / "shares") == [

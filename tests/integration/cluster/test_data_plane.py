@@ -250,6 +250,7 @@ def repeat_rows(count: int, size: int = 1000) -> Iterator[Any]:
         yield RecordBatch.from_rows([(number, "x" * size)] * 100)
 
 
+@pytest.mark.extended(except_every=2)
 @pytest.mark.parametrize("credit", ["64 kb", "1 mb"])
 @pytest.mark.slow
 def test_all_stream_elements_arrive_in_order_on_each_channel(planes: Planes, credit: str) -> None:

@@ -77,6 +77,7 @@ def declared_orders(server: DatabaseServer, table: str, option: str) -> StreamTa
     return tables
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.parametrize(
     "options",
     [
@@ -210,6 +211,7 @@ def test_updates_and_deletes_reach_iceberg_table(
     client.cancel().result()
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.parametrize(
     ("server_name", "parallelism"),
     [("postgresql", 1), ("postgresql", 2), ("postgresql", 3), ("mariadb", 2), ("mysql", 3)],

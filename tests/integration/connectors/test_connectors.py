@@ -127,6 +127,7 @@ def rows_of_parquet(env, path):
     return env.from_source(source.build(), WatermarkStrategy.no_watermarks(), "parquet")
 
 
+@pytest.mark.extended(except_every=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("read", [lines_of_file, rows_of_csv, rows_of_parquet])
 def test_file_source_preserves_record_order(env, tmp_path, read):

@@ -11,7 +11,8 @@ from file_format_cases import CASES, check, write_compacted
 
 from flowyarn.io import filesystems as fs
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+# CI runs every other case. With seven formats, each format is tested on disk or in S3.
+pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.extended(except_every=2)]
 
 
 @pytest.fixture(params=["disk", "s3"])

@@ -28,6 +28,7 @@ def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
         return sorted(map(tuple, found), key=str)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("form", FORMATS)
 @pytest.mark.slow
 def test_partition_columns_are_encoded_in_directory_names(form: str, tmp_path: Path) -> None:
@@ -120,6 +121,7 @@ def test_csv_format_options_are_applied(tmp_path: Path) -> None:
     assert found == sorted(expected, key=str)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("form", ["csv", "json"])
 def test_decimals_use_declared_precision_and_scale(form: str, tmp_path: Path) -> None:
@@ -221,6 +223,7 @@ def test_auto_compaction_merges_small_files(tmp_path: Path) -> None:
     assert sorted(file.read_text().split()) == ["1", "2", "3", "4", "5", "6"]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("more", ["", ", 'auto-compaction' = 'true'"])
 @pytest.mark.slow
 def test_insert_overwrite_replaces_partitions(more: str, tmp_path: Path) -> None:
@@ -277,6 +280,7 @@ def test_insert_overwrite_is_rejected_for_blackhole_and_streaming_mode(tmp_path:
             tables.execute_sql("INSERT OVERWRITE t VALUES (1)")
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("compaction", ["false", "true"])
 @pytest.mark.slow
 def test_success_file_marks_partition_as_complete(compaction: str, tmp_path: Path) -> None:

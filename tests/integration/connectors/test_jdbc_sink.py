@@ -104,6 +104,7 @@ def message(database: DatabaseServer, sink: JdbcSink) -> str:
     return str(raised.value)
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.parametrize("make", [JdbcSink.sink, JdbcSink.exactly_once_sink])
 def test_error_messages_identify_the_database_and_the_cause(
     database: DatabaseServer, make: Callable[..., JdbcSink]
@@ -173,6 +174,7 @@ def test_transaction_commit_is_idempotent(database: DatabaseServer) -> None:
 # ------------------------------------------------------------------------------------------ faults
 
 
+@pytest.mark.extended(after=1)
 def test_job_waits_for_unavailable_database(database: DatabaseServer, tmp_path: Path) -> None:
     table = database.new_table(KEYED)
     gone = tmp_path / "gone"

@@ -59,6 +59,7 @@ def test_postgresql_lookup_returns_the_values_of_a_scan(postgresql: DatabaseServ
         assert rows(tables, lookup_query("t.*", key, f"({value})")) == scanned
 
 
+@pytest.mark.extended
 def test_postgresql_names_are_folded_to_lower_case(postgresql: DatabaseServer) -> None:
     name = postgresql.new_table('userId INT PRIMARY KEY, "user" TEXT, "Exact" INT')
     columns = 'userId INT PRIMARY KEY NOT ENFORCED, `user` STRING, `"Exact"` INT'
@@ -80,6 +81,7 @@ def test_postgresql_catalog_uses_exact_names(postgresql: DatabaseServer) -> None
     assert rows(tables, f"SELECT * FROM server.flow.{name.upper()}") == [(1, 2)]
 
 
+@pytest.mark.extended(except_every=5)
 @pytest.mark.parametrize("missing", ["table", "column"])
 @pytest.mark.parametrize(
     "statement",
@@ -108,6 +110,7 @@ def test_scan_stops_connecting_after_the_retry_timeout(unused_port: Callable[[],
         rows(tables, "SELECT * FROM t")
 
 
+@pytest.mark.extended(after=1)
 def test_float_column_has_single_precision(database: DatabaseServer) -> None:
     name = database.new_table("id INT, f REAL")
     database.query(f"INSERT INTO {name} VALUES (1, 0.1), (2, NULL)")

@@ -71,6 +71,7 @@ def builder(servers: dict[str, str], topic: str) -> KafkaSinkBuilder:
     return made
 
 
+@pytest.mark.extended(after=3)
 @pytest.mark.parametrize("guarantee", DeliveryGuarantee)
 @pytest.mark.parametrize("checkpoints", [False, True])
 def test_sink_writes_all_records_with_each_delivery_guarantee(
@@ -122,6 +123,7 @@ def test_sink_connects_with_tls_and_password(kafka: KafkaServer) -> None:
     assert all_numbers(read(kafka, topic, keys=False)) == list(range(COUNT))
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("guarantee", [DeliveryGuarantee.NONE, DeliveryGuarantee.EXACTLY_ONCE])
 def test_sink_reports_configuration_and_broker_errors(
     kafka: KafkaServer,

@@ -59,6 +59,7 @@ def records_of(source: Any, parallelism: int = 1, take: int | None = None) -> li
         return list(results) if take is None else [next(results) for _ in range(take)]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_source_reads_each_record_once_in_partition_order(
     kafka: KafkaServer,

@@ -171,6 +171,7 @@ def test_resnapshot_after_truncate_removes_deleted_rows_and_continues(mirror: Mi
     assert mirror.history() == [*earlier, [(3, "new"), (20, "new")], [(20, "new")]]
 
 
+@pytest.mark.extended(after=1)
 @mirrors("postgresql-iceberg", "postgresql-delta")
 def test_new_snapshot_into_table_with_rows_requires_resnapshot_or_option(mirror: Mirror) -> None:
     mirror.copy({})

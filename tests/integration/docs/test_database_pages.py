@@ -95,6 +95,7 @@ def test_mysql_cdc_examples_print_their_documented_output(
     run_connector_page("connectors/mysql-cdc.md", mariadb, tmp_path, {"orders": f"orders_{suffix}"})
 
 
+@pytest.mark.extended
 def test_tutorial_mirrors_postgresql_into_iceberg(
     postgresql: DatabaseServer, tmp_path: Path, suffix: str, environ: dict[str, str]
 ) -> None:

@@ -131,6 +131,7 @@ def before_commit(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Callable[[],
     assert not actions
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("layout", ["plain", "by_key", "by_other_column", "evolving"])
 def test_compaction_bounds_the_files_of_an_upsert_table(

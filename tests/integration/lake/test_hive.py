@@ -217,6 +217,7 @@ def _random_table(
     return name, expected, [*types, "k"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "seeds", [range(4), pytest.param(range(4, 60), marks=pytest.mark.extended)]
 )
@@ -246,6 +247,7 @@ def _session(metastore: MetastoreServer) -> TableEnvironment:
     return session
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("form", ["parquet", "text"])
 def test_ddl_and_inserts_are_visible_to_other_sessions(
     metastore: MetastoreServer, tables: TableEnvironment, directory: Path, form: str

@@ -106,6 +106,7 @@ def test_each_row_is_written_and_read_once(seed: int, catalog: CatalogLoader) ->
     check_source(source.build(), rows, seed)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.slow
 def test_upsert_keeps_latest_row_per_key(seed: int, catalog: CatalogLoader) -> None:

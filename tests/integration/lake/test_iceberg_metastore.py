@@ -74,6 +74,7 @@ def row_count(loader: TableLoader) -> int:
     return int(snapshot.summary["total-records"] or 0)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
 def test_streaming_copy_of_a_table_is_exactly_once_when_processes_are_killed(
     parallelism: int,

@@ -85,6 +85,7 @@ def cluster(start_cluster_of_module: Callable[..., Any]) -> Any:
     return start_cluster_of_module(task_managers=1, slots=3)
 
 
+@pytest.mark.extended(except_every=4)
 @pytest.mark.parametrize(
     ("parallelism", "computed", "column"),
     [
@@ -201,6 +202,7 @@ def test_rows_of_commits_that_exist_at_startup_are_not_late(table: Table) -> Non
         assert [row[0] for row in islice(rows, 4)] == [None] * 4
 
 
+@pytest.mark.extended(after=1)
 def test_union_and_join_of_timestamp_precisions_3_and_6_keep_event_time(table: Table) -> None:
     """Lake tables use microsecond precision, whereas most other tables use milliseconds."""
     table.append([("a", 1_000), ("b", 5_000)])

@@ -171,6 +171,7 @@ def test_file_is_read_in_multiple_splits(tmp_path: Path) -> None:
     assert all(3_000 < one.end - one.start < 5_000 for one in parts)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize(
     ("properties", "hint", "files"),
     [

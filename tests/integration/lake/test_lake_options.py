@@ -43,6 +43,7 @@ def rows_of(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
         return [tuple(row) for row in rows]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize(
     ("kind", "option"), [("iceberg", "merge-schema"), ("delta", "mergeSchema")]
 )
@@ -62,6 +63,7 @@ def test_merge_schema_option_adds_columns(
     assert rows_of(tables, "SELECT * FROM whole") == [(1, None, None), (2, 1.5, [3])]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize(
     "condition",
     [
@@ -196,6 +198,7 @@ def found_by_the_library(kind: str, directory: Path) -> list[tuple[Any, ...]]:
     return sorted([(row["id"], row["k"], row["day"].day) for row in rows.to_pylist()])
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.parametrize("kind", ["iceberg", "delta"])
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
 def test_insert_overwrite_replaces_only_partitions_that_it_writes_to_or_names(

@@ -209,6 +209,7 @@ def without_empty_lists(value: Any) -> Any:
     )
 
 
+@pytest.mark.extended
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_iceberg_random_evolution_matches_pyiceberg(seed: int, lake: Lake) -> None:
@@ -283,6 +284,7 @@ def test_iceberg_stale_nested_name_is_rejected(lake: Lake) -> None:
         lake.run("INSERT INTO stale SELECT ROW('1')")
 
 
+@pytest.mark.extended
 @pytest.mark.slow
 @pytest.mark.parametrize("transform", [IdentityTransform(), BucketTransform(4)])
 def test_iceberg_uuid_is_binary_or_string(transform: Any, lake: Lake) -> None:

@@ -53,6 +53,7 @@ def kill_guardian(pid: int, number: int) -> None:
     guardian.send_signal(number)
 
 
+@pytest.mark.extended(after=2, except_every=2)
 @pytest.mark.parametrize(
     ("send", "number"),
     [
@@ -123,6 +124,7 @@ def test_shared_server_starts_once_and_stops_after_its_last_test(tmp_path: Path)
     assert events(tmp_path) == expected
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [(), INTEGRATION.parallel_options], ids=["serial", "parallel"])
 def test_pytest_crash_fails_the_run_and_is_not_retried(

@@ -97,6 +97,7 @@ def test_directory_in_a_job_graph_of_0_1_0_overrides_the_cluster() -> None:
     assert graph.configuration["task.dead-letter.dir"] == "/of-job"
 
 
+@pytest.mark.extended
 @pytest.mark.slow
 def test_large_record_is_stored_without_truncation(tmp_path: Path) -> None:
     record = [{"n": n} for n in range(120_000)]

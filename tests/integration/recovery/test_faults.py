@@ -207,6 +207,7 @@ def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
 # ---------------------------------------------------------------------------------- Ctrl-C
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 @pytest.mark.parametrize("options", [(), ("-sae",)], ids=["plain", "sae"])
@@ -270,6 +271,7 @@ WORK = {
 }
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("work", WORK)
 def test_cancellation_stops_user_code_that_never_returns(cluster: Cluster, work: str) -> None:

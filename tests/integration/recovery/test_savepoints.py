@@ -142,6 +142,7 @@ class Job:
         assert not [path for path in self.out.rglob(".*") if path.is_file()]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("compacted", [0, pytest.param(3, marks=pytest.mark.slow)])
 def test_job_restores_with_new_operator_and_different_parallelism(
     start_cluster: Callable[..., Any], tmp_path: Path, compacted: int
@@ -237,6 +238,7 @@ def test_collected_results_are_exactly_once_across_rescaling(
         assert sorted([*received, *results]) == list(range(1, 9_001))
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("source", [NumberSequenceSource, EndlessNumbers])
 @pytest.mark.slow
 def test_job_without_checkpoint_interval_is_restored_and_rescaled(

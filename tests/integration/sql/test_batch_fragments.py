@@ -120,6 +120,7 @@ ORDERED = [
 ]
 
 
+@pytest.mark.extended(except_every=2)
 @pytest.mark.slow
 @pytest.mark.parametrize(("parallelism", "threshold"), [(1, -1), (2, -1), (2, 1 << 20)])
 def test_results_match_sqlite(tmp_path: Path, parallelism: int, threshold: int) -> None:

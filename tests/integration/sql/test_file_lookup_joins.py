@@ -45,6 +45,7 @@ def rows(tables: StreamTableEnvironment, query: str) -> list[tuple[Any, ...]]:
         return [tuple(row) for row in result]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "form", "parallelism"),
@@ -104,6 +105,7 @@ def test_file_lookup_join_matches_a_nested_loop_after_a_failure(
     assert Counter(rows(tables, "SELECT * FROM sink")) == expected
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("form", ["csv", "json", "parquet", "orc", "avro"])
 def test_file_lookup_join_reads_some_columns_of_a_partitioned_table(
@@ -119,6 +121,7 @@ def test_file_lookup_join_reads_some_columns_of_a_partitioned_table(
     assert repr(rows(tables, query)) == "[(Decimal('1.50'), 'a')]"
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("left", "right", "keys"),

@@ -105,6 +105,7 @@ def test_csv_table_sink_replaces_file_only_in_overwrite_mode(tmp_path: Path) -> 
     assert target.read_text() == "1::::2026-01-02 03:04:05.0\n"
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
 def test_rowtime_descriptor_reads_epoch_milliseconds(tmp_path: Path, parallelism: int) -> None:
     events = [("a", 1000, 1), ("b", 1500, 2), ("a", 1200, 4), ("a", 61_000, 8)]

@@ -32,6 +32,7 @@ def values(table: Table) -> list[int]:
         return sorted(row[0] for row in rows)
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.parametrize(
     ("query", "parallelism"),
     [

@@ -85,6 +85,7 @@ def result(tables: TableEnvironment, query: str) -> Counter[tuple[Any, ...]]:
     return +found
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.parametrize("batch", [True, False], ids=["batch", "streaming"])
 @pytest.mark.parametrize(
     "query",
@@ -117,6 +118,7 @@ def test_query_results_match_sqlite(query: str, batch: bool, database: sqlite3.C
     assert result(session(batch), query) == Counter(database.execute(query).fetchall())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 @pytest.mark.slow
 def test_except_all_and_intersect_all_respect_duplicates(batch: bool) -> None:
@@ -155,6 +157,7 @@ def test_global_aggregate_of_empty_input_emits_row_only_in_batch_mode() -> None:
     assert result(session(batch=False), query) == Counter()
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 def test_rollup_of_empty_input_has_no_grand_total(batch: bool) -> None:
@@ -190,6 +193,7 @@ WINDOWS = {
 }
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 @pytest.mark.parametrize("kind", WINDOWS)
@@ -223,6 +227,7 @@ def test_window_tvf_aggregation_over_a_file_source_returns_the_sum_per_window(
     assert Counter(map(tuple, found.collect())) == expected
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.parametrize(
     "query",
     [
@@ -343,6 +348,7 @@ def test_table_api_computes_tumbling_and_over_windows() -> None:
     }
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 @pytest.mark.slow
 def test_session_windows_can_be_grouped_by_other_columns(batch: bool) -> None:

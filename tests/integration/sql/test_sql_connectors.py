@@ -109,6 +109,7 @@ def test_kafka_json_with_nested_rows_is_copied_unchanged(kafka: KafkaServer) -> 
     ]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("rows", [0, 100])
 def test_upsert_kafka_keeps_the_latest_row_of_each_key(kafka: KafkaServer, rows: int) -> None:
     topic = kafka.new_topic(2)
@@ -220,6 +221,7 @@ COLUMNS = """(id STRING, n INT, big BIGINT, price DECIMAL(10, 2), at_ TIMESTAMP(
     inner_ ROW<name STRING, at_ TIMESTAMP(3)>)"""
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("with_registry", [False, True])
 def test_avro_formats_round_trip(kafka: KafkaServer, registry: str, with_registry: bool) -> None:
     topic = kafka.new_topic()

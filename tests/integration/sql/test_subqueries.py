@@ -116,6 +116,7 @@ def operators(query: str) -> list[Relation]:
     return list(distinct_relations(session(batch=True).sql_query(query)._relation))
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.skipif(sqlite3.sqlite_version_info < (3, 39), reason="SQLite lacks FULL JOIN")
 @pytest.mark.parametrize("batch", [True, False], ids=["batch", "streaming"])

@@ -78,6 +78,7 @@ def rows(table: Table) -> list[Row]:
 # ------------------------------------------------------------------------------------- functions
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 def test_row_based_udfs_work_in_map_flat_map_and_lateral_join(tables: TableEnvironment) -> None:
     table = tables.from_elements(READINGS, row_of(a=DataTypes.TINYINT(), b=INT, c=STRING))
@@ -96,6 +97,7 @@ def test_row_based_udfs_work_in_map_flat_map_and_lateral_join(tables: TableEnvir
     assert len(rows(beside)) == 6
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 def test_table_map_passes_rows_to_a_pandas_udf_as_a_flattened_dataframe(
     tables: TableEnvironment,
@@ -113,6 +115,7 @@ def test_table_map_passes_rows_to_a_pandas_udf_as_a_flattened_dataframe(
     assert rows(found) == [Row(2, 10), Row(4, 8)]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 def test_udfs_receive_timestamp_ltz_in_session_time_zone(tables: TableEnvironment) -> None:
     tokyo, moment = ZoneInfo("Asia/Tokyo"), DataTypes.TIMESTAMP_LTZ(3)
@@ -162,6 +165,7 @@ def test_udfs_receive_timestamp_ltz_in_session_time_zone(tables: TableEnvironmen
     assert found == ([Row(midnight, midnight)], [Row(eleven)], [Row(eleven)] * 2)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 def test_pandas_udf_receives_arrays_as_numpy_arrays(tables: TableEnvironment) -> None:
     numbers, texts = DataTypes.ARRAY(INT), DataTypes.ARRAY(DataTypes.ARRAY(STRING))
@@ -180,6 +184,7 @@ def test_pandas_udf_receives_arrays_as_numpy_arrays(tables: TableEnvironment) ->
     assert rows(tables.from_pandas(frame)) == [Row([["x", None], ["y", "z"]])]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 def test_pandas_udf_must_return_one_value_per_row(tables: TableEnvironment) -> None:
     table = tables.from_elements([(1,)], ["a"])
@@ -241,6 +246,7 @@ def test_table_aggregations_accept_row_based_and_pandas_aggregate_functions(
     assert_frame_equal(frame.sort_values("a").reset_index(drop=True), expected)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 def test_aggregate_function_that_declares_its_result_type_needs_no_udaf_wrapper(
     tables: TableEnvironment,
@@ -292,6 +298,7 @@ def test_chained_flat_aggregate_handles_retractions(streams: StreamTableEnvironm
 # ------------------------------------------------------------------------------------------ rows
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 def test_from_elements_round_trips_values(tables: TableEnvironment) -> None:
     inner = row_of(a=STRING, b=DataTypes.BOOLEAN())
@@ -318,6 +325,7 @@ def test_from_elements_round_trips_values(tables: TableEnvironment) -> None:
             tables.from_elements([(*given[:5], [make("x", "y")], {}, None)], kinds)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 def test_from_elements_reads_naive_datetimes_in_session_time_zone(tables: TableEnvironment) -> None:
     noon = datetime.datetime(2026, 1, 1, 12)
@@ -338,6 +346,7 @@ def test_from_elements_accepts_row_expressions(tables: TableEnvironment) -> None
     assert rows(table) == [Row(1, "a"), Row(2, "b")]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 def test_pandas_dataframe_round_trips(tables: TableEnvironment) -> None:
     frame = pd.DataFrame({"a": [1, 2], "b": ["x", None], "c": [0.5, float("nan")]})
@@ -353,6 +362,7 @@ def test_pandas_dataframe_round_trips(tables: TableEnvironment) -> None:
     assert table.filter(table.a > 5).to_pandas().empty
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 def test_with_columns_and_without_columns_functions_accept_column_ranges(
     tables: TableEnvironment,
@@ -365,6 +375,7 @@ def test_with_columns_and_without_columns_functions_accept_column_ranges(
 # ----------------------------------------------------------------------------------------- names
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 def test_sql_in_operator_of_the_table_api_accepts_a_table_as_its_subquery(
     tables: TableEnvironment,
@@ -553,6 +564,7 @@ def test_collect_aggregate_function_returns_a_multiset_of_the_non_null_values(
     assert list(last) == [{1: 2, 3: 1}, "{1=2, 3=1}"]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("parallelism", [1, 3])
 def test_only_inner_lateral_join_supports_condition(parallelism: int) -> None:

@@ -359,6 +359,7 @@ ASKED = {
 }
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.parametrize("kind", ASKED)
 @pytest.mark.slow
 def test_flow_debug_without_arguments_opens_pdb_at_the_failing_line(
@@ -497,6 +498,7 @@ class Sieve(KeyedProcessFunction):
         yield "timer", timestamp
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.slow
 def test_fixed_job_reprocesses_dead_letters(seed: int, run_directory: Path, tmp_path: Path) -> None:

@@ -200,6 +200,7 @@ def test_flow_run_reports_the_exit_code_and_error_of_a_program_that_submits_no_j
     assert text in err
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.parametrize(
     "line",
     [
@@ -227,6 +228,7 @@ def test_pyflink_program_runs_unchanged(flow):
     assert out.endswith("[101, 102]\n")
 
 
+@pytest.mark.extended(except_every=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("program", ["-", "/dev/stdin", "<(cat)"])
 def test_program_can_be_read_from_pipe(flow, program):
@@ -264,6 +266,7 @@ def wait_for_state(flow: Flow, job_id: str, state: str) -> None:
     await_condition(lambda: states(flow)[job_id] == state, pause_s=0.05)
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("command", [[*FLOW, "run"], [sys.executable]])
 def test_program_runs_with_closed_standard_streams(flow, command):
@@ -275,6 +278,7 @@ def test_program_runs_with_closed_standard_streams(flow, command):
     assert done.returncode == 0
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 @pytest.mark.parametrize("line", ["next(found())", "kept = found(); next(kept)"])

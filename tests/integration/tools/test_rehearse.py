@@ -168,6 +168,7 @@ INSERT INTO alerts SELECT * FROM readings WHERE degrees > 80;
 """
 
 
+@pytest.mark.extended
 def test_dry_run_compares_two_versions_of_a_sql_job_that_reads_from_kafka(
     start_cluster: Callable[..., StandaloneCluster], kafka: KafkaServer, tmp_path: Path
 ) -> None:

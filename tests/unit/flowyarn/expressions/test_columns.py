@@ -57,6 +57,7 @@ COLUMNS = {
 }
 
 
+@pytest.mark.extended(except_every=2)
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
     ("left", "right"),

@@ -133,6 +133,7 @@ CONTENTS = [
 ]
 
 
+@pytest.mark.extended(after=2, except_every=5)
 @pytest.mark.slow(after=2)
 @pytest.mark.parametrize("assigner", ASSIGNERS, ids=repr)
 @pytest.mark.parametrize("contents", range(len(CONTENTS)))
@@ -157,6 +158,7 @@ class Plainly(EventTimeTrigger):
     """A subclass of the default trigger that forces the general window implementation."""
 
 
+@pytest.mark.extended(except_every=5)
 @pytest.mark.parametrize("assigner", ASSIGNERS[:3], ids=repr)
 @pytest.mark.parametrize("contents", range(len(CONTENTS)))
 @settings(max_examples=5, deadline=None)  # per combination; there are 60
@@ -168,6 +170,7 @@ def test_optimized_time_windows_give_the_same_results_as_the_generic_window_oper
     check_general_way(assigner, CONTENTS[contents], records, lateness, columns)
 
 
+@pytest.mark.extended(except_every=2)
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize("function", [None, Listed(), Described()])
 @settings(max_examples=20, deadline=None)
@@ -206,6 +209,7 @@ def check_general_way(assigner, contents, records, lateness, columns) -> None:
     assert answers[0] == answers[1]
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize("kind", ["sum", "max", "min_by", "max_by", "several"])
 @settings(max_examples=25, deadline=None)
@@ -876,6 +880,7 @@ class PlainCount(CountTrigger):
     """Behaves like `CountTrigger`, but forces the general window implementation."""
 
 
+@pytest.mark.extended(except_every=3)
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 @pytest.mark.parametrize("assigner", [*ASSIGNERS, CountTumblingWindowAssigner.of(3)], ids=repr)
 @pytest.mark.parametrize("spec", CONTENTS, ids=lambda spec: "-".join(spec))

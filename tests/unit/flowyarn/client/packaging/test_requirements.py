@@ -59,6 +59,7 @@ def test_requirements_are_installed_once(tmp_path, packages, capfd):
     assert capfd.readouterr().err == ""
 
 
+@pytest.mark.extended
 @pytest.mark.slow
 def test_modules_installed_from_requirements_are_not_shipped_as_user_code(
     tmp_path, packages, monkeypatch
@@ -118,6 +119,7 @@ def test_constraints_are_shipped_with_requirements(tmp_path, packages):
     assert (site / "flowtest.py").read_text() == "x = 42"
 
 
+@pytest.mark.extended
 @pytest.mark.slow
 def test_changed_constraints_trigger_new_installation(tmp_path, packages):
     make_package(packages, "2.0", "x = 43")

@@ -108,6 +108,7 @@ def test_collect_rejects_arrays() -> None:
         tables.sql_query("SELECT COLLECT(ROW(v, ARRAY[v])) FROM (VALUES 1) AS t(v)")
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", [1, *[pytest.param(n, marks=pytest.mark.slow) for n in (2, 3, 4)]])
 def test_random_queries_on_nested_types(seed: int) -> None:
     assert [text for _, text in nested_types.differences(seed, 7) if text] == []

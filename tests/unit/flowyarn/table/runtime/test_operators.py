@@ -344,6 +344,7 @@ WINDOWS = {
 }
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", list(WINDOWS))
 @settings(max_examples=40, deadline=None)
@@ -395,6 +396,7 @@ IN_WINDOWS = "SELECT * FROM TABLE(TUMBLE(TABLE {}, DESCRIPTOR(ts), INTERVAL '5' 
 SAME_WINDOW = "x.window_start = y.window_start AND x.window_end = y.window_end"
 
 
+@pytest.mark.extended(except_every=2)
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize(
     ("kind", "backend"),

@@ -436,6 +436,7 @@ CASES: Final[dict[str, Callable[[Draws], Case]]] = {
 }
 
 
+@pytest.mark.extended(except_every=2)
 @pytest.mark.slow(after=1)
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.parametrize("seed", SEEDS)

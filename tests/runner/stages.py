@@ -19,12 +19,12 @@ ROOT = Path(__file__).parents[2]
 SUITES = {
     "core": "unit tests, simulator, doctests, embedded jobs, standalone clusters, random SQL",
     "slow": "longer tests that need only Python",
-    "external": "Kafka, databases, Hive, search servers, a browser, third-party clients",
+    "external": "Kafka, databases, Hive, search servers, a browser",
     "kafka-gssapi": "Kafka with Kerberos",
     "hadoop": "HDFS and YARN, with and without Kerberos",
     "plugins": "the packages in plugins/",
     "oldest-python": "unit tests on this machine's oldest supported Python",
-    "extended": "Spark, more Hive and Hadoop setups, chaos trials, planted bugs, speed guards",
+    "extended": "more cases, server versions, clients and faults; required before a release",
     "kubernetes": "real pods; needs root and micromamba",
 }
 #: The suites of `--all`.

@@ -46,7 +46,9 @@ class Session:
         """Return the sizes of this user's environment archives on HDFS, by name."""
         files = self.user.hadoop.filesystem
         listed = files.ls(f"/user/{self.user.name}/.flowyarn/envs", detail=True)
-        return {one["name"].rpartition("/")[2]: one["size"] for one in listed}
+        # The directory of leases appears when an archive is first reused.
+        archives = [entry for entry in listed if entry["type"] == "file"]
+        return {archive["name"].rpartition("/")[2]: archive["size"] for archive in archives}
 
     def start(self, body: str, *arguments: object, imports: str = "") -> subprocess.Popen[str]:
         work = self.user.work

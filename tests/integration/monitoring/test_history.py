@@ -94,6 +94,7 @@ def test_history_server_shows_archived_jobs_in_web_ui(
         assert browser.complaints() == []
 
 
+@pytest.mark.slow
 def test_flow_list_finds_archived_jobs_without_cluster(
     archived: tuple[Path, str, str],
     capsys: pytest.CaptureFixture[str],

@@ -32,6 +32,7 @@ class Priced(MapFunction):
         return value
 
 
+@pytest.mark.slow
 def test_metrics_endpoint_serves_the_metrics_of_all_cluster_processes(start_cluster: Any) -> None:
     cluster = start_cluster(task_managers=2, slots=1, options="heartbeat.interval: 100 ms")
 

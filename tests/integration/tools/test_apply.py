@@ -40,7 +40,8 @@ def lines_in(directory: Path) -> list[str]:
     return [line for file in files for line in file.read_text().splitlines()]
 
 
-@pytest.mark.parametrize("parallelism", [pytest.param(1, marks=pytest.mark.slow), 2])
+@pytest.mark.slow
+@pytest.mark.parametrize("parallelism", [pytest.param(1, marks=pytest.mark.extended), 2])
 def test_successful_and_failed_upgrades_lose_no_records(
     tmp_path: Path,
     start_cluster: Callable[..., Any],

@@ -70,7 +70,8 @@ def written(sink: Path) -> dict[int, int]:
     return rows(committed(sink))
 
 
-@pytest.mark.parametrize("parallelism", [pytest.param(1, marks=pytest.mark.slow), 3])
+@pytest.mark.slow
+@pytest.mark.parametrize("parallelism", [pytest.param(1, marks=pytest.mark.extended), 3])
 def test_dry_run_compares_the_output_of_a_new_version_with_that_of_the_running_job(
     parallelism: int, start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:

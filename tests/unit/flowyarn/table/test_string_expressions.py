@@ -72,7 +72,7 @@ def test_aliases_and_column_ranges_determine_column_names(tables: StreamTableEnv
     chosen = table.select("a + 1 as end, s.as(t), withColumns(3 to 4), withoutColumns(a to place)")
     assert chosen.get_schema().get_field_names() == ["end", "t", "nothing", "ts", "from"]
     (call,) = as_expressions(["split(s) as (word, length)"])
-    assert (call.explicit_name, call.more_names) == ("word", ("length",))
+    assert (call.explicit_name, call.extra_names) == ("word", ("length",))
 
 
 def test_udf_takes_precedence_over_builtin_function(tables: StreamTableEnvironment) -> None:

@@ -13,12 +13,15 @@ SYSTEMS = (FLOWYARN, FLINK, PYFLINK, BYTEWAX, DUCKDB)
 BASELINE = "baseline"
 #: The start of the error of a series whose output differs from the reference.
 WRONG = "wrong: "
+#: The error of a series whose job cannot process a steady rate. It is a loss, but not a failure.
+OVERLOADED = "cannot keep up"
 #: A job has regressed if it needs at least this multiple of the baseline's CPU time.
 REGRESSION_RATIO = 1.05
 
 #: The suites on the benchmark page, in the order of measurement. Only `regression` is optional.
 SECTIONS = (
     "regression",
+    "production",
     "datastream",
     "nexmark",
     "sql-flat",
@@ -140,7 +143,7 @@ def failures(sections: Mapping[str, Section]) -> list[str]:
         f"{name}, {series.case}: {series.error}"
         for name, section in sections.items()
         for series in section.series
-        if series.error and series.system == FLOWYARN
+        if series.error not in (None, OVERLOADED) and series.system == FLOWYARN
     ]
     # The ratios of a quick run are noise.
     if "regression" in sections and not sections["regression"].is_quick:

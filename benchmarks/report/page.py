@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import statistics
 import textwrap
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from string import Template
@@ -20,6 +20,7 @@ from benchmarks.results import (
     DUCKDB,
     FLINK,
     FLOWYARN,
+    OVERLOADED,
     PYFLINK,
     REGRESSION_RATIO,
     BenchmarkError,
@@ -49,11 +50,23 @@ class _Layout:
     is_throughput: bool = True
 
 
-_METRICS = {"cpu": "CPU time", "wall": "Wall time", "time": "Time"}
+_METRICS = {
+    "cpu": "CPU time",
+    "wall": "Wall time",
+    "time": "Time",
+    "cores": "CPU usage",
+    "p99": "p99 latency",
+    "memory": "Memory",
+}
 _PER_RECORD = "µs per record"
 _LAYOUTS = {
+    "production": _Layout(
+        "Kafka-to-Kafka jobs",
+        (FLINK, PYFLINK, BYTEWAX),
+        {"cpu": _PER_RECORD, "cores": "cores", "p99": "ms", "memory": "MiB"},
+    ),
     "datastream": _Layout(
-        "DataStream jobs", (PYFLINK, BYTEWAX, FLINK), {"cpu": _PER_RECORD, "wall": _PER_RECORD}
+        "Lambdas on files", (PYFLINK, BYTEWAX, FLINK), {"cpu": _PER_RECORD, "wall": _PER_RECORD}
     ),
     "nexmark": _Layout("Nexmark DataStream", (FLINK,), {"cpu": _PER_RECORD, "wall": _PER_RECORD}),
     "sql-flat": _Layout("Nexmark SQL, flat tables", (FLINK,), {"cpu": _PER_RECORD}),
@@ -65,11 +78,20 @@ _LAYOUTS = {
     "startup": _Layout("Local startup", (PYFLINK, BYTEWAX, FLINK), {"wall": "s"}, False),
     "yarn": _Layout("Startup on YARN", (), {"wall": "s"}, False),
 }
-#: The comparisons that the README quotes, by section and peer.
+#: The comparisons on files that the README quotes, by section and peer.
 _HIGHLIGHTS = {
-    ("datastream", PYFLINK): "PyFlink on jobs with Python functions",
+    ("datastream", PYFLINK): "PyFlink with small lambdas, most of which it vectorizes",
     ("nexmark", FLINK): "Flink's Java API on Nexmark",
-    ("sql-flat", FLINK): "Flink SQL on Nexmark from Parquet files",
+    ("sql-flat", FLINK): "Flink SQL on Nexmark",
+}
+#: The load and the metric of each column in the overview of the `production` section.
+_PRODUCTION_COLUMNS = {
+    "CPU per record on a backlog (µs)": ("backlog", "cpu"),
+    "Cores at 1,000/s": ("1,000 records/s", "cores"),
+    "Cores at 20,000/s": ("20,000 records/s", "cores"),
+    "p99 latency at 1,000/s (ms)": ("1,000 records/s", "p99"),
+    "p99 latency at 20,000/s (ms)": ("20,000 records/s", "p99"),
+    "Memory at 1,000/s (MiB)": ("1,000 records/s", "memory"),
 }
 
 
@@ -108,18 +130,19 @@ def render(sections: Mapping[str, Section], root: Path) -> None:
         for name, section in sections.items()
     }
     fields.setdefault("regression", "This run did not include a baseline.")
+    production = _production_overview(sections["production"])
     fields |= {
+        "production_overview": production,
         "provenance": _provenance(list(sections.values())),
         "summary": summary,
         "losses": _losses(comparisons, sections),
         "conditions": _conditions(sections),
     }
     template = Template(Path(__file__).with_name("template.md").read_text())
-    overview = f"![CPU time of flowyarn relative to other systems]({CHARTS}/overview.svg)"
     files = {
         PAGE: template.substitute(fields),
-        README: _with_blocks(root / README, summary=_highlight(cpu), chart=f"\n\n{overview}\n\n"),
-        COMPARISON: _with_blocks(root / COMPARISON, summary=f"\n\n{summary}\n\n"),
+        README: _with_blocks(root / README, production=production, files=_highlight(cpu)),
+        COMPARISON: _with_blocks(root / COMPARISON, production=production, summary=summary),
         **{CHARTS / f"{name}.svg": svg for name, svg in _charts(cpu)},
     }
     for path, text in files.items():
@@ -157,6 +180,40 @@ def _comparisons(sections: Mapping[str, Section]) -> Iterator[_Comparison]:
                     yield _Comparison(name, peer, metric, ratios)
 
 
+def _production_overview(section: Section) -> str:
+    """Return a sentence that compares flowyarn with Flink, and a table of all systems' medians."""
+    rows = []
+    for job, system in dict.fromkeys((_job_of(s.case), s.system) for s in section.series):
+        cells = [
+            _median_cell(section, f"{job}, {load}", system, metric)
+            for load, metric in _PRODUCTION_COLUMNS.values()
+        ]
+        rows.append([job, system, *cells])
+    backlog = section.ratios(FLINK, "cpu").values()
+    steady = [ratio for case, ratio in section.ratios(FLINK, "cores").items() if "1,000" in case]
+    text = (
+        f"flowyarn needs {_range(backlog)} times Flink's CPU on a backlog, and {_range(steady)} "
+        "times at 1,000 records per second. Lower values are better, and the best are bold."
+    )
+    return f"{textwrap.fill(text, 100)}\n\n{_table(['Job', 'System', *_PRODUCTION_COLUMNS], rows)}"
+
+
+def _job_of(case: str) -> str:
+    return case.partition(", ")[0]
+
+
+def _median_cell(section: Section, case: str, system: str, metric: str) -> str:
+    series = section.find(case, system)
+    if not (series and (median := series.median(metric))):
+        return _cell(series, metric)
+    best = min(filter(None, (s.median(metric) for s in section.series if s.case == case)))
+    return f"**{_number(median)}**" if median == best else _number(median)
+
+
+def _range(ratios: Collection[float]) -> str:
+    return " to ".join(dict.fromkeys(f"{ratio:.1f}" for ratio in (min(ratios), max(ratios))))
+
+
 def _summary_table(comparisons: Sequence[_Comparison]) -> str:
     rows = [
         [c.title, c.peer, str(len(c.ratios)), _relative(c.mean)]
@@ -188,22 +245,21 @@ def _losses(comparisons: Sequence[_Comparison], sections: Mapping[str, Section])
 
 
 def _highlight(comparisons: Sequence[_Comparison]) -> str:
-    """Return the README's sentences: the main means, and the worst result against Flink."""
+    """Return the README's sentences about files: the main means, and the worst loss to Flink."""
     means = [
         f"{_in_words(c.mean)} CPU than {_HIGHLIGHTS[c.section, c.peer]}"
         for c in comparisons
         if (c.section, c.peer) in _HIGHLIGHTS
     ]
-    worst = max((c for c in comparisons if c.peer == FLINK), key=lambda c: max(c.ratios.values()))
+    against_flink = [c for c in comparisons if c.peer == FLINK and c.section != "production"]
+    worst = max(against_flink, key=lambda c: max(c.ratios.values()))
     case = worst.worst_first[0]
     text = (
-        f"In the geometric mean, flowyarn needs {', '.join(means[:-1])}, and {means[-1]}. "
+        f"In the geometric mean, flowyarn needs {'; '.join(means[:-1])}; and {means[-1]}. "
         f"In its worst case ({worst.title}: {case}), it needs {_in_words(worst.ratios[case])} CPU "
         "than Flink."
     )
-    # The first line continues the line of the list item's title and the marker.
-    lines = textwrap.fill(text, 100, initial_indent=" " * 40, subsequent_indent="  ")
-    return f"{lines.lstrip()}\n  See the [benchmarks]({PAGE})."
+    return textwrap.fill(text, 100)
 
 
 def _charts(comparisons: Sequence[_Comparison]) -> Iterator[tuple[str, str]]:
@@ -231,7 +287,9 @@ def _metric_table(section: Section, layout: _Layout, metric: str) -> str:
         [case]
         + [_cell(section.find(case, system), metric) for system in systems]
         + [_ratio(column.get(case)) for column in ratios]
-        for case in section.cases
+        for case in dict.fromkeys(
+            s.case for s in section.series if metric in s.values or not s.values
+        )
     ]
     if layout.is_throughput:
         means = [statistics.geometric_mean(r.values()) if r else None for r in ratios]
@@ -249,7 +307,7 @@ def _inputs(section: Section, systems: Sequence[str]) -> str:
         if not series:
             continue
         sizes = [s.records for s in series if s.records]
-        runs = [len(s.values["cpu"]) for s in series if not s.error]
+        runs = [max(map(len, s.values.values())) for s in series if not s.error]
         facts = [f"{_span(sizes)} records"] if sizes else []
         facts += [f"{_span(runs)} run{'s' * (max(runs) > 1)} per case"] if runs else []
         facts.append(f"{sum(s.is_checked for s in series)} of {len(series)} results verified")
@@ -309,7 +367,7 @@ def _with_blocks(path: Path, **blocks: str) -> str:
         match = re.search(f"{start}(.*?){end}", text, re.DOTALL)
         if not match:
             raise BenchmarkError(f"{path} has no block between {start} and {end}")
-        text = text[: match.start(1)] + content + text[match.end(1) :]
+        text = text[: match.start(1)] + f"\n\n{content}\n\n" + text[match.end(1) :]
     return text
 
 
@@ -322,6 +380,8 @@ def _cell(series: Series | None, metric: str) -> str:
 
 
 def _error_text(error: str) -> str:
+    if error == OVERLOADED:
+        return error
     return "returned a wrong result" if error.startswith("wrong") else "failed"
 
 
@@ -331,7 +391,7 @@ def _spread(values: Sequence[float]) -> str:
 
 
 def _number(value: float) -> str:
-    return f"{value:.{1 if value >= 10 else 2 if value >= 0.1 else 3}f}"
+    return f"{value:.{0 if value >= 100 else 1 if value >= 10 else 2 if value >= 0.1 else 3}f}"
 
 
 def _ratio(ratio: float | None) -> str:

@@ -22,6 +22,7 @@ class Suite(NamedTuple):
 
 
 SUITES = {
+    "production": Suite("production", "CPU time, latency and memory of Kafka-to-Kafka jobs"),
     "datastream": Suite("datastream", "CPU time of small DataStream jobs on files"),
     "nexmark": Suite("nexmark", "CPU time of Nexmark in the DataStream API"),
     "sql-flat": Suite("nexmark_sql", "CPU time of Nexmark SQL on three tables", 3, ("flat",)),

@@ -12,6 +12,7 @@ import pytest
 
 from benchmarks.report import page
 from benchmarks.results import (
+    OVERLOADED,
     SECTIONS,
     BenchmarkError,
     Section,
@@ -38,6 +39,15 @@ def _regression(current: list[float], baseline: list[float]) -> Section:
     return replace(_section(*pair), baseline="b" * 40)
 
 
+def _production(own_cost: float, flink_cost: float) -> Section:
+    series = []
+    for system, cost in (("flowyarn", own_cost), ("Flink", flink_cost)):
+        series.append(Series("join, backlog", system, {"cpu": [cost]}))
+        steady = {"cores": [cost / 100], "p99": [3000 / cost], "memory": [cost * 10]}
+        series += [Series(f"join, {rate:,} records/s", system, steady) for rate in (1000, 20_000)]
+    return _section(*series)
+
+
 @pytest.fixture
 def sections() -> dict[str, Section]:
     """Results in which flowyarn needs half as long as Flink, and 1/20 as long as PyFlink."""
@@ -45,7 +55,8 @@ def sections() -> dict[str, Section]:
     series = [
         _series(case, system, cost) for case in ("q1", "q2") for system, cost in costs.items()
     ]
-    return {name: _section(*series) for name in SECTIONS} | {"regression": _regression([1], [1])}
+    special = {"regression": _regression([1], [1]), "production": _production(60, 10)}
+    return {name: _section(*series) for name in SECTIONS} | special
 
 
 @pytest.fixture
@@ -77,9 +88,24 @@ def test_loss_appears_in_page_chart_and_readme(sections: dict[str, Section], roo
     assert "(Nexmark SQL, Kafka: q5), it needs 8.0 times more CPU than Flink" in readme
     overview = ElementTree.parse(root / page.CHARTS / "overview.svg")
     axis = overview.findall("{*}path[@class='mark']")[-1]
-    [bar] = overview.findall("{*}rect[@class='loss']")
+    [_, bar] = overview.findall("{*}rect[@class='loss']")
     bar_end = float(bar.attrib["x"]) + float(bar.attrib["width"])
     assert bar_end == pytest.approx(float(axis.attrib["d"][1:].split()[0]))
+
+
+def test_pages_lead_with_the_production_jobs(sections: dict[str, Section], root: Path) -> None:
+    overloaded = sections["production"].find("join, 20,000 records/s", "flowyarn")
+    assert overloaded
+    overloaded.error = OVERLOADED
+    page.render(sections, root)
+    for path in (page.README, page.COMPARISON, page.PAGE):
+        text = " ".join((root / path).read_text().split())
+        lead = text.index("flowyarn needs 6.0 times Flink's CPU on a backlog")
+        assert lead < min(text.find(word) % len(text) for word in ("times less", "× less"))
+        assert "| join | flowyarn | 60.0 | 0.60 | cannot keep up | **50.0** |" in text
+        assert "| join | Flink | **10.0** | **0.10** | **0.10** | 300 |" in text
+    assert "| Flink | Memory | 1 of 1 | join, 1,000 records/s (6.0×) |" in text
+    assert failures(sections) == []
 
 
 def test_wrong_result_is_reported_and_excluded(sections: dict[str, Section], root: Path) -> None:

@@ -1,0 +1,79 @@
+"""Adds each user's running total to shop events, and reports the total after 30 seconds.
+
+PyFlink and flowyarn run this file unchanged. Usage: spending.py REQUEST, where REQUEST is a
+`Request` of contenders.py in JSON.
+"""
+
+import json
+import sys
+
+from pyflink.common import Configuration, Duration, SimpleStringSchema, Types, WatermarkStrategy
+from pyflink.datastream import KeyedProcessFunction, StreamExecutionEnvironment
+from pyflink.datastream.connectors import kafka
+from pyflink.datastream.connectors.base import DeliveryGuarantee
+from pyflink.datastream.state import ValueStateDescriptor
+
+REPORT_DELAY_MS = 30_000
+
+
+class TrackSpending(KeyedProcessFunction):
+    """Counts a user's events and sums their amounts until a timer reports and resets both."""
+
+    def open(self, runtime_context):
+        descriptor = ValueStateDescriptor("basket", Types.PICKLED_BYTE_ARRAY())
+        self.basket = runtime_context.get_state(descriptor)
+
+    def process_element(self, event, ctx):
+        basket = self.basket.value()
+        if basket is None:
+            ctx.timer_service().register_event_time_timer(ctx.timestamp() + REPORT_DELAY_MS)
+            basket = {"count": 0, "total": 0.0}
+        user, item = event["user"], event["item"]
+        basket["total"] += item["quantity"] * item["price"]
+        basket["count"] += 1
+        self.basket.update(basket)
+        yield {
+            "event_id": event["event_id"],
+            "sku": item["sku"],
+            "country": user["country"],
+            "user": user["id"],
+            **basket,
+        }
+
+    def on_timer(self, timestamp, ctx):
+        yield {"user": ctx.get_current_key(), **self.basket.value()}
+        self.basket.clear()
+
+
+def define_job(request):
+    """Return an environment that contains the job."""
+    configuration = Configuration()
+    for key, value in request["configuration"].items():
+        configuration.set_string(key, value)
+    env = StreamExecutionEnvironment.get_execution_environment(configuration)
+
+    source = kafka.KafkaSource.builder().set_bootstrap_servers(request["servers"])
+    source.set_topics(request["input"]).set_value_only_deserializer(SimpleStringSchema())
+    source.set_starting_offsets(kafka.KafkaOffsetsInitializer.earliest())
+    if request["is_bounded"]:
+        source.set_bounded(kafka.KafkaOffsetsInitializer.latest())
+
+    serializer = kafka.KafkaRecordSerializationSchema.builder().set_topic(request["output"])
+    serializer.set_value_serialization_schema(SimpleStringSchema())
+    sink = kafka.KafkaSink.builder().set_bootstrap_servers(request["servers"])
+    sink.set_record_serializer(serializer.build())
+    sink.set_delivery_guarantee(DeliveryGuarantee.AT_LEAST_ONCE)
+    for key, value in request["producer"].items():
+        sink.set_property(key, value)
+
+    watermarks = WatermarkStrategy.for_bounded_out_of_orderness(Duration.of_seconds(2))
+    lines = env.from_source(source.build(), watermarks, "shop events")
+    events = lines.map(lambda line: json.loads(line))
+    activity = events.filter(lambda event: event["type"] != "heartbeat")
+    totals = activity.key_by(lambda event: event["user"]["id"]).process(TrackSpending())
+    totals.map(lambda total: json.dumps(total), Types.STRING()).sink_to(sink.build())
+    return env
+
+
+if __name__ == "__main__":
+    define_job(json.loads(sys.argv[1])).execute("spending")

@@ -350,6 +350,8 @@ def test_streaming_read_emits_new_commits(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     source = IcebergSource.for_row_data().table_loader(loader).project("id", "name")
     source.streaming(True).monitor_interval(Duration.of_millis(5))
+    # By default, a restart without a checkpoint would begin at the then latest snapshot.
+    source.streaming_starting_strategy(StreamingStartingStrategy.INCREMENTAL_FROM_EARLIEST_SNAPSHOT)
 
     def write() -> None:
         committer = IcebergCommitter(loader)
